@@ -80,8 +80,10 @@ impl Rules {
                 if family == recipes::queue::NAME { app.node.revision_at(time).await.ok() } else { None };
             Cutoff { time, revision: revision.unwrap_or(Revision(u64::MAX)) }
         };
+
         let (used_bytes, quota_bytes) =
             app.node.read(|store| (store.live_bytes(), store.settings().quota_bytes));
+
         let rules = async {
             Self {
                 now,

@@ -112,17 +112,20 @@ impl App {
             AuditOutcome::Failed(code) => (code.as_str(), self.revision(), denial_index(code)),
             AuditOutcome::Unknown => ("unknown", self.revision(), None),
         };
+
         // Only a successful request is known to be within the size limits for names and rules.
         let detail =
             &*if matches!(result, AuditOutcome::Succeeded(_)) { detail.into() } else { truncate(detail) };
         let time = coracle_api::Instant::from_unix_ms(runtime::wall_clock().0);
         let entry = AuditEntry { time, who, from, what, detail, outcome, revision: revision.0 };
+
         if let Some(kind) = rejection {
             self.auth.denied[kind].fetch_add(1, Ordering::Relaxed);
         }
         if matches!(result, AuditOutcome::Failed(ErrorCode::LimitReached)) {
             self.node.record_rejection(outcome);
         }
+
         // Anonymous clients can cause any number of failures, so these are rate-limited like denials.
         let is_futile = || {
             !matches!(result, AuditOutcome::Succeeded(_))

@@ -69,9 +69,11 @@ pub async fn configure(
         // The leader builds the entry and gets only the principal, so a no-op entry verifies the credentials first.
         AppReply::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
     }
+
     let Caller { principal, guards, idempotency, deadline, .. } = caller;
     let change = SettingsChange { principal, idempotency, guards, values: requested };
     let replayed = AppReply::of(app.node.configure(change, deadline).await?)?.replayed;
+
     // Settings have no revision to wait for.
     app.read_barrier(deadline).await.map_err(ApiError::with_unknown_effect)?;
     let (revision, outcome) = app.node.read(|store| (store.revision(), store.settings().clone()));
@@ -105,6 +107,7 @@ pub async fn compact(
     if target > newest {
         return Err(HistoryError::Future(newest).into());
     }
+
     let mut part = 0;
     let mut reached = Revision(0);
     loop {
@@ -116,6 +119,7 @@ pub async fn compact(
             Outcome::Compacted(compacted) => Ok(compacted),
             other => Err(ApiError::unexpected_outcome(&other)),
         })?;
+
         // One entry compacts a bounded amount. Stop when an entry makes no more progress.
         if done.outcome >= target || (part > 0 && done.outcome <= reached) {
             return Ok(done);

@@ -79,6 +79,7 @@ pub async fn service(
     if !has_caught_up && !app.is_cut_off() {
         return Err(LookupError::Loading);
     }
+
     let allowed = access::authorize(app, client, Family::Services, name);
     if allowed.is_ok() {
         let endpoints = app.dns.services.lookup(&app.node, name, selector).await;
@@ -86,6 +87,7 @@ pub async fn service(
             return Ok(endpoints);
         }
     }
+
     if !has_caught_up {
         return Err(LookupError::Incomplete);
     }
@@ -136,6 +138,7 @@ pub async fn monitor(app: App) {
             Err(_) => sleep(RETRY_INTERVAL).await,
         }
     }
+
     let mut logged: Option<(Arc<str>, Instant)> = None;
     loop {
         match role_problem(&app) {
@@ -151,6 +154,7 @@ pub async fn monitor(app: App) {
             None if logged.take().is_some() => tracing::info!("DNS queries are answered again"),
             None => {}
         }
+
         app.dns.services.evict_unused(Instant::now());
         sleep(ROLE_CHECK_INTERVAL).await;
     }

@@ -86,11 +86,13 @@ pub async fn change(app: &App, caller: Caller, operation: Operation) -> Result<E
 pub async fn read(app: &App, caller: &Caller, read: V2ReadRequest) -> Result<V2ReadResult, V2RequestError> {
     let V2ReadRequest { path, recursive, quorum } = read;
     prepare_read(app, caller, quorum).await?;
+
     let (found, index, revision) = app
         .node
         .read(|store| (etcd_v2::find(store.view(), &path), etcd_v2::index(store.view()), store.revision()));
     app.v2.count_read(found.is_ok());
     let node = found.map_err(|reason| V2RequestError::Rejected(Rejection { reason, index }))?;
+
     let mut rows = Vec::new();
     let mut reader = app.node.pinned_reader(Some(revision));
     let mut more = node.value.is_none();
@@ -106,6 +108,7 @@ pub async fn read(app: &App, caller: &Caller, read: V2ReadRequest) -> Result<V2R
             tokio::task::yield_now().await;
         }
     }
+
     let is_large =
         rows.len() >= ROWS || rows.iter().map(|(_, record)| record.value.len()).sum::<usize>() > BYTES;
     let grow = move || Tree::new(path, node, &rows);

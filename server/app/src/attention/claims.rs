@@ -15,6 +15,7 @@ pub(super) fn assess_lock(rules: &Rules, view: View<'_>, name: &str) -> Assessme
     let show = subject.command("show");
     let release = subject.command("break");
     let waiting_since = lock.waiters.first().map(|waiter| waiter.since);
+
     let overdue = || {
         let hold = lock.holders.iter().find(|hold| hold.overdue)?;
         let text = format!(
@@ -23,6 +24,7 @@ pub(super) fn assess_lock(rules: &Rules, view: View<'_>, name: &str) -> Assessme
         );
         Some(subject.problem(Kind::OverdueHold, Some(hold.since), &text))
     };
+
     let long_wait = || {
         // With `max_hold`, the lock itself states how long a hold may last.
         let is_unlimited = lock.config.as_ref().is_none_or(|it| it.max_hold.0 == 0);
@@ -35,6 +37,7 @@ pub(super) fn assess_lock(rules: &Rules, view: View<'_>, name: &str) -> Assessme
         );
         is_unlimited.then(|| subject.problem(Kind::Waiters, Some(since), &text))
     };
+
     let problem = deadlock(rules, view, lock::RESOURCE_TYPE, subject, waiting_since);
     Assessment {
         problems: problem.or_else(overdue).or_else(long_wait).into_iter().collect(),

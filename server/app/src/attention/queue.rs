@@ -18,6 +18,7 @@ struct Queue<'a> {
 pub(super) fn assess(rules: &Rules, view: View<'_>, name: &str, filter: Option<&ReadFilter>) -> Assessment {
     let Some(statistics) = queue::read(view, name) else { return Assessment::default() };
     let queue = Queue { rules, view, subject: Subject::new(queue::NAME, name), statistics };
+
     let hung = queue.hung_delivery();
     // A hung worker is the likely cause of a backlog, and starting more workers would be the wrong remedy.
     let waiting = queue.waiting_messages(hung.is_none());
@@ -30,6 +31,7 @@ pub(super) fn assess(rules: &Rules, view: View<'_>, name: &str, filter: Option<&
         queue.dead_letters(filter),
         queue.broken_generation(),
     ];
+
     Assessment {
         problems: problems.into_iter().flatten().collect(),
         is_notable: queue.statistics.config.paused || queue.statistics.dead > 0,
@@ -78,6 +80,7 @@ impl Queue<'_> {
         if ready == 0 || self.subject.name.ends_with(DEAD_LETTER_SUFFIX) {
             return None;
         }
+
         let (kind, cause) = match throttle {
             Some(Throttle::Paused) => {
                 (Kind::Paused, format!("but is paused. Resume it with {}.", self.subject.command("resume")))
@@ -102,6 +105,7 @@ impl Queue<'_> {
         if kind == Kind::Backlog && !reports_backlog {
             return None;
         }
+
         let since =
             self.ready_since(if kind == Kind::Backlog { self.rules.backlog } else { self.rules.stalled })?;
         Some(self.subject.problem(
@@ -137,6 +141,7 @@ impl Queue<'_> {
     /// if `NAME` no longer exists, has another dead-letter queue, or is hidden from the caller.
     fn dead_letters(&self, filter: Option<&ReadFilter>) -> Option<AttentionItem> {
         let Self { view, subject, statistics, .. } = self;
+
         let reports_them = |origin: &str| {
             filter.is_none_or(|filter| filter.allows_queue(origin))
                 && queue::read(*view, origin)
@@ -144,6 +149,7 @@ impl Queue<'_> {
         };
         let is_orphan =
             subject.name.strip_suffix(DEAD_LETTER_SUFFIX).is_some_and(|origin| !reports_them(origin));
+
         let (count, since, peek) = match &statistics.dead_letter {
             _ if is_orphan && self.length() > 0 => (self.length(), statistics.oldest, "peek"),
             Some(holder) if holder.strip_suffix(DEAD_LETTER_SUFFIX) != Some(subject.name) => {
@@ -155,6 +161,7 @@ impl Queue<'_> {
             }
             _ => return None,
         };
+
         let text = format!(
             "has {}. Read why with {}, fix the cause, and retry with {}.",
             quantity(count, "dead letter"),

@@ -27,10 +27,12 @@ fn problem(now: Timestamp, subject: Subject<'_>, state: &State) -> Option<(Kind,
         let text = format!("cannot fire, because {reason}. It keeps trying, so remove that cause.");
         return Some((Kind::ScheduleBlocked, state.upcoming.first().copied(), text));
     }
+
     if let Some(due) = state.acts_at.filter(|due| *due <= before(now, LATE_AFTER)) {
         let text = "is late in firing. Check that the cluster has a leader, and read the leader's log.";
         return Some((Kind::ScheduleBlocked, Some(due), text.to_owned()));
     }
+
     if let Some(end) = state.fired_until(now).filter(|end| end.since(now) > LATE_AFTER) {
         let text = format!(
             "fired its times up to {} before the clocks were set back, and does not repeat them. If the clocks are \
@@ -40,6 +42,7 @@ fn problem(now: Timestamp, subject: Subject<'_>, state: &State) -> Option<(Kind,
         );
         return Some((Kind::ScheduleBlocked, None, text));
     }
+
     let run = state.bad_run()?;
     let times = quantity(run.count, "time");
     let show = subject.command("show");

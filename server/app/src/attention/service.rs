@@ -27,6 +27,7 @@ fn problem(
     let all = counts.instances;
     let is_complete = all <= EXAMINED as u64;
     let show = || subject.command("show");
+
     if all == 0 {
         let text = "has settings, but no instance. Start one.";
         return Some(subject.problem(Kind::NoHealthyInstance, None, text));
@@ -39,6 +40,7 @@ fn problem(
         let text = "cannot be picked, because its healthy instances all have weight 0. Register one with a higher weight.";
         return Some(subject.problem(Kind::NoHealthyInstance, None, text));
     }
+
     // Draining, maintenance and a start are part of every deployment, but a start that takes too long has failed.
     let has_failed = |it: Instance| match it.status() {
         Status::Draining | Status::Maintenance => false,

@@ -28,6 +28,7 @@ pub(crate) async fn assess(
         rules.fills_quota(subject, log.bytes, "Lower its retention limits")
     };
     let (full, large) = reader.read(|view| (full(view, subject), fills_quota(view))).await?;
+
     let mut subscriptions = Vec::<PendingLag>::new();
     let mut dead = None;
     loop {
@@ -42,6 +43,7 @@ pub(crate) async fn assess(
             let dead = batch.iter().find_map(|it| dead_letters(view, subject, &it.name, &it.subscription));
             (batch, dead)
         };
+
         let (batch, dead_in_batch) = reader.read(read_batch).await?;
         let is_last = batch.len() < BATCH_SIZE;
         dead = dead.or(dead_in_batch);
@@ -49,9 +51,11 @@ pub(crate) async fn assess(
         if is_last {
             break;
         }
+
         *slices += 1;
         tokio::task::yield_now().await;
     }
+
     let mut has_more = !subscriptions.is_empty();
     let mut lags = LagCounter::of(name, at, subscriptions);
     while has_more && !lags.has_found_oldest() {
@@ -60,6 +64,7 @@ pub(crate) async fn assess(
         *slices += 1;
         tokio::task::yield_now().await;
     }
+
     let is_notable = lags.has_found_lag();
     let lagging = lags.finish().filter_map(|(name, it, lag)| Some((lag.oldest?, name, it)));
     let oldest = lagging.min_by_key(|(since, _, it)| (*since, it.in_flight));
@@ -102,6 +107,7 @@ fn lag(
             "with messages but no consumer. Start one, or delete the subscription",
         )
     };
+
     let text = format!(
         "has a subscription, `{}`, {state}. {} shows the lag.",
         name.name,
@@ -120,9 +126,11 @@ fn dead_letters(
     if subscription.dead == 0 {
         return None;
     }
+
     let named = subscription.settings.dead_letter.as_deref();
     let holder = named.map_or_else(|| topic::dead_letter(name), str::to_owned);
     let (_, since) = topic::read(view, &holder)?.first?;
+
     if named.is_some() {
         // That topic may hold other messages, and the caller may not be allowed to read it.
         let text = format!(
@@ -131,6 +139,7 @@ fn dead_letters(
         );
         return Some(subject.problem(Kind::DeadLetters, None, &text));
     }
+
     let text = format!(
         "has a subscription, `{}`, with dead letters. Read them with {}, fix the cause, and delete that topic.",
         name.name,

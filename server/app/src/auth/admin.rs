@@ -104,6 +104,7 @@ pub fn validate_name(given: &str) -> Result<Box<str>, ApiError> {
             "expected a name but got an access token; to find the token's name, call GET /v1/auth/me with it",
         ));
     }
+
     let name = fold(given);
     if (1..=NAME_BYTES).contains(&name.len())
         && !name.contains(char::is_control)
@@ -111,6 +112,7 @@ pub fn validate_name(given: &str) -> Result<Box<str>, ApiError> {
     {
         return Ok(name.into());
     }
+
     Err(ApiError::new(
         ErrorCode::InvalidArgument,
         format!(
@@ -244,6 +246,7 @@ pub async fn edit<T: AuthRecord>(
         if app.has_idempotency_key(&caller) {
             return Ok(change(app, caller, Vec::new()).await?.map(|()| false));
         }
+
         let before = read_policy(app, |view, _| read::<T>(view, name));
         let precondition = before.as_ref().map_or(Precondition::Absent, |(_, at)| Precondition::Matches(*at));
         match propose(app, caller.clone(), vec![edit(before)?.change(name.into(), precondition)?]).await? {
@@ -332,6 +335,7 @@ pub async fn login(
             digest: digest(&token),
             ttl: Millis(app.config.login_ttl.as_millis()),
         };
+
         match propose(app, caller, vec![login]).await? {
             // The password was just set again, possibly to the same value.
             Err(Denial::Unauthenticated) if std::mem::take(&mut may_be_behind) => {

@@ -89,11 +89,13 @@ impl RequestCredentials {
             let (word, rest) = text.split_at_checked(scheme.len())?;
             word.eq_ignore_ascii_case(scheme).then(|| rest.trim_ascii())
         };
+
         if let Some(encoded) = behind(b"basic ") {
             let text = STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
             let both = text.as_deref().and_then(|text| text.split_once(':'));
             return both.map_or(Self::Unsupported, |(user, password)| Self::password(user, password));
         }
+
         let token = behind(b"bearer ").unwrap_or(text);
         if token.starts_with(TOKEN_PREFIX.as_bytes()) {
             Self::Token(digest(token))
@@ -123,6 +125,7 @@ impl App {
             (RequestCredentials::Jwt(token), Some(verifier)) => Some(verifier.cached(token)?),
             _ => None,
         };
+
         self.node.read(|store| {
             let policy = store.policy();
             if !policy.is_auth_enabled() && self.auth.is_enabling.load(Ordering::Relaxed) {
@@ -132,6 +135,7 @@ impl App {
                 let auth = claims.context(store).ok()?;
                 return Some(self.track_authentication(store, client, credentials, auth));
             }
+
             let found = lookup_principal(policy, client, credentials);
             let shows_nothing = matches!(
                 credentials,
@@ -140,6 +144,7 @@ impl App {
             // A token may have been created more recently than this node's state.
             let is_nobody =
                 shows_nothing || (policy.is_empty() && !matches!(credentials, RequestCredentials::Token(_)));
+
             let auth = match found {
                 Some((who, basis)) => AuthContext::authenticated(store, who, basis),
                 None => (is_nobody && !policy.is_auth_enabled()).then(|| client.anonymous_context()),
@@ -177,6 +182,7 @@ impl App {
         if let Some(auth) = self.authenticate_cached(client, credentials) {
             return Ok(auth);
         }
+
         let jwt = match credentials {
             RequestCredentials::Jwt(token) => Some(self.authenticate_jwt(token).await),
             _ => None,
@@ -186,6 +192,7 @@ impl App {
             RequestCredentials::Password(..) | RequestCredentials::Jwt(_) if self.is_auth_enabled() => Ok(()),
             _ => self.read_barrier(self.deadline()).await,
         };
+
         let is_auth_enabled = self.is_auth_enabled();
         if !is_auth_enabled && self.auth.is_enabling.load(Ordering::Relaxed) {
             return Err(ApiError::new(
@@ -193,6 +200,7 @@ impl App {
                 "the cluster has no administrator yet; retry once it has enabled authentication",
             ));
         }
+
         let jwt = if is_auth_enabled { jwt.transpose()? } else { jwt.and_then(Result::ok) };
         let found = match credentials {
             RequestCredentials::Password(user, password)
@@ -210,11 +218,13 @@ impl App {
             }
             _ => self.node.read(|store| lookup_principal(store.policy(), client, credentials)),
         };
+
         let auth = self.node.read(|store| {
             let known = found.and_then(|(who, basis)| AuthContext::authenticated(store, who, basis));
             let auth = known.or(jwt).or_else(|| (!is_auth_enabled).then(|| client.anonymous_context()))?;
             Some(self.track_authentication(store, client, credentials, auth))
         });
+
         match auth {
             Some(auth) => Ok(auth),
             None if matches!(

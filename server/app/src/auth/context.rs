@@ -107,6 +107,7 @@ impl CachedPermissions {
         if jwt_expiry.is_some() && (!policy.has_principal(who) || policy.password(who).is_some()) {
             return None;
         }
+
         let expires = Some(basis.map_or(Some(NEVER), |basis| policy.credential_expiry(basis, who))?)
             .filter(|end| *end != NEVER)
             .or(jwt_expiry);
@@ -116,6 +117,7 @@ impl CachedPermissions {
             Some(CredentialId::Token(digest)) if expires.is_some() => policy.token(digest)?.warn_from,
             _ => None,
         };
+
         Some(Self { rights, expires, warn_from, jwt_expiry, edition }).filter(|it| it.is_current(store))
     }
 
@@ -252,6 +254,7 @@ impl AuthContext {
         if let Some(dry_run) = &self.dry_run {
             dry_run.check_permission(app, &permission);
         }
+
         let known = self.authenticated.as_ref()?;
         let is_allowed = match &permission {
             AuthRequirement::Right(need) => known.grants().cached.rights.allows(need),
@@ -269,6 +272,7 @@ impl AuthContext {
         if !is_allowed {
             return Some(permission);
         }
+
         known.grants().add(permission);
         None
     }
@@ -288,6 +292,7 @@ impl AuthContext {
     ) -> Result<(), ApiError> {
         // A request that is about to be denied frees nothing, and it costs a round trip to the leader.
         self.count_request(app, || matches!(permission, AuthRequirement::Session(..)))?;
+
         let rechecked = self.recheck_linearizable(app).await;
         let rights = known.grants().cached.rights.clone();
         rechecked.map_err(|error| {
@@ -298,6 +303,7 @@ impl AuthContext {
                 _ => error,
             }
         })?;
+
         // For a read, even the fact that the session once existed is private to its owner.
         let private = match permission {
             AuthRequirement::Session(id, SessionAccess::Read) if !rights.is_admin() => Some(*id),
@@ -311,6 +317,7 @@ impl AuthContext {
             Ok(verdict) => return verdict,
             Err(gone) => gone,
         };
+
         let ended = ended_session(app, id, revision).await;
         app.node.read(|store| {
             let authorizer = store.authorizer(&self.principal, &rights);
@@ -340,6 +347,7 @@ impl AuthContext {
             if !store.policy().is_auth_enabled() && self.authenticated.is_none() {
                 return Ok(());
             }
+
             let known = self.authenticated.as_ref().ok_or_else(|| denial_error(&Denial::Unauthenticated))?;
             let mut granted = known.grants();
             if !granted.cached.is_current(store) {
@@ -352,6 +360,7 @@ impl AuthContext {
                 }
                 granted.cached = cached;
             }
+
             // Another principal's session can change what it holds without any check against these rights.
             let is_foreign = |permission: &&AuthRequirement| {
                 matches!(permission, AuthRequirement::Session(id, _) if store.session(*id).is_some_and(|it| it.owner != self.principal))

@@ -163,6 +163,7 @@ impl AuthContext {
             let policy = store.policy();
             policy.is_dry_run().then(|| policy.configured_rights(&self.principal, store.now()).cloned())
         });
+
         let dry_run = match (rights, &self.dry_run) {
             (None, _) => return,
             (_, Some(dry_run)) if self.is_anonymous() => {
@@ -173,6 +174,7 @@ impl AuthContext {
             }
         };
         let _ = dry_run.request.set(STILL_OPEN);
+
         match dry_run.rights {
             Err(reason) => dry_run.reject(app, reason, None),
             Ok(_) => self
@@ -205,6 +207,7 @@ impl App {
         let mut report = api::DryRun::default();
         self.node.read(|store| {
             report.active = store.policy().is_dry_run();
+
             let mut table = self.auth.dry_run.table();
             table.entries.retain(|(who, ..), entry| {
                 let rights = if &*who.0 == dns::PRINCIPAL {
@@ -216,9 +219,11 @@ impl App {
                 entry.missing.retain(|need| !rights.as_ref().is_some_and(|it| it.allows(need)));
                 !had_some || !entry.missing.is_empty()
             });
+
             report.dropped = table.dropped;
             report.rejections = table.entries.iter().map(|(client, entry)| entry.report(client)).collect();
         });
+
         report.rejections.sort_by_key(|it| std::cmp::Reverse(it.last_seen));
         report
     }
@@ -274,6 +279,7 @@ impl DryRunFindings {
         missing: Option<RequiredPermission>,
     ) {
         self.total.fetch_add(1, Relaxed);
+
         let line = self.table().add(client, request, missing, runtime::wall_clock());
         if let Some(it) = line {
             tracing::warn!(
@@ -303,10 +309,12 @@ impl FindingsTable {
             self.entries.remove(&oldest);
             self.dropped += 1;
         }
+
         let entry = self.entries.entry(client.clone()).or_default();
         entry.request = request;
         entry.count = entry.count + 1;
         entry.last_seen = now;
+
         let is_new =
             |need: &RequiredPermission| entry.missing.len() < MISSING && !entry.missing.contains(need);
         let is_small = |need: &RequiredPermission| {
@@ -314,12 +322,14 @@ impl FindingsTable {
         };
         let missing = missing.filter(is_new).filter(is_small);
         entry.missing.extend(missing);
+
         if self.logged.0 != now / 60_000 {
             self.logged = (now / 60_000, 0);
         }
         if now < entry.next_log || self.logged.1 >= LINES_PER_MINUTE {
             return None;
         }
+
         self.logged.1 += 1;
         entry.next_log = now + LOG_AGAIN;
         Some(entry.report(client))

@@ -193,6 +193,7 @@ impl App {
         let who = Principal::user(user);
         let source = source(client, user);
         let stored = self.password_of(&who);
+
         let all = (source.0, None);
         let recalled = {
             let mut memory = passwords.cache();
@@ -204,6 +205,7 @@ impl App {
             memory.check_throttle(all)?;
             recalled
         };
+
         let _waiting = QueuedCheck(&passwords.waiting);
         if passwords.waiting.fetch_add(1, Ordering::Relaxed) >= MAX_QUEUED {
             self.count_rejection(ErrorCode::Overloaded);
@@ -213,6 +215,7 @@ impl App {
             ));
         }
         let permit = passwords.hasher.clone().acquire_owned().await.ok();
+
         let before = {
             let mut memory = passwords.cache();
             if recalled.is_none() {
@@ -229,10 +232,12 @@ impl App {
             memory.record_failure(all);
             before
         };
+
         let (hashed, _turn) = hash(stored.unwrap_or_else(fresh_parameters), given, permit).await?;
         // Compare hashes of the hashes, so that the timing of the comparison reveals nothing about the stored one.
         let stored =
             stored.filter(|it| digest(&*it.hash) == digest(&*hashed.hash)).ok_or_else(wrong_password)?;
+
         let key = hmac::Key::new(hmac::HMAC_SHA256, &runtime::random::<[u8; 32]>());
         let tag = hmac::sign(&key, given.0.as_bytes());
         let mut memory = passwords.cache();
@@ -264,6 +269,7 @@ impl App {
                 format!("a password must be 1 to {PASSWORD_BYTES} bytes long"),
             ));
         }
+
         let length = password.0.chars().count();
         let min = self.config.min_password_length;
         if length < min {
@@ -277,6 +283,7 @@ impl App {
                 "a new password has fewer than {WEAK_PASSWORD} characters; --min-password-length rejects short passwords"
             );
         }
+
         let permit = self.auth.passwords.hasher.clone().acquire_owned().await.ok();
         Ok(hash(fresh_parameters(), password, permit).await?.0)
     }
@@ -301,6 +308,7 @@ async fn hash(
     if password.0.len() > PASSWORD_BYTES {
         return Err(wrong_password());
     }
+
     let password = password.clone();
     let work = move || {
         let params = Params::new(like.memory_kib, like.iterations, 1, None)?;

@@ -142,6 +142,7 @@ impl<E: GuardedEndpoint> GuardedRequest<E> {
             self.is_unauthenticated = self.app.is_auth_enabled();
             return Ok(());
         }
+
         match self.app.authenticate(&self.identity, credentials).await {
             Ok(auth) => {
                 start_dry_run(&self.app, &self.endpoint, &auth);

@@ -37,6 +37,7 @@ impl RevocationWatcher {
         if !is_changed && self.expiry.as_mut().is_none_or(|it| it.poll_unpin(context).is_pending()) {
             return Poll::Pending;
         }
+
         if self.changed.replace(Box::pin(self.app.node.access_changed())).is_some() {
             self.auth.check_open_request(&self.app);
         }
@@ -44,6 +45,7 @@ impl RevocationWatcher {
         if self.auth.authenticated.is_some() {
             let _ = self.auth.recheck(&self.app);
         }
+
         let left = self.auth.expires().map(|end| end.since(local_log_time()).0);
         // The dry run records a request for as long as it stays open.
         let left =

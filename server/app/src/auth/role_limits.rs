@@ -124,6 +124,7 @@ impl AuthContext {
         let Some(known) = &self.authenticated else { return Ok(()) };
         let mut granted = known.grants();
         let limits = granted.cached.rights.limits;
+
         let (word, most) = match counted {
             UsageKind::Stream => ("streams", limits.streams),
             UsageKind::Wait | UsageKind::SessionPoll => ("waits", limits.waits),
@@ -133,6 +134,7 @@ impl AuthContext {
         else {
             return Ok(());
         };
+
         let meters = &app.auth.usage;
         meters.with(&self.principal, |meter| {
             let open = &mut meter.open[counted as usize];

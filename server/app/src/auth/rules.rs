@@ -34,6 +34,7 @@ pub fn parse(text: &str) -> Result<Rule, String> {
     if text.len() > RULE_BYTES {
         return Err(format!("a rule must be at most {RULE_BYTES} bytes long"));
     }
+
     let mut words = text.split_whitespace().peekable();
     let mut verbs = Vec::new();
     let is_verb = |word: &&str| !word.contains(['/', '*']) && *word != "cluster" && privilege(word).is_none();
@@ -41,6 +42,7 @@ pub fn parse(text: &str) -> Result<Rule, String> {
         verbs.extend(word.split(',').filter(|it| !it.is_empty()).map(verb));
     }
     let verbs: Verbs = verbs.into_iter().collect::<Result<_, _>>()?;
+
     let words: Vec<_> = words.collect();
     if let Some(it) = words.first().and_then(|word| privilege(word)) {
         let rule = Rule::from(it.permission());
@@ -51,6 +53,7 @@ pub fn parse(text: &str) -> Result<Rule, String> {
             Err(format!("the only rule for {} is `{}`", it.name(), self::text(&rule)))
         };
     }
+
     let names = match words[..] {
         [names] if verbs != Verbs::default() => parse_names(names, None)?,
         [first, "to", end] if verbs != Verbs::default() => parse_names(first, Some(end))?,
@@ -72,6 +75,7 @@ pub fn warning(rule: &Rule) -> Option<String> {
     let first = rule.names.first();
     let rule_text = text(rule);
     let is_prefix = matches!(rule.names, NameSet::Prefix(_));
+
     if first.resource_type() == ResourceType::SESSION {
         let matches = |start: &[u8]| {
             (first.name().starts_with(start) && first.name() != start)
@@ -83,6 +87,7 @@ pub fn warning(rule: &Rule) -> Option<String> {
             format!("`{rule_text}` matches no user or token: sessions are named by their owner, as in sessions/token:ci or sessions/user:ann name={name}")
         });
     }
+
     let lacks_star = matches!(rule.names, NameSet::One(_))
         && matches!(first.name().last(), Some(b'/' | b'.' | b'-' | b':'));
     lacks_star
@@ -118,6 +123,7 @@ fn parse_names(text: &str, end: Option<&str>) -> Result<NameSet, String> {
     let all = || rule_resource_types().map(recipes::resource_type_name).collect::<Vec<_>>().join(", ");
     let family =
         family.ok_or_else(|| format!("unknown resource type {word:?}; use * or one of {}", all()))?;
+
     let (name, is_prefix) = name.strip_suffix('*').map_or((name, false), |name| (name, true));
     if family == ResourceType::CLUSTER && !(is_prefix && name.is_empty()) {
         return Err("the cluster has no names: write `cluster` alone".to_owned());
@@ -125,6 +131,7 @@ fn parse_names(text: &str, end: Option<&str>) -> Result<NameSet, String> {
     if family == topic::RESOURCE_TYPE && name.contains('>') {
         return Err("rules match topics by prefix: write * instead of >".to_owned());
     }
+
     let first = key(family, name, is_prefix)?;
     match end {
         None if is_prefix => Ok(NameSet::Prefix(first)),
@@ -159,6 +166,7 @@ fn key(family: ResourceType, name: &str, is_prefix: bool) -> Result<Key, String>
     if !name.split('%').skip(1).all(is_escape) {
         return Err("% starts an escape; write a literal % as %25".to_owned());
     }
+
     let bytes: Vec<u8> = percent_encoding::percent_decode_str(name).collect();
     Ok(match (family, str::from_utf8(&bytes)) {
         (ResourceType::KV | ResourceType::ANY, _) => Key::new(family, &bytes),
@@ -182,6 +190,7 @@ pub fn text(rule: &Rule) -> String {
     let family = rule.names.first().resource_type();
     let word = if family == ResourceType::ANY { "*" } else { recipes::resource_type_name(family) };
     let first = escaped(rule.names.first());
+
     let names = match &rule.names {
         _ if family == ResourceType::AUTH => first,
         NameSet::Prefix(_)
@@ -212,10 +221,12 @@ pub fn structured(rule: &Rule) -> Option<api::Rule> {
     let name = |key: &Key| str::from_utf8(key.name()).ok().map(str::to_owned);
     let family = rule.names.first().resource_type();
     let first = name(rule.names.first())?;
+
     let granted = Verb::ALL.into_iter().filter(|verb| rule.verbs.has(*verb) || rule.verbs.has(Verb::Admin));
     let mut data = api::Rule::default();
     data.verbs = granted.map(|verb| VERBS[verb as usize].to_owned()).collect();
     data.family = if family == ResourceType::ANY { "*" } else { recipes::resource_type_name(family) }.into();
+
     match &rule.names {
         NameSet::One(_) => data.name = Some(first),
         NameSet::Prefix(_) => data.prefix = Some(first),

@@ -37,6 +37,7 @@ pub async fn rotate(
         let detail = "only an access token can be rotated, not a login, a password or a certificate; authenticate with the token itself";
         return Err(ApiError::new(ErrorCode::InvalidArgument, detail));
     };
+
     let change = AuthChange::Rotate { current, new, overlap: Millis(overlap.unwrap_or(OVERLAP).as_millis()) };
     match admin::propose(app, caller, vec![change]).await? {
         Ok(done) => Ok(done.map(|()| name)),
@@ -83,6 +84,7 @@ pub async fn issue(
     let (user, label) = user_and_label(app, auth, label)?;
     let name = admin::validate_name(&own_token_name(user, label))?;
     let ttl = ttl.unwrap_or(TOKEN_TTL);
+
     if *name != own_token_name(user, label) {
         let detail = "the token's name must not start with a combining character";
         return Err(ApiError::new(ErrorCode::InvalidArgument, detail));
@@ -92,6 +94,7 @@ pub async fn issue(
             format!("ttl must be more than 0 and at most {TOKEN_TTL} for a user's own token ttl={ttl}");
         return Err(ApiError::new(ErrorCode::InvalidArgument, detail));
     }
+
     let change = AuthChange::IssueOwn { label: label.into(), digest, ttl: Millis(ttl.as_millis()) };
     Ok(admin::change(app, caller, vec![change]).await?.map(|()| name))
 }

@@ -54,6 +54,7 @@ impl TokenExpiries {
 pub async fn warn_periodically(app: App) {
     let mut logged = Vec::new();
     let mut logged_at = Instant::now();
+
     loop {
         let expiring = TokenExpiries::of(&app).soon;
         let is_due = logged_at.elapsed() >= REPEAT_AFTER
@@ -69,6 +70,7 @@ pub async fn warn_periodically(app: App) {
             logged = expiring;
             logged_at = Instant::now();
         }
+
         sleep(CHECK_EVERY).await;
     }
 }

@@ -80,12 +80,14 @@ impl PoolCache {
         let log = node.read(Store::now);
         let context =
             PickContext { cursor: tracked.cursor, random: runtime::random(), now: tracked.clock.now(log) };
+
         let (picked, mut tracked) = if tracked.pool.is_indexed(request) {
             (tracked.pool.pick(request, context), tracked)
         } else {
             let request = request.clone();
             runtime::run_blocking(move || (tracked.pool.pick(&request, context), tracked)).await
         };
+
         tracked.cursor = picked.cursor;
         (picked, tracked.revision)
     }
@@ -105,6 +107,7 @@ impl PoolCache {
     ) -> OwnedMutexGuard<TrackedPool> {
         let key = (service.to_owned(), filter.clone());
         let known = self.pools().get(&key).cloned();
+
         if let Some(known) = known {
             let mut tracked = known.lock_owned().await;
             let before = tracked.bytes();
@@ -119,6 +122,7 @@ impl PoolCache {
             }
             return tracked;
         }
+
         let tracked = TrackedPool::new(node, service, filter).await;
         let absent = tracked.pool.is_empty();
         let bytes = tracked.bytes();
@@ -156,6 +160,7 @@ impl TrackedPool {
     /// Brings the pool up to this node's revision.
     async fn catch_up(&mut self, node: &Node) {
         let revision = node.read(Store::revision);
+
         // Watchers are notified one by one, and then the revision is announced. Only after that does a silent watch
         // mean that nothing has changed: this request's client may have been notified first.
         let is_announced =
@@ -165,6 +170,7 @@ impl TrackedPool {
             self.revision = self.revision.max(revision);
             return;
         }
+
         // The watch reports a change only once, and that change may be newer than the revision above.
         self.target_revision = node.read(Store::revision);
         while self.revision < self.target_revision {
@@ -243,6 +249,7 @@ async fn read_rows_in_batches(
         revision: store.revision(),
         log_time: store.now(),
     });
+
     let mut whole = instances.rows.len() == slice;
     let mut reader = node.pinned_reader(Some(instances.revision));
     while whole {

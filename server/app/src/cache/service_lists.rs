@@ -72,6 +72,7 @@ impl ServiceListCache {
         let key = (name.to_owned(), filter.clone());
         let shared = self.entry(&key);
         let mut cached = shared.lock().await;
+
         if let Some(list) = cached.as_mut().filter(|list| list.built.elapsed() < MAX_AGE) {
             let latest = app.revision();
             let selection = Selection::Prefix(service::prefix(name));
@@ -83,6 +84,7 @@ impl ServiceListCache {
                 return (Some(list.body.clone()), list.revision);
             }
         }
+
         let (body, revision) = self.build(app, name, filter, encoder).await;
         *cached = body.clone().map(|body| EncodedList { body, revision, built: Instant::now() });
         let bytes = ENTRY_OVERHEAD + body.as_ref().map_or(0, |body| body.bytes.len());

@@ -94,6 +94,7 @@ impl App {
             let nothing = UndoGuard::new(self, caller.clone(), None);
             return Ok((self.run_recipe(caller, operation).await?, nothing));
         };
+
         let mut undo_guard = self.abandon_guard(&caller, requester, vec![(resource.clone(), release.into())]);
         let operation = operation.into().encode();
         let mut part = 0;
@@ -120,6 +121,7 @@ impl App {
             }
             part += 1;
         };
+
         let done = answer.inspect_err(|_| undo_guard.disarm())?;
         Ok((done.recipe::<V>()?, undo_guard))
     }
@@ -179,6 +181,7 @@ impl App {
             )
             .await?,
         )?;
+
         if matches!(done.outcome, Outcome::None) {
             Ok(done.map(|_| None))
         } else {

@@ -45,6 +45,7 @@ impl ClaimRequest {
         let requester = if resources.is_empty() { None } else { app.new_requester(&caller).await? };
         let requester = requester
             .map(|requester| Requester { request: requester.request.filter(|_| !options.keep), ..requester });
+
         let by = |undo| UndoGuard::new(app, caller.unconditional(), undo);
         let undo_guard = match requester {
             _ if options.keep || InjectedBug::GhostInLine.is_on() => by(None),
@@ -53,6 +54,7 @@ impl ClaimRequest {
             Some(requester) => app.abandon_guard(&caller, requester, resources),
             None => by(Some(Undo::Program(claim.withdraw_operation(session).into()))),
         };
+
         Ok(Self { caller, requester, session, is_private, entries: 0, waited: Duration::ZERO, undo_guard })
     }
 
@@ -68,6 +70,7 @@ impl ClaimRequest {
         let Some(requester) = self.requester.filter(|it| is_plain && it.request.is_none()) else {
             return Ok(None);
         };
+
         let resources = self.claimed_resources(claim, self.session);
         let mut find = || {
             app.node.read(|store| {
@@ -82,10 +85,12 @@ impl ClaimRequest {
                 Some(AppReply { revision: store.revision(), replayed: false, outcome })
             })
         };
+
         // A first request has no position, and does not pay for the read barrier.
         if find().is_none() {
             return Ok(None);
         }
+
         app.read_barrier(caller.deadline).await?;
         let continued = find()
             .filter(|_| !app.has_idempotency_key(caller) && app.is_authorized(caller, &claim.operation()));
@@ -131,6 +136,7 @@ impl ClaimRequest {
                 claim.operation().encode(),
             )
             .await?;
+
         if let Err(rejection) = &reply.result {
             if let Rejection::Program(bytes) = rejection
                 && let Some(conflict) =
@@ -148,6 +154,7 @@ impl ClaimRequest {
                 }
             }
         }
+
         let done = AppReply::of(reply)?.any_recipe()?.and_then(|outcome| status_of(claim, outcome))?;
         if done.replayed { Box::pin(self.resume_replayed(app, claim, done)).await } else { Ok(Some(done)) }
     }
@@ -161,6 +168,7 @@ impl ClaimRequest {
         done: AppReply<ClaimStatusOf<C>>,
     ) -> Result<Option<AppReply<ClaimStatusOf<C>>>, ApiError> {
         app.read_barrier(app.deadline()).await.map_err(ApiError::with_unknown_effect)?;
+
         match &done.outcome {
             ClaimState::Granted(grant) if !claim.ends_on_grant(app, grant) => {
                 let holder = claim.holder(grant);
@@ -186,6 +194,7 @@ impl ClaimRequest {
             }
             ClaimState::Granted(_) | ClaimState::Gone => {}
         }
+
         Ok(Some(done))
     }
 
@@ -238,6 +247,7 @@ impl ClaimRequest {
         if remains.len() < 2 {
             return Ok(());
         }
+
         let is_alone = self.is_private && self.caller.idempotency.is_none();
         let requester = self.requester.filter(|it| it.request.is_some());
         remains.retain(|(resource, _)| {
@@ -249,6 +259,7 @@ impl ClaimRequest {
         if remains.is_empty() {
             return Ok(());
         }
+
         // The guard finishes this if a proposal fails or the client disconnects.
         self.undo_guard = match requester {
             Some(requester) => app.abandon_guard(&self.caller, requester, remains.clone()),

@@ -33,6 +33,7 @@ impl App {
         let received = caller.received;
         let SubmittedClaim { claim, done, session, mut request } =
             self.submit_claim(caller, &options, claim).await?;
+
         let AppReply { revision, replayed, outcome } = done;
         let grant = match outcome {
             ClaimState::Granted(grant) => grant,
@@ -52,6 +53,7 @@ impl App {
                 return waiter.start(revision).await;
             }
         };
+
         let valid_for = if claim.ends_on_grant(self, &grant) {
             Span::ZERO
         } else {
@@ -78,6 +80,7 @@ impl App {
         } else {
             None
         };
+
         let done = match continued {
             Some(done) => done,
             None => request.propose(self, &mut claim).await.inspect_err(|error| {
@@ -86,6 +89,7 @@ impl App {
                 }
             })?,
         };
+
         let session = match &done.outcome {
             ClaimState::Granted(grant) => claim.holder(grant),
             ClaimState::Waiting(place) => claim.wait_position(place).session,

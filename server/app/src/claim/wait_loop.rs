@@ -46,6 +46,7 @@ impl WaitLoop {
                 WakeReason::Evicted(why) => return Err(why.into()),
                 WakeReason::Timeout => {}
             }
+
             if let Some(renewal) = self.renewal.as_mut().filter(|renewal| renewal.is_due())
                 && let RenewalAttempt::Lost(reason) = Box::pin(renewal.renew(app)).await
             {
@@ -56,6 +57,7 @@ impl WaitLoop {
                 return if has_ended { Ok(true) } else { Err(private_session_lost(renewal.session)) };
             }
         }
+
         Ok(false)
     }
 

@@ -148,6 +148,7 @@ impl<C: Claim> ClaimWaiter<C> {
         if !is_alive && !opens_new_session {
             return Err(self.ended_error());
         }
+
         let claim = &mut self.claim_watch.claim;
         let AppReply { revision, replayed, outcome } = self.request.propose(&self.app, claim).await?;
         self.replayed |= replayed;
@@ -161,10 +162,12 @@ impl<C: Claim> ClaimWaiter<C> {
                     .at_revision(revision));
             }
         };
+
         self.wait_loop.set_session(session, replayed);
         if let ClaimState::Granted(grant) = outcome {
             return self.granted_at(revision, grant).await.map(Some);
         }
+
         self.app.catch_up(revision).await?;
         self.claim_watch.session = session;
         self.claim_watch.refresh(&self.app);
@@ -188,6 +191,7 @@ impl<C: Claim> ClaimWaiter<C> {
         if is_foreign(self) {
             self.app.read_barrier(self.app.deadline()).await.map_err(ApiError::with_unknown_effect)?;
         }
+
         let revision = self.app.revision();
         let place = match self.status().await {
             ClaimState::Waiting(_) if is_foreign(self) => {
@@ -199,6 +203,7 @@ impl<C: Claim> ClaimWaiter<C> {
             ClaimState::Granted(grant) => return self.granted(grant).await,
             ClaimState::Gone => return Err(self.ended_error()),
         };
+
         let mut wait_position = self.claim_watch.claim.wait_position(&place);
         if self.keep {
             let waited = self.request.caller.received.elapsed();
@@ -218,6 +223,7 @@ impl<C: Claim> ClaimWaiter<C> {
                 ClaimResult::Queued(place, wait_position, GrantValidity { waited, valid_for }),
             ));
         }
+
         let (revision, grant) = self.leave().await?;
         if let Some(grant) = grant {
             return self.granted(grant).await;
@@ -226,6 +232,7 @@ impl<C: Claim> ClaimWaiter<C> {
             // The claim may have been granted before the session ended, and a barrier has then counted the party.
             return Err(self.wait_loop.session_ended_error(self.claim_watch.session));
         }
+
         let conflict = ClaimConflict {
             position: Some(wait_position.position),
             waiting: wait_position.position - 1,

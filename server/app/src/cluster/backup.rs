@@ -89,11 +89,13 @@ async fn create(
         return Err(EvictionReason::Draining.into());
     }
     app.prepare_read(caller, &Selection::Prefix(Vec::new()), freshness).await?;
+
     let backup = app.node.backup(app.config.idle_timeout.as_duration(), slot);
     let Ok(backup) = tokio::time::timeout(CHECKPOINT_TIMEOUT, backup).await else {
         let detail = "the checkpoint for the snapshot was not written within a minute: either the disk is slow, or no CPU is idle and checkpoints have the lowest priority. It is still being written; retry, or use another node";
         return Err(ApiError::new(ErrorCode::NotReady, detail));
     };
+
     backup.map_err(|error| {
         let code = match error {
             BackupError::Empty => ErrorCode::NotReady,

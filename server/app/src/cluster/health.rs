@@ -30,11 +30,13 @@ pub async fn readiness(app: &App, deadline: Instant) -> HealthChecks {
     };
     // A failed read already explains why the node has not rejoined.
     let member = app.node.why_not_rejoined().filter(|_| read.is_none());
+
     let is_enabling = app.requires_authentication() && !app.is_auth_enabled();
     let read = read.or_else(|| {
         is_enabling
             .then(|| "the new cluster has no administrator yet; see the node's log for the reason".to_owned())
     });
+
     let space = match (status.full, status.state_full) {
         (true, _) => Some("no disk space for the log".to_owned()),
         (false, true) => Some("no disk space for checkpoints".to_owned()),
@@ -43,6 +45,7 @@ pub async fn readiness(app: &App, deadline: Instant) -> HealthChecks {
             app.node.archive().is_behind().then(|| reason.to_owned())
         }
     };
+
     vec![
         ("draining", app.is_shutting_down().then(|| "shutting down".to_owned())),
         ("stopped", status.stopped.map(|reason| reason.to_string())),

@@ -90,9 +90,11 @@ pub async fn admit(
     if !is_admin {
         member.client.clear();
     }
+
     let principal = caller.principal.clone();
     let again = record_request(app, caller).await?;
     ensure_own_address(app, reached, deadline).await;
+
     let is_match = |known: &MemberStatus, id| {
         known.id == id && known.member.name == member.name && known.member.peer == member.peer
     };
@@ -110,6 +112,7 @@ pub async fn admit(
         }
         admitted => log_rejection(app, "adding a member", admitted)?,
     };
+
     poll_until(deadline, || app.node.members().iter().any(|known| known.id == id)).await;
     Ok(member_reply(app, again, id))
 }

@@ -60,11 +60,13 @@ async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Sum
         storage::largest_prefix(app, COUNT_WAIT)
     );
     auth.recheck(app)?;
+
     let filter = auth.read_filter();
     let status = app.node.status();
     let cluster_id = super::format_id(status.cluster);
     let mut summary =
         Summary::new(status.revision.0, api_time(survey.time), cluster_id, app.config.name.clone());
+
     survey.add_to(&mut summary);
     summary.history = Some(super::history(app));
     app.node.read(|store| storage::add_to(&mut summary, store, prefix, &filter));
@@ -77,6 +79,7 @@ async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Sum
     shared.tokens.add_to(&mut summary, app, &filter);
     counts.add_to(&mut summary, app, &filter);
     summary.attention.sort_by_key(rank);
+
     summary.deadlocks = shared.deadlocks.visible(&filter);
     summary.samples = Some(shared.samples.all());
     Ok(summary)
@@ -136,11 +139,13 @@ impl SummaryStream {
                 () = tokio::time::sleep_until(previous + self.interval) => {}
             }
         }
+
         // Any reports from the last interval will do, so all streams together query the members about once in it.
         let now = Instant::now();
         let not_before = now.checked_sub(self.interval).filter(|_| !is_first).unwrap_or(now);
         let mut summary = build(&self.app, &self.auth, not_before).await?;
         self.previous = Some(Instant::now());
+
         let last_sample = summary.samples.as_ref().and_then(|samples| samples.last().copied());
         if std::mem::replace(&mut self.last_sample, last_sample) == last_sample && !is_first {
             summary.samples = None;

@@ -65,10 +65,12 @@ pub fn authorize(app: &App, client: IpAddr, family: Family, name: &str) -> Resul
         let rights = is_checked.then(|| app.dns.role.rights(store, app.config.dns_role.as_deref()));
         (policy.is_auth_enabled(), rights)
     });
+
     if is_enabling && !is_enabled {
         return Err(LookupError::Loading);
     }
     let Some(rights) = rights else { return Ok(()) };
+
     let need = family.permission(name);
     let dry_run = |reason, missing| {
         app.auth.dry_run.record(&(Principal(PRINCIPAL.into()), Some(client), reason), ACTION, missing);

@@ -75,10 +75,12 @@ impl ServiceCache {
                 self.services().remove(name);
             }
         }
+
         let selector = cached.instances.simplify(selector);
         if let Some(result) = cached.results.get(&selector) {
             return result.clone();
         }
+
         let instances = cached.instances.clone();
         let owned = selector.clone();
         let result = Arc::new(compute(instances.all.len(), move || instances.select(&owned)).await);

@@ -68,6 +68,7 @@ impl Target {
             }
             _ => text,
         };
+
         let host = |text: &str| {
             Host::parse(text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text))
         };
@@ -77,6 +78,7 @@ impl Target {
             let (name, port) = authority.rsplit_once(':')?;
             (host(name)?, port.parse().ok()?)
         };
+
         // A single word is more likely the leader's ID than its address.
         text.contains(['.', ':']).then_some(Self { host, port, weight: LEADER_WEIGHT })
     }
@@ -106,6 +108,7 @@ impl FromIterator<Target> for Endpoints {
         let mut ips = BTreeSet::new();
         let mut positions = BTreeMap::new();
         let mut names = BTreeSet::new();
+
         for target in targets {
             match target.host {
                 Host::Ip(ip @ IpAddr::V4(v4)) if ips.insert(ip) => endpoints.ipv4.push(v4),
@@ -113,6 +116,7 @@ impl FromIterator<Target> for Endpoints {
                 Host::Name(ref name) if names.insert(name.clone()) => endpoints.host_names.push(name.clone()),
                 _ => {}
             }
+
             if target.port != 0 {
                 let position =
                     *positions.entry((target.host.clone(), target.port)).or_insert(endpoints.targets.len());

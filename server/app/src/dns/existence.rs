@@ -67,6 +67,7 @@ pub async fn empty_or_absent(
         Err(denied @ LookupError::Denied(_)) => denied,
         Err(other) => return Err(other),
     };
+
     let mut cached = match family {
         Family::Services => app.dns.service_parents.0.lock().await,
         Family::Elections => app.dns.election_parents.0.lock().await,
@@ -76,6 +77,7 @@ pub async fn empty_or_absent(
     if cached.is_none() {
         *cached = Some(Parents::read(app, family, rights).await);
     }
+
     if cached.as_ref().is_some_and(|parents| parents.contains(name)) {
         Ok(Arc::default())
     } else {
@@ -101,6 +103,7 @@ impl Parents {
         let mut reversed = BTreeSet::new();
         let mut after = None::<String>;
         let mut reuse = Duration::ZERO;
+
         loop {
             let mut names = family.names(app, "", after.as_deref(), SLICE);
             for name in &names {
@@ -111,6 +114,7 @@ impl Parents {
                     reversed.insert(reverse(parent));
                 }
             }
+
             if names.len() < SLICE {
                 return Self { reversed, rights, watch, reuse_until: Instant::now() + reuse };
             }

@@ -83,6 +83,7 @@ pub fn closed_error(
             ClosureRule::LockDelay => format!("lock_delay after the session of {who} expired"),
         }
     });
+
     let until = instant(until);
     let waiting = conflict.waiting;
     let advice = "wait, or reopen it with `coracle lock break` or a DELETE request for the lock";

@@ -169,6 +169,7 @@ async fn wait_until_first(app: &App, name: &[u8], place: &WaiterKey) -> Result<R
     let created = Some((0, place.created.0.cast_signed()));
     let last_two = RangeQuery { limit: Some(2), descending: true, created, ..oldest(name) };
     let mut own = app.node.watch(EtcdKeyRange::One(place.key.clone()).selection());
+
     loop {
         let (found, revision) = kv::range_local(app, &last_two).await?;
         let is_own =
@@ -179,9 +180,11 @@ async fn wait_until_first(app: &App, name: &[u8], place: &WaiterKey) -> Result<R
                 "the waiter's key was deleted, or its lease has ended",
             ));
         }
+
         let Some((before, record)) = found.items.iter().find(|item| !is_own(item)) else {
             return Ok(revision);
         };
+
         let mut watch = app.node.watch(EtcdKeyRange::One(before.clone()).selection());
         let exists = |key, created| {
             app.node.read(|store| store.get(key).is_some_and(|it| it.create_revision == created))
@@ -272,6 +275,7 @@ impl ElectionObserver {
                     }
                     read => read?,
                 };
+
                 let first = found.items.pop();
                 let is_newer = |(_, new): &(Key, Record)| {
                     let age = |record: &Record| (record.create_revision, record.mod_revision);
@@ -282,6 +286,7 @@ impl ElectionObserver {
                     return Ok((first, at.unwrap_or(newest)));
                 }
             }
+
             match self.watches.next().await? {
                 EtcdWatchUpdate::Events { events, .. } => {
                     self.pending_revisions =

@@ -72,6 +72,7 @@ async fn attempt(app: &App) -> Result<Option<EtcdDump>, ApiError> {
         Some(store.revision())
     });
     let Some(revision) = revision else { return Ok(None) };
+
     let change = last_change(app, revision).await?;
     let mut keys = Vec::with_capacity(app.node.read(Store::key_count));
     let mut others = BTreeSet::new();
@@ -81,6 +82,7 @@ async fn attempt(app: &App) -> Result<Option<EtcdDump>, ApiError> {
         keys.push((key.clone(), record.clone()));
     });
     scan.await?;
+
     let mut reader = app.node.pinned_reader(Some(revision));
     for slice in Vec::from_iter(others).chunks(BATCH_SIZE) {
         let found: Option<Vec<_>> =
@@ -89,6 +91,7 @@ async fn attempt(app: &App) -> Result<Option<EtcdDump>, ApiError> {
         ttls.extend(found);
         tokio::task::yield_now().await;
     }
+
     convert_deadlines(&mut keys, &mut ttls, calendar::local_log_time());
     Ok(Some(EtcdDump { revision, keys, change, ttls }))
 }
@@ -102,6 +105,7 @@ fn convert_deadlines(
 ) {
     let mut leases: BTreeMap<u64, SessionId> = BTreeMap::new();
     let mut id = SessionId(0);
+
     for (_, record) in keys {
         let Some(deadline) = record.deadline() else { continue };
         let seconds = deadline.since(now).0.div_ceil(1000).max(1);

@@ -30,9 +30,11 @@ pub async fn check(
             GapCheckResult::Changed => break,
         }
     }
+
     if !app.node.read(|store| check.is_possible(store) && store.compact_revision() < store.tail_start()) {
         return Ok(None);
     }
+
     // The change may be in the archive, from where a watch can still report it.
     let until = last_quiet_revision(app, selection).await?;
     let mut check = check.up_to(until);

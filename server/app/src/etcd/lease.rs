@@ -85,6 +85,7 @@ pub async fn read(
     prepare_read(app, caller, &Selection::Session(id), false).await?;
     let left = app.node.remaining_ttls(&[id], caller.deadline).await.pop().flatten();
     auth.recheck(app)?;
+
     let filter = auth.read_filter();
     let found = app.node.read(|store| {
         let keys = store.view().attached_under(id, &[ResourceType::KV.0]).take_while(|_| with_keys);
@@ -94,6 +95,7 @@ pub async fn read(
             .map(|session| (session.ttl, keys.cloned().collect()))
     });
     let Some((ttl, keys)) = found else { return Ok(None) };
+
     if left.is_none() && app.leader().is_none() {
         return Err(Unavailable::NoLeader.into());
     }

@@ -196,6 +196,7 @@ impl WatchSet {
             if self.app.is_draining() {
                 return Err(EvictionReason::Draining.into());
             }
+
             // A progress notification would make the stream look healthy.
             let postpones_progress = self.app.is_lagging() || !self.app.can_serve();
             if self.round.is_none() {
@@ -207,6 +208,7 @@ impl WatchSet {
                     self.begin_round(is_for_all).await?;
                 }
             }
+
             self.due.extend(self.woken.ids.lock().unwrap_or_else(PoisonError::into_inner).drain(..));
             let notification = if self.round.as_ref().is_some_and(|round| !round.is_waiting) {
                 self.advance_round()?
@@ -249,6 +251,7 @@ impl WatchSet {
         if !self.watchers.is_empty() {
             self.app.catch_up(revision).await?;
         }
+
         let left = if is_for_all {
             self.is_progress_requested = false;
             let have_begun = self.watchers.values().all(|watcher| watcher.has_begun(revision));
@@ -273,6 +276,7 @@ impl WatchSet {
             return Ok((is_for_all && !self.watchers.is_empty())
                 .then_some(EtcdWatchUpdate::Progress { id: None, revision }));
         };
+
         let (mut notification, position) = self.read_watch(id, Some(revision))?;
         match position {
             Position::Reached if notification.is_none() => {
@@ -291,6 +295,7 @@ impl WatchSet {
             }
             Position::Loading => round.is_waiting = true,
         }
+
         self.round = Some(round);
         Ok(notification)
     }

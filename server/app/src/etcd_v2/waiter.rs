@@ -67,6 +67,7 @@ pub async fn wait(app: &App, caller: &Caller, wait: V2WaitRequest) -> Result<V2W
     etcd::check_can_wait(app).await?;
     let slot = if is_stream { app.admit_stream() } else { app.admit_waiter() }?;
     prepare_read(app, caller, false).await?;
+
     let mut interest = V2WatchFilter { path, recursive, from: from.unwrap_or_default() };
     let replaced = app.node.watch(Selection::Key(Key::new(etcd_v2::RESOURCE_TYPE, &[])));
     let watches = interest.selections().into_iter().map(|it| app.node.watch(it)).collect();
@@ -75,6 +76,7 @@ pub async fn wait(app: &App, caller: &Caller, wait: V2WaitRequest) -> Result<V2W
         interest.from = from.unwrap_or(index + 1);
         (interest.past_events(store.view()), index, store.revision())
     });
+
     app.v2.waiters.fetch_add(1, Relaxed);
     let mut waiter = V2Waiter {
         app: app.clone(),
@@ -87,6 +89,7 @@ pub async fn wait(app: &App, caller: &Caller, wait: V2WaitRequest) -> Result<V2W
         is_behind: false,
         _slot: slot,
     };
+
     match found {
         Ok(found) => waiter.found = found.into(),
         Err(reason) => {
@@ -104,6 +107,7 @@ async fn revision_before(app: &App, from: u64) -> Option<Revision> {
         let is_reachable = store.level().archives_history() && from > store.view().epoch_start().0;
         is_reachable.then(|| (store.compact_revision().0, store.revision().0))
     })?;
+
     // The index of an empty store is 1, which has no event.
     let from = from.max(2);
     let mut before = None;
@@ -132,6 +136,7 @@ impl V2Waiter {
                 self.interest.from = event.index + 1;
                 return Some(event);
             }
+
             if self.is_behind {
                 tokio::task::yield_now().await;
             } else {
@@ -145,6 +150,7 @@ impl V2Waiter {
                     self.after = self.after.max(Revision(first.0 - 1));
                 }
             }
+
             self.is_behind = true;
             if self.scan().await.is_err() {
                 app.node.read(|store| self.read_kept_events(store)).ok()?;

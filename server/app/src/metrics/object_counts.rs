@@ -120,6 +120,7 @@ impl QueueTotals {
         self.dropped += backlog.dropped;
         self.at_max_in_flight += u64::from(backlog.throttle == Some(Throttle::MaxInFlight));
         self.at_rate += u64::from(matches!(backlog.throttle, Some(Throttle::Rate(_))));
+
         let Some(sent) = backlog.oldest else { return };
         let age = Duration::from_millis(now.0.saturating_sub(sent.0));
         let is_alive = !name.ends_with(DEAD_LETTER_SUFFIX);
@@ -132,6 +133,7 @@ impl QueueTotals {
         if is_alive && backlog.ready > 0 {
             self.oldest_of_backlog = self.oldest_of_backlog.max(age);
         }
+
         self.named.insert(QueueRank { is_alive, age, name: Reverse(name.to_owned()) }, backlog);
         if self.named.len() > named_max {
             self.named.pop_first();
@@ -166,6 +168,7 @@ impl<T: Clone + Default> CountProgress<T> {
                 }
                 names.len() > 0
             });
+
             if !more {
                 self.finished = self.in_progress.take().map(|(count, _)| count);
                 break;

@@ -74,6 +74,7 @@ impl BodyBudget {
         let mut held = self.lock();
         held.chunks_read += 1;
         let taken = held.chunks_read;
+
         let end = bytes.len();
         let same = |body: &StoredResponse| body.bytes.as_ptr() == bytes.as_ptr() && body.bytes.len() == end;
         let id = if let Some((id, body)) = held.bodies.iter_mut().find(|(_, body)| same(body)) {
@@ -88,6 +89,7 @@ impl BodyBudget {
             held.evict(self.max, Some(id));
             id
         };
+
         drop(held);
         PendingResponse { budget: self.clone(), id, at, end, is_packed: false }
     }
@@ -184,6 +186,7 @@ impl PendingResponse {
         if self.at == self.end {
             return None;
         }
+
         let piece = {
             let mut held = self.budget.lock();
             held.chunks_read += 1;
@@ -192,11 +195,13 @@ impl PendingResponse {
             body.last_read = taken;
             body.bytes.slice(self.at..self.end.min(self.at + CHUNK_BYTES))
         };
+
         if self.is_packed {
             let (json, taken) = packed::unpack_prefix(&piece);
             self.at += taken;
             return Some(Ok(json));
         }
+
         self.at += piece.len();
         // Copy, because a slice would keep the whole body alive as long as the connection holds this chunk.
         Some(Ok(Bytes::copy_from_slice(&piece)))

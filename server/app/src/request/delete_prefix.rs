@@ -19,16 +19,19 @@ impl App {
         deleted_batch: fn(&V::Outcome) -> Option<&DeletedBatch>,
     ) -> Result<AppReply<u64>, ApiError> {
         self.require_rule(FeatureLevel::delete_by_prefix, caller.deadline).await?;
+
         let mut deleted = 0;
         let mut part = 0;
         let mut after = None;
         let mut replayed = false;
+
         loop {
             let names = NamePrefix { prefix: prefix.into(), after };
             let done =
                 self.run_recipe(caller.part(part).with_deadline(self.deadline()), operation(names)).await?;
             let batch =
                 deleted_batch(&done.outcome).ok_or_else(|| ApiError::unexpected_outcome(&done.outcome))?;
+
             deleted += batch.count;
             replayed |= done.replayed;
             if batch.last.is_none() {

@@ -54,6 +54,7 @@ impl App {
                 was_undone: false,
             })
         }));
+
         let mut delivery =
             task.await.map_err(|_| ApiError::from(Unavailable::ShuttingDown).with_unknown_effect())??;
         if delivery.done.replayed && !InjectedBug::GivenBackDespiteRetry.is_on() {

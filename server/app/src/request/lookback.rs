@@ -69,6 +69,7 @@ impl App {
             if newest <= floor {
                 return (None, floor, newest);
             }
+
             let found = store
                 .key_history(key)
                 .take_while(|(revision, ..)| *revision > floor)
@@ -79,12 +80,14 @@ impl App {
         if found.is_some() {
             return Ok(found);
         }
+
         while newest > floor {
             let selections = [Selection::Key(key.clone())];
             let slice = match Box::pin(self.node.changes_up_to(newest, &selections, 1)).await {
                 Err(HistoryError::Compacted(_) | HistoryError::BeforeRestore(_)) => break,
                 slice => slice?,
             };
+
             let newer = slice.changes.iter().filter(|change| change.revision > floor);
             let found =
                 newer.filter_map(|change| PastEvent::of(change, key)).find(|it| is_wanted(it.event()));

@@ -199,6 +199,7 @@ pub async fn read_one<T: Send + 'static>(
         }
     };
     let (read_fn, revision) = reader.read(read_fn).await?;
+
     let (snapshot, is_large) = match read_fn {
         ObjectRead::Small(snapshot) => (snapshot, false),
         ObjectRead::Large(excerpt) => {
@@ -266,6 +267,7 @@ impl<N, S> ObjectLister<N, S> {
             let mut names = (self.names)(view, after, limit + 1).into_iter();
             // Names that are not read are listed again, so a slow listing must not use up the batch's time.
             let time_limit = BATCH_TIME.max(3 * begun.elapsed());
+
             for name in names.by_ref().take(limit) {
                 match ObjectRead::at(view, self.scanned_recipe, &name, |view| (self.read)(view, &name)) {
                     ObjectRead::Small(snapshot) => items.push((name, snapshot)),
@@ -275,11 +277,13 @@ impl<N, S> ObjectLister<N, S> {
                     break;
                 }
             }
+
             let more = names.len() > 0;
             let revision = view.revision();
             let is_large = crowd.is_some();
             (ObjectBatch { items, more, revision, is_large }, crowd)
         };
+
         let (mut slice, crowd) = reader.read(read_fn).await?;
         if let Some((name, excerpt)) = crowd {
             let snapshot = fill_excerpt(reader, excerpt).await?.read(|view| (self.read)(view, &name));

@@ -91,6 +91,7 @@ impl App {
         if let Some(revision) = freshness.min_revision {
             self.wait_for_revision(revision, deadline).await?;
         }
+
         let too_old = |max: Span| self.node.staleness() > max.as_duration();
         if !freshness.stale {
             self.read_barrier(deadline).await?;
@@ -139,11 +140,13 @@ impl App {
         let watch = self.node.watch(selection.clone());
         self.prepare_read(caller, &selection, freshness).await?;
         let after = poll.after.unwrap_or_else(|| self.revision());
+
         if self.is_beyond_cluster(caller, after.0, |store| store.revision().0 + MAX_REVISIONS_AHEAD).await?
             || has_changed_since(&self.node, &selection, after).await
         {
             return Ok(None);
         }
+
         let is_of_session = matches!(selection, Selection::Session(_));
         let slot = if is_of_session { self.admit_session_poll() } else { self.admit_waiter() }?;
         let end = Instant::now() + jittered(poll.wait.as_duration());
@@ -239,6 +242,7 @@ impl PendingLongPoll {
     pub async fn wait(self) -> Result<(bool, Revision), ApiError> {
         let Self { app, mut watch, selection, after, end, tolerates_partition: survives_partition, slot } =
             self;
+
         let changed = loop {
             match app.wait_for_wakeup(watch.changed(), Some(end)).await {
                 WakeReason::Changed(revision) if revision > after => break true,
@@ -259,9 +263,11 @@ impl PendingLongPoll {
             }
         };
         drop(slot);
+
         if changed {
             return Ok((true, app.revision()));
         }
+
         let (quiet, revision) = Box::pin(unchanged_up_to(&app.node, &mut watch, app.deadline())).await?;
         // If the cluster never reached the client's revision, the client's data differs from this state.
         let never_came = after > revision
@@ -346,11 +352,13 @@ fn scan_for_change(store: &Store, selection: &Selection, after: Revision) -> Cha
             has_changed: record.mod_revision > after || store.kept_before(after).is_some(),
         };
     }
+
     let changes = match store.changes_after(after) {
         Ok(changes) => changes,
         Err(HistoryError::Archived) => return ChangeScan::Archived,
         Err(_) => return ChangeScan::Done { has_changed: true },
     };
+
     let mut seen = 0;
     for change in changes {
         if change.events.iter().any(|event| selection.matches(event)) {

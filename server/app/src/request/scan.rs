@@ -92,17 +92,20 @@ impl ObjectScan<'_> {
         let mut slices = 0;
         let rules = if self.filter.attention { Some(Rules::current(app, self.family).await) } else { None };
         let mut reader = app.node.pinned_reader(self.at);
+
         loop {
             let mut slice =
                 reader.read(|view| self.read_slice(view, rules.as_ref(), after.as_deref())).await?;
             slice.judge_sessions(app).await;
             found.revision = slice.revision;
             slices = slices + 1;
+
             for Examined { name, verdict } in slice.objects {
                 let is_spent = found.scanned == MAX_SCANNED || (slices > MAX_SLICES && found.scanned > 0);
                 if is_spent || found.names.len() == self.limit {
                     return Ok(found);
                 }
+
                 found.scanned += 1;
                 found.total += u64::from(!matches!(verdict, Verdict::Excluded));
                 let Assessment { problems, is_notable } = match verdict {
@@ -118,6 +121,7 @@ impl ObjectScan<'_> {
                     }
                     Verdict::Excluded | Verdict::Session(_) => Assessment::default(),
                 };
+
                 if is_notable || !problems.is_empty() {
                     found.names.push(name.clone());
                 }
@@ -126,6 +130,7 @@ impl ObjectScan<'_> {
                 }
                 found.resume_after = Some(name);
             }
+
             if slice.resume_after.is_none() {
                 return Ok(ScanResult { resume_after: None, ..found });
             }
@@ -171,6 +176,7 @@ pub async fn count_family(app: &App, family: &str) -> Result<FamilyCount, Histor
     let mut attention = 0;
     let mut after = None::<String>;
     let mut at = None;
+
     loop {
         let prefix = "";
         let filter = &filter;
@@ -178,10 +184,12 @@ pub async fn count_family(app: &App, family: &str) -> Result<FamilyCount, Histor
         let scan =
             ObjectScan { family, prefix, filter, read_filter: None, after: after.as_deref(), at, limit };
         let found = scan.run(app).await?;
+
         count.total += found.total;
         count.topic_batches += found.topic_batches;
         attention += found.names.len() as u64;
         count.problems.merge(found.problems);
+
         after = found.resume_after;
         at = Some(found.revision);
         if after.is_none() {

@@ -156,6 +156,7 @@ async fn run_undo(app: App, caller: Caller, undo: Undo, grace: Duration) {
         }
         tokio::time::sleep(grace).await;
     }
+
     // Each attempt of a request is abandoned separately, so the idempotency key only records that one was.
     let word = (matches!(undo, Undo::Abandon(..)) && caller.idempotency.is_some()).then_some(Action::Noop);
     for action in word.into_iter().chain(undo.actions()) {
@@ -164,6 +165,7 @@ async fn run_undo(app: App, caller: Caller, undo: Undo, grace: Duration) {
         // users.
         let has_users = app.node.read(|store| !store.policy().is_empty());
         let action = if has_users { Action::Cleanup(Box::new(action)) } else { action };
+
         while app.propose(caller.clone().with_deadline(app.deadline()), action.clone()).await.is_err() {
             if begun.elapsed() >= RETRY_TIMEOUT {
                 return tracing::warn!(

@@ -40,6 +40,7 @@ impl App {
             let left = Span::from_millis_saturating(applied).as_duration().saturating_sub(received.elapsed());
             return Ok(done.outcome.iter().map(|is_current| is_current.then(|| left.into())).collect());
         }
+
         // A replayed reply has the revision of the first request.
         let caught_up = if done.replayed {
             self.read_barrier(self.deadline()).await
@@ -47,6 +48,7 @@ impl App {
             self.catch_up(done.revision).await
         };
         caught_up.map_err(ApiError::with_unknown_effect)?;
+
         Ok(self.node.read(|store| {
             let left = |index| match read(store.view(), index) {
                 Visibility::Ended => Some(Span::ZERO),

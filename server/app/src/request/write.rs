@@ -101,11 +101,13 @@ impl App {
         if let Some(dry_run) = dry_run {
             dry_run.check_command(self, &command);
         }
+
         let mut is_legacy = legacy.is_some() && !self.tracks_claims();
         loop {
             if is_legacy && let Some((key, legacy)) = command.idempotency.as_mut().zip(legacy.take()) {
                 key.fingerprint = legacy;
             }
+
             let mut reply = match self.node.propose(&command, deadline).await {
                 Err(Unavailable::Overloaded) if Box::pin(backoff.pause(deadline)).await => continue,
                 decided => {
@@ -114,6 +116,7 @@ impl App {
                 }
             };
             self.auth.count_reply(&reply);
+
             // The first request with this key may have been applied before the feature level increased.
             is_legacy = legacy.is_some() && matches!(reply.result, Err(Rejection::IdempotencyKeyReused));
             if !is_legacy {

@@ -124,11 +124,13 @@ pub async fn wait(
 ) -> Result<Deferred<(bool, Revision)>, ApiError> {
     app.read_barrier(caller.deadline).await?;
     let begin = after.unwrap_or_else(|| app.revision());
+
     let app = app.clone();
     let gate = barrier::gate_key(name);
     let name = name.to_owned();
     let selection = Selection::Key(gate);
     let watched = (app.clone(), name.clone());
+
     let read_fn = move || {
         let (app, name) = watched.clone();
         async move {
@@ -143,11 +145,13 @@ pub async fn wait(
             (opening.map(|it| it.map(drop)).transpose(), revision)
         }
     };
+
     let found = app.wait_until_async(selection, caller.received + wait.as_duration(), read_fn).await;
     found.and_then(move |(opened, revision)| {
         if opened.transpose()?.is_some() {
             return Ok((true, revision));
         }
+
         let error = match app.node.read(|store| barrier::read(store.view(), &name)) {
             None => not_found(&name),
             Some(it) if it.config.kind != Kind::Gate => {

@@ -104,6 +104,7 @@ pub async fn wait(
     slots: Option<u64>,
 ) -> Result<Deferred<(Option<ObjectAtRevision<GroupSnapshot>>, Revision)>, ApiError> {
     app.read_barrier(caller.deadline).await?;
+
     let selection = group::membership_selection(name);
     let end = caller.received + wait.as_duration();
     let app = app.clone();
@@ -116,6 +117,7 @@ pub async fn wait(
             async move { read_if_at_least(&app, &name, min, slots).await }
         }
     };
+
     let found = app.wait_until_async(selection, end, read_fn).await;
     found.and_then(|(group, revision)| Ok((group.transpose()?, revision)))
 }
@@ -160,10 +162,12 @@ pub async fn member(
     };
     let ObjectAtRevision { value: (member, ids), revision, .. } =
         objects::read_one(&app.node, slots.map(|_| group::NAME), name, read).await?;
+
     let Some((session, payload)) = member else {
         let error = ApiError::new(ErrorCode::MemberNotFound, format!("no such member group={name} id={id}"));
         return Err(error.with("group", name).with("id", id).at_revision(revision));
     };
+
     let mut member = GroupMemberInfo { id: id.to_owned(), session, data: payload, slots: None };
     if let Some(slots) = slots
         && let Some(ids) = ids
@@ -194,11 +198,13 @@ pub async fn join(
     } else {
         None
     };
+
     let (done, undo_guard) =
         app.claim_immediately(caller.clone(), resource, Operation::Join(join.clone())).await?;
     let Outcome::Joined { group, session, is_new } = done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
+
     if done.replayed {
         if matches!(join.attach, Attach::Private(_)) && app.has_expired(session).await? {
             return Box::pin(self::join(app, caller.part(1), join)).await;

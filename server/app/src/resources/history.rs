@@ -83,6 +83,7 @@ pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> Res
         (None, Some(until)) => EventPosition::after_all(revision_until(app, until).await?.min(revision)),
         (None, None) => EventPosition::after_all(revision),
     };
+
     let mut page = HistoryPage { revision, next: Some(before), ..HistoryPage::default() };
     match fill(app, principal, query, before, &mut page).await {
         // The request for the next page gets the error, and may be retried on another node.
@@ -96,6 +97,7 @@ pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> Res
         }
         done => done?,
     }
+
     page.compact_revision = app.node.read(Store::compact_revision);
     page.since = app.node.oldest_time();
     Ok(page)
@@ -129,6 +131,7 @@ async fn fill(
     let mut examined = 0;
     let mut bytes = 0;
     let mut read_bytes = 0;
+
     while let Some(EventPosition { revision: newest, .. }) = page.next
         && examined < MAX_EXAMINED
         && page.scanned < MAX_SCANNED
@@ -139,6 +142,7 @@ async fn fill(
         let reads_all = query.filter.name_sets().all(|names| permissions.allows_names(|| Some(names)));
         let wanted = if reads_all { &selections[..] } else { &[Selection::All] };
         let slice = app.node.changes_up_to(newest, wanted, READ_BYTES).await;
+
         let (oldest, tail_start, permissions) = app
             .node
             .read(|store| (store.compact_revision(), store.tail_start(), ReadFilter::of(store, principal)));
@@ -146,11 +150,13 @@ async fn fill(
             page.next = None;
             break;
         }
+
         let slice = slice?;
         page.scanned += slice.events;
         examined += slice.changes.iter().map(|it| it.events.len()).sum::<usize>();
         read_bytes +=
             slice.changes.iter().filter(|it| it.revision <= tail_start).map(|it| it.bytes()).sum::<usize>();
+
         let events =
             slice.changes.iter().flat_map(|it| (0..it.events.len()).rev().map(move |index| (it, index)));
         for (count, (change, index)) in (1..).zip(events) {
@@ -172,6 +178,7 @@ async fn fill(
                 tokio::task::yield_now().await;
             }
         }
+
         page.next = slice.older.map(EventPosition::after_all);
         tokio::task::yield_now().await;
     }

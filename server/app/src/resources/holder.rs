@@ -42,17 +42,20 @@ pub async fn renew(app: &App, caller: &Caller, hold: &HoldRef) -> Result<AppRepl
     let (current, is_alive, revision) = app
         .node
         .read(|store| (hold.current_token(store), store.session(session).is_some(), store.revision()));
+
     if is_alive && caller.claim != ClaimId::UNNAMED && app.tracks_claims() {
         let resource = hold.claimed_resource();
         if !app.node.read(|store| store.requesters(&resource).iter().any(|it| it.claim == caller.claim)) {
             return Err(claim_ended().at_revision(revision));
         }
     }
+
     let token = match current {
         Some(token) if hold.token.is_none_or(|expected| expected == token) => token,
         _ if !is_alive => return Err(app.session_gone_error(session)),
         _ => return Err(hold.not_holder_error().at_revision(revision)),
     };
+
     let valid_for = app.node.renew(session, caller.deadline).await?;
     app.renewals.record(session, caller.received, valid_for);
     Ok(AppReply { revision, replayed: false, outcome: RenewedHold { token, valid_for: valid_for.into() } })
@@ -101,6 +104,7 @@ pub async fn transfer(
             })
         }
     }?;
+
     let valid_for = app.remaining_ttl(to).await;
     Ok(done.map(|token| RenewedHold { token, valid_for }))
 }

@@ -121,6 +121,7 @@ pub async fn wait(
 ) -> Result<Deferred<(LatchSnapshot, Revision)>, ApiError> {
     app.read_barrier(caller.deadline).await?;
     let begin = app.revision();
+
     let app = app.clone();
     let name = name.to_owned();
     let watched = (app.clone(), name.clone());
@@ -131,10 +132,12 @@ pub async fn wait(
     let found = app
         .wait_until_async(latch::open_selection(&name), caller.received + wait.as_duration(), read_fn)
         .await;
+
     found.and_then(move |(opened, revision)| {
         if let Some(latch) = opened.transpose()? {
             return Ok((LatchSnapshot { latch, missing: Vec::new(), ttl: None }, revision));
         }
+
         let (now, revision) =
             app.node.read(|store| ((LATCHES.read)(store.view(), &name, MAX_MISSING), store.revision()));
         match now {

@@ -128,6 +128,7 @@ pub async fn renew(
 ) -> Result<AppReply<QueueSettled>, ApiError> {
     let received = caller.received;
     let mut done = settle(app, caller, Operation::Renew(receipts.clone(), visibility)).await?;
+
     let read = |view: View<'_>, index: usize| {
         let name = &receipts.queue;
         let receipt = receipts.receipts[index];
@@ -137,6 +138,7 @@ pub async fn renew(
             Visibility::Ended
         }
     };
+
     // Without `visibility`, the queue's default applies only to deliveries that already have a timeout.
     let current =
         AppReply { revision: done.revision, replayed: done.replayed, outcome: &*done.outcome.current };

@@ -40,14 +40,17 @@ pub async fn take(app: &App, caller: Caller, take: Take) -> Result<Deferred<AppR
     app.require_rule(FeatureLevel::rate_limits, caller.deadline).await?;
     // Admitting the waiter afterwards could waste the tokens.
     let slot = (take.wait.0 > 0).then(|| app.admit_waiter()).transpose()?;
+
     let done = app.run_recipe(caller, Operation::Take(take)).await?.and_then(|outcome| match outcome {
         Outcome::Taken(taken) => Ok(taken),
         Outcome::Reset(_) => Err(ApiError::unexpected_outcome(&outcome)),
     })?;
+
     let Taken { allowed, available_at, delay, .. } = done.outcome;
     if !allowed || delay.0 == 0 {
         return Ok(Deferred::Ready(done));
     }
+
     // The log time of a node that is catching up can be far behind.
     let left = available_at.since(app.node.log_time()).min(delay);
     let app = app.clone();

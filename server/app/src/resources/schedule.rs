@@ -45,6 +45,7 @@ pub async fn put(
     if definition.has_run_settings() {
         app.require_rule(FeatureLevel::tracks_run_attempts, caller.deadline).await?;
     }
+
     let times = timetable.first_times(current_time(app, &caller).await?, definition.grace);
     // The gaps among the next times vary, and a request that was accepted once must stay repeatable.
     let is_checked = |stored: Schedule| {
@@ -53,6 +54,7 @@ pub async fn put(
     if !read(app, name).is_ok_and(is_checked) {
         check_jitter(definition.jitter, &times)?;
     }
+
     let done = app.run_recipe(caller, Operation::Put { name: name.into(), definition, times }).await?;
     let is_new = done.outcome == Outcome::Put(true);
     Ok(read_after(app, done, name).await?.map(|schedule| ScheduleSaved { schedule, is_new }))

@@ -100,6 +100,7 @@ pub async fn register(
     {
         register.note = None;
     }
+
     let received = caller.received;
     let named = InstanceRef { generation: None, ..register.named.clone() };
     let resource = |session| service::claimed_resource(&named.service, &named.id, session);
@@ -112,12 +113,14 @@ pub async fn register(
     let AppReply { revision, replayed, outcome: Outcome::Registered(instance, is_new) } = done else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
+
     if replayed && let Some(session) = instance.session() {
         if matches!(register.attach, Attach::Private(_)) && app.has_expired(session).await? {
             return Box::pin(self::register(app, caller.part(1), register)).await;
         }
         app.ensure_still_held(session, &resource(session)).await?;
     }
+
     // This registration opened the session, unless it kept an existing one or is a replay.
     if let Liveness::Ttl(session, ttl) = instance.liveness
         && instance.generation == revision
@@ -125,6 +128,7 @@ pub async fn register(
     {
         app.renewals.record(session, received, Span::from_millis_saturating(ttl.0).as_duration());
     }
+
     let valid_for = match instance.session() {
         Some(session) => Some(app.remaining_ttl(session).await),
         None => None,

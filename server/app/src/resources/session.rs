@@ -86,12 +86,14 @@ pub async fn open(
                 other => Err(ApiError::unexpected_outcome(&other)),
             }
         })?;
+
     if done.replayed {
         if app.has_expired(done.outcome).await? {
             return Box::pin(self::open(app, caller.part(1), open)).await;
         }
         app.ensure_still_held(done.outcome, &ClaimedResource::session(done.outcome)).await?;
     }
+
     let valid_for = app.initial_ttl(Some(drawn), done.outcome, received).await;
     Ok(done.map(|id| (id, valid_for)))
 }
@@ -111,6 +113,7 @@ pub async fn renew(
     let received = caller.received;
     let deadline = caller.deadline;
     let who = caller.principal.clone();
+
     // A plain renewal is idempotent and bypasses the log. Guards must be checked in the log before the renewal.
     let guarded = !caller.guards.is_empty();
     let has_update = update.progress.is_some() || update.meta.is_some();
@@ -118,6 +121,7 @@ pub async fn renew(
     if guarded && let Some((caller, update)) = update.take() {
         app.write(caller, update).await?;
     }
+
     // Without guards, renew first, because the update may fail if the log is full or slow. The reported holds must be
     // current even on a lagging node, so it catches up. A leader that renews has already caught up.
     let leads = || app.node.leader() == Some(app.node.id());
@@ -128,6 +132,7 @@ pub async fn renew(
         // Leadership changed, so another node handled the renewal.
         caught_up = app.read_barrier(deadline).await;
     }
+
     let valid_for = match renewal {
         Ok(valid_for) => valid_for,
         Err(RenewError::Expired) => {
@@ -138,10 +143,12 @@ pub async fn renew(
         Err(error) => return Err(error.into()),
     };
     caught_up?;
+
     if let Some((caller, update)) = update {
         let AppReply { revision, .. } = app.write(caller, update).await?;
         app.node.wait_revision(revision, deadline).await?;
     }
+
     app.renewals.record(id, received, valid_for);
     Ok(app.node.read(|store| RenewedSession {
         valid_for,
@@ -172,6 +179,7 @@ pub async fn hold(
         error @ RenewError::Unavailable(_) => error.into(),
     })?;
     app.renewals.record(id, caller.received, valid_for);
+
     let now = app.revision();
     let revision = after.map_or(now, |after| after.min(now));
     let ttl = known.map_or(TTL_DEFAULT, Span::from_millis_saturating);
@@ -198,11 +206,13 @@ pub async fn close(
         }
         done => done?,
     };
+
     app.renewals.forget(id);
     let revision = done.revision;
     // The names are in the entry's events, which this node may not have applied yet.
     let known = app.node.wait_revision(revision, deadline).await.is_ok();
     let change = if known { app.change_at(revision).await } else { None };
+
     done.and_then(|outcome| {
         let Outcome::Closed(keys) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
         Ok(match change {

@@ -109,6 +109,7 @@ pub async fn delete(app: &App, caller: &Caller, name: &str) -> Result<AppReply<T
         let Outcome::Deleted { messages, subscriptions, more } = done.outcome else {
             return Err(ApiError::unexpected_outcome(&done.outcome));
         };
+
         deleted.replayed |= done.replayed && part == 0;
         deleted.revision = done.revision;
         deleted.outcome.messages += messages;

@@ -63,6 +63,7 @@ pub async fn purge(app: &App, caller: Caller, scope: Scope) -> Result<AppReply<u
     let mut part = 0;
     let mut replayed = false;
     let mut from = None;
+
     loop {
         let caller = caller.part(part).with_deadline(app.deadline());
         let done = run(app, caller, VersionCommand::Purge { scope: scope.clone(), from }).await;
@@ -70,6 +71,7 @@ pub async fn purge(app: &App, caller: Caller, scope: Scope) -> Result<AppReply<u
         let VersionOutcome::Purged(removed, next) = done.outcome else {
             return Err(ApiError::unexpected_outcome(&done.outcome));
         };
+
         count = count + removed;
         part = part + 1;
         replayed = replayed | done.replayed;

@@ -100,17 +100,20 @@ impl App {
         request: ChangesRequest,
     ) -> Result<(Revision, ChangesStream), ApiError> {
         let slot = self.admit_stream()?;
+
         // A session also changes with each key that is attached to it, whatever its resource type.
         let has_sessions = request.filter.includes(ResourceType::SESSION);
         let selection = if has_sessions { Selection::All } else { request.filter.selection() };
         let watch = self.node.watch(selection.clone());
         self.prepare_read(caller, &selection, request.freshness).await?;
+
         let position = request.after.unwrap_or_default().0;
         let is_foreign = self.is_beyond_cluster(caller, position, |store| store.revision().0).await?;
         let selections = if has_sessions { vec![selection] } else { request.filter.selections() };
         if let Some(after) = request.after {
             check_readable(self, &selections, after).await?;
         }
+
         let revision = self.revision();
         let stream = ChangesStream {
             app: self.clone(),
@@ -164,6 +167,7 @@ impl ChangesStream {
                     continue;
                 }
             }
+
             if self.is_caught_up {
                 self.skip_unchanged().await;
             }
@@ -173,6 +177,7 @@ impl ChangesStream {
                 Err(HistoryError::Missing) => return Err(EvictionReason::HistoryMissing),
                 Err(_) => return Ok(self.skip_gap()),
             };
+
             if !digest.is_empty() {
                 self.paused_until = Instant::now() + self.request.interval;
                 return Ok(ChangesFrame::Changed(self.after, digest.into_names()));
@@ -186,11 +191,13 @@ impl ChangesStream {
                     return Ok(ChangesFrame::Progress(self.after));
                 }
             }
+
             let woken = self.app.wait_for_wakeup(self.watch.changed(), Some(heartbeat_due)).await;
             if let Some(first) = self.unless_evicted(woken, heartbeat_due).await? {
                 self.skip_before(first);
                 continue;
             }
+
             match self.skip_unchanged().await {
                 Some(true) if !self.app.is_lagging() => return Ok(ChangesFrame::Progress(self.after)),
                 Some(false) => {}
@@ -245,12 +252,14 @@ impl ChangesStream {
         let mut after = self.after;
         let newest = self.app.revision();
         self.is_caught_up = false;
+
         while after < newest && (after == self.after || Instant::now() < end) {
             let changes;
             (changes, after) = match self.next_changes(after, newest).await {
                 Err(HistoryError::Missing) if after > self.after => break,
                 found => found?,
             };
+
             let permissions = self.app.node.read(|store| ReadFilter::of(store, &self.principal));
             for (count, event) in (1..).zip(changes.iter().flat_map(|change| &change.events)) {
                 digest.add(event, &self.request.filter, &permissions);
@@ -260,6 +269,7 @@ impl ChangesStream {
             }
             digest.add_affected_sessions(&self.app, &self.request.filter, &permissions).await;
         }
+
         self.after = after;
         self.is_caught_up = after >= newest;
         Ok(digest)

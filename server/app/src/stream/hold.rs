@@ -200,6 +200,7 @@ impl<H: HoldTarget> HoldStream<H> {
         let keeping = Box::pin(SessionKeeper::register(app, &caller, session, how.expire_at_once))
             .await
             .map_err(ApiError::with_unknown_effect)?;
+
         let mut renewal = SessionRenewer::new(session, ttl, received).resumed_if(replayed);
         if replayed {
             // If the session has ended, the first update reports that.
@@ -207,6 +208,7 @@ impl<H: HoldTarget> HoldStream<H> {
         } else {
             app.renewals.record(session, received, ttl);
         }
+
         let holding = HoldState {
             app: app.clone(),
             session,
@@ -253,10 +255,12 @@ impl<H: HoldTarget> HoldStream<H> {
             if self.holding.ended {
                 return None;
             }
+
             if !std::mem::replace(&mut self.begun, true) {
                 self.update().await;
                 continue;
             }
+
             let HoldState { app, renewal, until, granted, .. } = &self.holding;
             let end = until.filter(|_| !granted);
             let next = self.heartbeat.next_renewal(renewal.next);
@@ -308,6 +312,7 @@ impl<H: HoldTarget> HoldStream<H> {
             }
             return;
         }
+
         match self.holding.renewal.renew(&self.holding.app).await {
             RenewalAttempt::RetryLater if !self.holding.app.can_serve() && !self.can_stay_cut_off() => {
                 self.bye(EvictionReason::CutOff);

@@ -140,10 +140,12 @@ impl<S: WatchSource> WatchStream<S> {
     pub async fn next(&mut self, mut quiet: Instant) -> Option<WatchFrame<S::Items, S::Changes>> {
         // Otherwise a fast client would occupy this thread for as long as there is data.
         tokio::task::yield_now().await;
+
         if let WatchStage::New(revision) = self.stage {
             self.stage = WatchStage::Live;
             return Some(WatchFrame::Synced { revision, after: self.source.resume_position() });
         }
+
         while self.stage != WatchStage::Ended {
             let read_up_to = match self.source.read_next(&self.app, self.stage == WatchStage::Live).await {
                 SourceStep::Frame(frame) => return Some(frame),
@@ -165,6 +167,7 @@ impl<S: WatchSource> WatchStream<S> {
                 }
                 SourceStep::Missing => return Some(self.bye(EvictionReason::HistoryMissing)),
             };
+
             self.tolerates_partition &= self.app.is_cut_off();
             match self.app.wait_for_wakeup(self.watch.changed(), Some(quiet)).await {
                 WakeReason::Changed(first) => self.skip_before(first, read_up_to),

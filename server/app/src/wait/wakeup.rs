@@ -46,6 +46,7 @@ impl App {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             biased;
             () = self.drained() => WakeReason::Evicted(EvictionReason::Draining),

@@ -74,11 +74,13 @@ impl Survey {
             Some(MemberHealth::Reported(report)) => report.lags.iter().copied().collect(),
             _ => BTreeMap::new(),
         };
+
         let assess =
             |member: &MemberStatus| assess(member, health.get(&member.id), lags.get(&member.id).copied());
         let mut members: Vec<_> = members.iter().map(assess).collect();
         exclude_disconnected(&mut members);
         let fault_tolerance = if leader.is_some() { fault_tolerance(&members) } else { 0 };
+
         let mut attention = Vec::new();
         if leader.is_none() {
             attention.push(attention::no_leader(why_no_leader));
@@ -96,6 +98,7 @@ impl Survey {
             attention.extend(clock.map(|(_, ahead)| attention::clock(&member.summary.name, *ahead)));
             attention.extend(attention::certificate(&member.summary, time));
         }
+
         let reports = members.iter().filter_map(|it| Some((it.summary.name.as_str(), it.report?)));
         attention.extend(rejections::items(reports));
         Self { time, members: members.into_iter().map(|it| it.summary).collect(), fault_tolerance, attention }
@@ -119,6 +122,7 @@ fn assess<'a>(member: &MemberStatus, health: Option<&'a MemberHealth>, lag: Opti
     let mut summary = MemberSummary::new(member.id.to_string(), name, role, client_url);
     summary.leader = member.leader;
     summary.lag = lag;
+
     let mut report = None;
     (summary.state, summary.problem) = match health {
         None => (MemberState::Unknown, Some("has just been added".to_owned())),
@@ -141,6 +145,7 @@ fn assess<'a>(member: &MemberStatus, health: Option<&'a MemberHealth>, lag: Opti
             (MemberState::Up, reported.problem.clone().or_else(behind))
         }
     };
+
     Assessed { id: member.id, summary, report }
 }
 

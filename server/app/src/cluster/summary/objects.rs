@@ -23,6 +23,7 @@ pub(super) fn visible(
         item.name.as_ref().is_some_and(|name| app.node.read(|store| may_read(store, filter, family, name)))
     };
     let mut items: Vec<_> = problems.worst().iter().filter(is_visible).take(NAMED).cloned().collect();
+
     let others = problems.total().saturating_sub(items.len() as u64);
     if others > 0 {
         let others = quantity(others, if items.is_empty() { "problem" } else { "more problem" });
@@ -32,6 +33,7 @@ pub(super) fn visible(
         } else {
             format!("Ask someone who may read all {family}.")
         };
+
         let mut item = Kind::Objects.item(format!("The {family} have {others}. {remedy}"));
         let critical: u64 =
             problems.by_kind().filter(|(kind, _)| is_critical(kind)).map(|(_, count)| count).sum();
@@ -41,6 +43,7 @@ pub(super) fn visible(
         item.family = Some(family.to_owned());
         items.push(item);
     }
+
     items
 }
 

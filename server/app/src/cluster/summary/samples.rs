@@ -49,12 +49,14 @@ pub async fn record_periodically(app: App, responses: impl Fn() -> ResponseTotal
     let wal = app.node.metrics().wal;
     let read_counters = || (Instant::now(), wal.entries(), responses());
     let mut previous = read_counters();
+
     let mut ticks = interval_at(Instant::now() + FIRST_AFTER, INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let (began, entries_before, responses_before) = std::mem::replace(&mut previous, read_counters());
         let (now, entries, responses) = previous;
+
         let mut sample = ActivitySample::new(super::now());
         sample.writes = rate(entries - entries_before, now - began);
         sample.requests = rate(responses.all - responses_before.all, now - began);

@@ -29,6 +29,7 @@ pub(super) fn add_to(summary: &mut Summary, store: &Store, prefix: Option<Prefix
     let quota = store.settings().quota_bytes;
     summary.storage.used_bytes = store.live_bytes();
     summary.storage.quota_bytes = quota;
+
     let Some((severity, problem)) = problem(store) else { return };
     let is_visible = |it: &PrefixUsage| {
         filter.allows_names(|| Some(NameSet::Prefix(Key::new(ResourceType::KV, &it.prefix))))
@@ -42,6 +43,7 @@ pub(super) fn add_to(summary: &mut Summary, store: &Store, prefix: Option<Prefix
         (None, Some((ResourceType::KV, bytes))) => Some(("Keys".to_owned(), bytes)),
         (None, Some((other, bytes))) => Some((format!("The {}", resource_type_name(other)), bytes)),
     };
+
     let cause = largest.map(|(what, bytes)| format!(" {what} take {}% of the quota.", percent(bytes, quota)));
     let message = format!("{problem}{} {ADVICE}", cause.unwrap_or_default());
     summary.attention.push(AttentionItem::new("quota", severity, message));

@@ -33,9 +33,11 @@ impl SharedExpiries {
         if !filter.allows_names(|| Some(Privilege::ReadAccess.permission().names)) {
             return;
         }
+
         let expiries = self.current(app);
         summary.token_expiry =
             expiries.earliest.as_ref().map(|(end, name)| TokenExpiry::new(name.clone(), instant(*end)));
+
         let warning = |message| AttentionItem::new("token", Severity::Warning, message);
         for (end, name) in expiries.soon.iter().take(NAMED) {
             let message = format!(

@@ -39,6 +39,7 @@ pub async fn transact(
             let mut resolver = Resolver { app, deadline: caller.deadline, budget: TXN_RESPONSE_BYTES };
             *resolved = resolver.resolve(steps).await?;
         }
+
         match propose_transaction(app, caller.clone(), proposed.clone()).await {
             Ok((mut done, revision)) => {
                 fill(&mut done, branches);

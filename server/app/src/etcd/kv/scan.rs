@@ -93,6 +93,7 @@ async fn visit(
         let newest = store.revision();
         scan_memory(store, keys, at.unwrap_or(newest), visitor).map(|scanned| (newest, scanned))
     })?;
+
     let at = at.unwrap_or(newest);
     let mut rest = None;
     loop {
@@ -136,6 +137,7 @@ async fn scan_archive(
     let mut reader = app.node.pinned_reader(Some(at)).expecting(visitor.wanted());
     let first = keys.first().clone();
     let mut visited = 0;
+
     loop {
         let wanted = visitor.wanted();
         if wanted == 0
@@ -149,6 +151,7 @@ async fn scan_archive(
             visitor.skip(keys);
             return Ok(());
         }
+
         let read = reader.read(|view| copy_batch(view, &keys, wanted.min(BATCH_SIZE))).await;
         app.node.read(|store| check_revision(store, at))?;
         let (batch, rest) = read?;
@@ -156,6 +159,7 @@ async fn scan_archive(
         for (key, record) in batch {
             visitor.visit(&key, &record);
         }
+
         let Some(rest) = rest else { return Ok(()) };
         keys = rest;
         tokio::task::yield_now().await;

@@ -83,6 +83,7 @@ async fn load(
     } else {
         app.node.changes_after(after, upto, selections, max_bytes).await
     };
+
     match read {
         Err(HistoryError::Compacted(_) | HistoryError::BeforeRestore(_)) if after < compacted() => {
             let quiet = gap::check(app, &selection, after.next()).await?;

@@ -64,6 +64,7 @@ impl Watcher {
         let (newest, floor) = app.node.read(|store| (store.revision(), store.etcd_compact_revision()));
         let after = request.from.map_or(newest, |from| Revision(from.0.saturating_sub(1)));
         let is_too_old = after.next() < floor;
+
         let options = request;
         let pace = Pace::Behind;
         let watcher = Self {
@@ -114,6 +115,7 @@ impl Watcher {
         if upto.is_some_and(|upto| upto <= self.after) {
             return Ok(WatcherRead::Events(Vec::new(), self.after));
         }
+
         if self.pace == Pace::Live {
             let announced = app.node.published_revision();
             let Poll::Ready(first) = self.watch.poll_changed(&mut Context::from_waker(&self.waker)) else {
@@ -124,15 +126,18 @@ impl Watcher {
                 self.after = self.after.max(Revision(first.0 - 1));
             }
         }
+
         let newest = match app.node.read(|store| self.changes(store, upto).ok_or(store.revision())) {
             Ok(changes) => return Ok(self.events_of(&changes)),
             Err(newest) => newest,
         };
+
         let upto = upto.map_or(newest, |upto| upto.min(newest));
         if upto <= self.after {
             self.fall_behind();
             return Ok(WatcherRead::Events(Vec::new(), self.after));
         }
+
         if self.pace == Pace::Behind {
             self.pace = Pace::Lagging;
         }
@@ -147,6 +152,7 @@ impl Watcher {
         let Some((Poll::Ready(loaded), newest)) = polled else { return Ok(WatcherRead::Loading) };
         self.load = None;
         self.fall_behind();
+
         Ok(match loaded? {
             Loaded::Changes(run) => {
                 self.after = run.scanned_to;
@@ -192,6 +198,7 @@ impl Watcher {
     /// Returns the next relevant changes and advances past them. `None` if they are not in memory.
     fn changes(&mut self, store: &Store, upto: Option<Revision>) -> Option<Vec<Arc<Change>>> {
         let all = store.changes_after(self.after).ok()?;
+
         let mut changes = Vec::new();
         let mut seen = 0;
         let mut bytes = 0;
@@ -209,6 +216,7 @@ impl Watcher {
                 break;
             }
         }
+
         if self.after >= store.revision() {
             self.pace = Pace::Live;
         } else {

@@ -44,6 +44,7 @@ impl InstanceTotals {
                 let Some(service) = service::names(view, "", after, 1).pop() else { return true };
                 position.insert(Position { service, instance: None })
             };
+
             let mut counted = 0;
             let mut last = None;
             for row in service::instances(view, &at.service, at.instance.as_deref()).take(budget) {
@@ -52,6 +53,7 @@ impl InstanceTotals {
                 counted = counted + 1;
                 last = Some(id);
             }
+
             at.instance = last.filter(|_| counted == budget);
             // A service that has only settings costs a lookup too.
             budget -= counted.max(1);

@@ -55,6 +55,7 @@ impl SubscriptionTotals {
         self.oldest = self.oldest.max(age);
         self.dead += subscription.dead;
         self.gaps += subscription.gaps;
+
         if messages > 0 {
             self.named.insert((age, name.subject, name.name), messages);
         }
@@ -82,6 +83,7 @@ impl ObjectCounts {
                 rounds.finished = rounds.in_progress.take().map(|(count, _)| count);
                 break;
             };
+
             // Nothing is added before the last await, so a scrape that is dropped counts nothing twice.
             let (lags, behind_retention) = count_subject(app, &subject, &mut spent).await;
             for counted in lags.finish() {
@@ -101,6 +103,7 @@ async fn count_subject(app: &App, subject: &str, spent: &mut usize) -> (LagCount
         if topic::is_pattern(subject) { (SEARCH_COST, 1) } else { (OBJECT_COST, OBJECTS_PER_BATCH) };
     let mut all = Vec::<PendingLag>::new();
     let mut behind_retention = 0;
+
     loop {
         let mut read = |view: View<'_>, name: String| {
             let name = SubscriptionName { subject: subject.into(), name: name.into() };
@@ -113,6 +116,7 @@ async fn count_subject(app: &App, subject: &str, spent: &mut usize) -> (LagCount
             let names = topic::subscriptions(store.view(), subject, after, batch);
             names.into_iter().filter_map(|name| read(store.view(), name)).collect()
         });
+
         *spent += OBJECT_COST + cost * page.len();
         let is_last = page.len() < batch;
         all.extend(page);
@@ -121,6 +125,7 @@ async fn count_subject(app: &App, subject: &str, spent: &mut usize) -> (LagCount
             break;
         }
     }
+
     let mut lags = LagCounter::of(subject, app.revision(), all);
     while lags.count(app.node.read(|store| lags.scan(store.view(), false))) {
         tokio::task::yield_now().await;

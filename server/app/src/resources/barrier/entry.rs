@@ -279,12 +279,14 @@ pub async fn leave(
     if is_strict {
         app.require_rule(FeatureLevel::records_removed_parties, caller.deadline).await?;
     }
+
     let name = claim.barrier.clone();
     let id = claim.id.clone();
     let session = claim.session;
     let end = caller.received + wait.as_duration();
     let resource = barrier::claimed_resource(&name, &id, session);
     let requested_generation = claim.generation;
+
     let done =
         match (app.release_claim(caller, resource, Operation::Leave(claim)).await, requested_generation) {
             // The party has already left, and is checking again whether the others have.
@@ -303,6 +305,7 @@ pub async fn leave(
             }
             (done, _) => done?.map(|outcome| outcome.unwrap_or(Outcome::Withdrawn)),
         };
+
     let left = |generation, inside| BarrierLeft { generation, inside, all_left: inside == 0 };
     let generation = match done.outcome {
         Outcome::Withdrawn if is_strict => return Err(not_inside().at_revision(done.revision)),
@@ -317,6 +320,7 @@ pub async fn leave(
         Outcome::Left { generation, .. } => generation,
         other => return Err(ApiError::unexpected_outcome(&other)),
     };
+
     // The party has left, however the wait for the others ends.
     app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
     let app = app.clone();
@@ -326,6 +330,7 @@ pub async fn leave(
     let watched = way_out.clone();
     let read_fn = move |store: &Store| store.get(&watched).is_none().then_some(());
     let waited = app.wait_until(selection, end, read_fn).await.with_unknown_effect();
+
     waited.and_then(move |(_, revision)| {
         let (now, is_gone) =
             app.node.read(|store| (barrier::read(store.view(), &name), store.get(&way_out).is_none()));

@@ -99,6 +99,7 @@ impl Attribution {
         if change.explanation(index).is_some_and(|it| it.cause == EventCause::Expired as u8) {
             return None;
         }
+
         let is_author = match event.key.resource_type() {
             ResourceType::SESSION => ended_private_session(event).is_none_or(|it| it.owner == *author),
             // When protection starts or ends, a service's watch adds events for instances that did not change.
@@ -183,6 +184,7 @@ async fn archived_session_record(
     let mut after = Revision(revision.0.saturating_sub(1));
     let newest = app.revision();
     let selections = [Selection::Key(key)];
+
     while after < newest {
         let run = match app.node.changes_after(after, newest, &selections, 1).await {
             Err(HistoryError::Compacted(_) | HistoryError::BeforeRestore(_)) => return Ok((None, revision)),
@@ -195,6 +197,7 @@ async fn archived_session_record(
         }
         after = run.scanned_to;
     }
+
     // An etcd lease has no events.
     Ok((None, newest))
 }

@@ -37,10 +37,12 @@ pub async fn resolve_cursor_name(
     else {
         return Ok(Some(given.to_vec()));
     };
+
     let length = rest.first_chunk().and_then(|length| usize::try_from(u64::from_be_bytes(*length)).ok());
     let mut reader = app.node.pinned_reader(at);
     let mut start = Key::new(ResourceType::KV, beginning);
     let end = Key::after_prefix(start.as_bytes());
+
     loop {
         let read_fn = |view: View<'_>| {
             let mut last = None;

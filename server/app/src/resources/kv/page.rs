@@ -149,6 +149,7 @@ impl PageReader<'_> {
         let is_sliced = self.query.contains.is_some() || self.query.delimiter.is_some();
         let scanned_before = self.page.scanned;
         let mut steps = 0;
+
         for (key, record) in keys {
             if matches!(self.page.rows.last(), Some(KeyListRow::Folder(name)) if key.name().starts_with(name))
             {
@@ -159,6 +160,7 @@ impl PageReader<'_> {
                 continue;
             }
             steps = 0;
+
             if self.can_stop_before(key) {
                 if self.is_full() {
                     self.page.more = true;

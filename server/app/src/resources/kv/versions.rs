@@ -46,6 +46,7 @@ pub async fn history(
     let (revision, modified) =
         app.node.read(|store| (store.revision(), store.get(key).map(|it| it.mod_revision)));
     let upto = before.map_or(revision, |before| Revision(before.0.saturating_sub(1)).min(revision));
+
     let mut versions = Vec::new();
     let more = match collect(app, key, upto, modified.filter(|it| *it <= upto), most, &mut versions).await {
         Ok(more) => more,
@@ -54,10 +55,12 @@ pub async fn history(
         Err(HistoryError::Compacted(_) | HistoryError::BeforeRestore(_)) => false,
         Err(error) => return Err(error.into()),
     };
+
     if versions.is_empty() && modified.is_none() && before.is_none() {
         let detail = format!("no such key in history key={}", key.name().escape_ascii());
         return Err(ApiError::new(ErrorCode::KeyNotFound, detail).at_revision(revision));
     }
+
     let compacted = app.node.read(coracle_store::Store::compact_revision);
     Ok(KeyHistory { versions, more, compacted, revision })
 }
@@ -74,11 +77,13 @@ async fn collect(
 ) -> Result<bool, HistoryError> {
     let selections = [Selection::Key(key.clone())];
     let mut bytes = 0;
+
     loop {
         if next.is_none() {
             next = app.node.last_event(key, upto).await?.map(|(change, _)| change.revision);
         }
         let Some(newest) = next.take() else { return Ok(false) };
+
         let slice = app.node.changes_up_to(newest, &selections, READ_BYTES).await?;
         for change in &slice.changes {
             let Some(event) = change.events.iter().find(|event| event.key == *key) else { continue };
@@ -93,6 +98,7 @@ async fn collect(
             });
             next = event.previous.as_ref().map(|previous| previous.mod_revision);
         }
+
         let Some(older) = slice.older else { return Ok(false) };
         upto = older;
         next = next.filter(|next| *next <= older);

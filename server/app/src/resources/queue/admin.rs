@@ -110,6 +110,7 @@ pub async fn control(
     let name = control.queue.clone();
     let done = app.run_recipe(caller, Operation::Control(control)).await?;
     app.catch_up(done.revision).await?;
+
     done.and_then(|outcome| {
         let Outcome::Controlled { generation, released: is_released, items: count } = outcome else {
             return Err(ApiError::unexpected_outcome(&outcome));
@@ -189,6 +190,7 @@ async fn purge_in_batches(
 ) -> Result<AppReply<u64>, ApiError> {
     let until = app.revision();
     let mut all = AppReply { revision: until, replayed: false, outcome: 0 };
+
     for part in first.. {
         let purge = Operation::Purge { queue: name.into(), until, in_flight };
         let done = moved(app.run_recipe(caller.part(part).with_deadline(app.deadline()), purge).await?)?;

@@ -68,6 +68,7 @@ pub async fn consume(
     let ConsumeRequest { queue, terms, open, wait, owner } = request;
     check_owner_supported(app, &caller, owner.as_deref()).await?;
     let terms = with_this_node(app, terms);
+
     let alone = caller.unconditional();
     let AppReply { revision, replayed, outcome: (session, _) } = session::open(app, caller, open).await?;
     if replayed {
@@ -77,6 +78,7 @@ pub async fn consume(
             app.run_recipe(alone.clone(), requeue_uncounted(queue.clone(), receipts.to_vec())).await?;
         }
     }
+
     let position_cache = PositionCache::default();
     let consuming = QueueConsumer {
         app: app.clone(),
@@ -111,6 +113,7 @@ impl HoldTarget for QueueConsumer {
             }
             _ => None,
         };
+
         let room = self.free_capacity();
         if got.is_none() && self.ticket.is_none() && room > 0 {
             let receive = Receive {
@@ -123,6 +126,7 @@ impl HoldTarget for QueueConsumer {
             };
             got = self.propose(holding, Operation::Receive(receive)).await?;
         }
+
         self.report_status(holding);
         if let Some(delivered) = got.filter(|delivered| !delivered.messages.is_empty()) {
             holding.send(HoldStreamFrame::Resource(QueueReceived::new(&self.app, &self.queue, delivered)));
@@ -176,6 +180,7 @@ impl QueueConsumer {
         let DeliveryReply { done, mut undo_guard, .. } =
             self.app.deliver(caller, &operation.into(), undo_receive(queue, false)).await?;
         self.app.catch_up(done.revision).await?;
+
         if let Some(mut before) = self.place.take() {
             before.disarm();
         }
@@ -204,6 +209,7 @@ impl QueueConsumer {
             Some(consumer) if consumer.session == self.session => Some(consumer.since),
             _ => None,
         };
+
         match token {
             Some(_) if holding.is_granted() => {}
             Some(token) => holding.acquired(token, None),

@@ -62,6 +62,7 @@ pub async fn read_generation(
     if found.0.is_some() || wait.is_zero() {
         return Ok(Deferred::Ready(found));
     }
+
     let slot = app.admit_waiter()?;
     let app = app.clone();
     let end = Instant::now() + wait.as_duration();

@@ -104,6 +104,7 @@ pub async fn send_and_wait(
             return Err(rejection_error(&Rejection::WrongKind(config(app, &queue).kind, what.into())));
         }
     }
+
     // Admit the waiter before sending, so that a rejection leaves no item behind.
     let place = app.admit_waiter()?;
     let done = send_single(app, caller, request).await?;
@@ -113,6 +114,7 @@ pub async fn send_and_wait(
     if sent.generation.is_none() && !sent.duplicate {
         return Ok(Deferred::Ready(done.map(|sent| AwaitedItem { sent, sent_at, own: None })));
     }
+
     app.catch_up(sent_at).await.map_err(ApiError::with_unknown_effect)?;
     let app = app.clone();
     let end = Instant::now() + wait.as_duration();
@@ -120,6 +122,7 @@ pub async fn send_and_wait(
         let own =
             wait_for_release(&app, &queue, sent.id, end).await.map_err(ApiError::with_unknown_effect)?;
         drop(place);
+
         let revision = app.revision();
         if own == OwnItemState::Gone {
             return Err(rejection_error(&Rejection::MessageNotFound(sent.id))
@@ -176,6 +179,7 @@ pub async fn hold_item(
     let done = send_single(app, caller, request).await?;
     let sent = done.outcome;
     let revision = done.revision;
+
     let outcome = match sent.session {
         Some(session) => {
             let opened = HoldSession { session, replayed: done.replayed, wait: None };
@@ -195,6 +199,7 @@ impl HoldTarget for HeldItem {
             holding.acquired(self.revision, None);
             self.app.catch_up(self.revision).await?;
         }
+
         match self.app.node.read(|store| queue::own_item_state(store.view(), &self.queue, self.id)) {
             OwnItemState::Filling { .. } => {}
             OwnItemState::Released { generation, ordinal, size, delivery, turn } => {

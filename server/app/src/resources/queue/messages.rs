@@ -45,6 +45,7 @@ pub fn read_message(
     let Some(found) = found else {
         return Err(rejection_error(&Rejection::MessageNotFound(id)).at_revision(revision));
     };
+
     let item = found.read();
     let receipt = match (own, &item.status) {
         (OwnItemState::Released { delivery, turn: true, .. }, _)
@@ -82,6 +83,7 @@ impl MessageSelector {
             let why = "cannot be combined with watch, because a released generation only shrinks";
             return Err(ApiError::invalid_argument("generation", why));
         }
+
         if self.state == Some(MessageStateKind::Ready) {
             app.read_barrier(caller.deadline).await?;
         }

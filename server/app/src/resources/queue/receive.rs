@@ -69,6 +69,7 @@ pub async fn receive(
 ) -> Result<Deferred<AppReply<QueueReceived>>, ApiError> {
     let ReceiveRequest { queue, terms, acks, owner } = request;
     check_owner_supported(app, &caller, owner.as_deref()).await?;
+
     let wait = options.wait.is_some_and(|wait| !wait.is_zero());
     if wait && options.attach == Attach::None {
         let (attach, private) = session::private(app.epoch(), TTL_DEFAULT);
@@ -76,6 +77,7 @@ pub async fn receive(
         options.private = Some(private);
     }
     let terms = if wait { with_this_node(app, terms) } else { terms };
+
     let request = queue::Receive { queue, terms, attach: options.attach.clone(), wait, acks, owner };
     let arrival = caller.received;
     let mut receiver = QueueReceiver::new(app, caller, request);
@@ -84,12 +86,14 @@ pub async fn receive(
         _ => None,
     };
     receiver.keeps_position = wait && kept_by.is_some();
+
     if let Some(session) = kept_by
         && receiver.continue_kept_position(session).await?
     {
         let wait_loop = WaitLoop::new(&options, session, arrival, false);
         return ReceiveWaiter::new(receiver, wait_loop, session, false).start(app.revision()).await;
     }
+
     let AppReply { revision, replayed, outcome } = receiver.propose().await.inspect_err(|error| {
         if error.effect == Effect::None {
             receiver.undo_guard.disarm();

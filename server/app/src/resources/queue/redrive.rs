@@ -37,6 +37,7 @@ pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Resu
     let mut all = AppReply { revision: Revision(0), replayed: false, outcome: 0 };
     let begun = Instant::now();
     let mut after = None;
+
     for part in 0.. {
         // With a rate, use ten batches per second. Otherwise use the largest batches.
         let slice = rate.map_or(MAX_MESSAGES_PER_ENTRY as u64, |rate| rate.div_ceil(10));
@@ -44,6 +45,7 @@ pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Resu
         let slice = u32::try_from(slice).unwrap_or(1);
         let redrive = Operation::Redrive { queue: queue.clone(), to: to.clone(), limit: slice, after };
         let done = app.run_recipe(caller.part(part).with_deadline(app.deadline()), redrive).await?;
+
         let (count, more) = match done.outcome {
             Outcome::Redriven(count, next) => {
                 after = next;
@@ -53,6 +55,7 @@ pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Resu
             Outcome::Moved(count, more) => (count, more),
             other => return Err(ApiError::unexpected_outcome(&other)),
         };
+
         all.outcome += count;
         all.revision = done.revision;
         all.replayed = all.replayed || done.replayed;
@@ -79,6 +82,7 @@ pub async fn redrive_ids(
     ids: BTreeSet<MessageId>,
 ) -> Result<AppReply<Redriven>, ApiError> {
     app.require_rule(FeatureLevel::redrive_by_id, caller.deadline).await?;
+
     let ids = Vec::from_iter(ids);
     let mut all = AppReply { revision: Revision(0), replayed: false, outcome: Redriven::default() };
     let mut remaining = &ids[..];
@@ -91,6 +95,7 @@ pub async fn redrive_ids(
         let Outcome::RedrivenIds(count, skipped) = done.outcome else {
             return Err(ApiError::unexpected_outcome(&done.outcome));
         };
+
         let handled = usize::try_from(count).unwrap_or(usize::MAX).saturating_add(skipped.len());
         remaining = remaining.get(handled..).unwrap_or_default();
         all.outcome.count += count;

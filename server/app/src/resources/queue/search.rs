@@ -88,16 +88,19 @@ impl MessageSelector {
         let mut bytes = 0;
         let mut yielded_at = 0;
         let mut reader = app.node.pinned_reader(at);
+
         loop {
             let batch = lister.read_batch(&mut reader, after.as_deref(), usize::MAX).await?;
             let revision = batch.revision;
             let length = batch.items.len();
+
             for (index, (position, handle)) in batch.items.into_iter().enumerate() {
                 after = Some(position);
                 let Some(handle) = handle else { continue };
                 let message = handle.preview(value_bytes);
                 scanned += 1;
                 bytes += message.value.len() + texts(&message).map(str::len).sum::<usize>();
+
                 let is_match = filter.matches(&message);
                 let is_page_full = is_match && found(handle).is_break();
                 // IDs are unique across all queues, and a message has at most one dead letter.
@@ -114,6 +117,7 @@ impl MessageSelector {
                     tokio::task::yield_now().await;
                 }
             }
+
             if !batch.more {
                 return Ok(SearchEnd { scanned, next: None, revision });
             }

@@ -40,6 +40,7 @@ fn check(text: &str) -> Result<(), String> {
     if text.len() > MAX_CRON_BYTES {
         return Err(format!("the expression is too long max={MAX_CRON_BYTES} actual={}", text.len()));
     }
+
     let text = text.to_ascii_lowercase();
     let fields: Vec<&str> = text.split_whitespace().collect();
     match fields[..] {
@@ -90,6 +91,7 @@ fn check_days(day: &str, weekday: &str, has_seconds: bool) -> Result<(), String>
             "an offset from the last day, such as L-3, is not supported; use L or a day's number".into()
         );
     }
+
     let is_restricted = |field: &str| !matches!(field, "*" | "?");
     let has_number = weekday.split(',').any(|part| {
         part.split(['#', '/']).next().is_some_and(|days| days.contains(|it: char| it.is_ascii_digit()))
@@ -97,6 +99,7 @@ fn check_days(day: &str, weekday: &str, has_seconds: bool) -> Result<(), String>
     if day == "?" && (has_number || weekday.starts_with("*/")) {
         return Err("weekday 1 is Monday in cron and Sunday in Quartz; write weekdays as names, such as MON-FRI or FRI#2".into());
     }
+
     // Vixie cron takes either of two restricted fields, unless one starts with `*`. Spring always takes both.
     let dialects_differ = has_seconds || day.starts_with('*') || weekday.starts_with('*');
     if is_restricted(day) && is_restricted(weekday) && dialects_differ && !weekday.starts_with('+') {

@@ -76,6 +76,7 @@ async fn take_step(app: &App, step: Step, blocked: Option<Box<str>>) -> bool {
         // The error's detail can have counts that readers of the schedule may not see.
         Err(error) => format!("its target rejects the message with {}", error.code),
     };
+
     if blocked.as_deref() != Some(&*postponement) {
         tracing::warn!(
             schedule = &*step.name,
@@ -83,6 +84,7 @@ async fn take_step(app: &App, step: Step, blocked: Option<Box<str>>) -> bool {
             "a schedule cannot fire, and will try again"
         );
     }
+
     let step = Step { action: Action::Postpone(postponement.into()), ..step };
     propose(app, Operation::Step(step)).await.unwrap_or(false)
 }

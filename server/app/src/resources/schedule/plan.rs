@@ -20,11 +20,13 @@ pub(super) fn next_action(
         // Another node accepted a zone that this node's time zone data lacks.
         Err(reason) => return Action::Postpone(reason.into()),
     };
+
     let after = |time: Timestamp| timetable.unfired_after(time.max(state.timing_starts), state);
     let upcoming = |time| after(time).take(UPCOMING).collect();
     let is_late = |time: &Timestamp| now.since(definition.fires_at(name, *time)) > definition.grace;
     let late: Vec<_> =
         std::iter::once(due).chain(after(due)).take_while(is_late).take(MAX_EXAMINED).collect();
+
     let is_later_time_due = || late.last().and_then(|last| after(*last).next()).is_some_and(|it| it <= now);
     let saved = match definition.catch_up {
         CatchUp::None => 0,
@@ -32,6 +34,7 @@ pub(super) fn next_action(
         CatchUp::All(limit) => limit as usize,
     };
     let owed = late.iter().filter(|time| Some(**time) > state.catches_up_after).count();
+
     match &late[..late.len() - saved.min(owed)] {
         [] => Action::Fire(time_text(due), upcoming(due)),
         missed @ [.., last] => {

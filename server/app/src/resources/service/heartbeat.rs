@@ -28,6 +28,7 @@ pub async fn renew(
     if news.note.is_some() && !app.has_rule(FeatureLevel::instance_health_details, deadline).await? {
         news.note = None;
     }
+
     // Renew the locally known session while the node catches up, unless guards have to be checked first.
     let known = app.node.read(|store| live_instance(store, named)).ok().and_then(|it| it.session());
     let known = known.filter(|it| caller.guards.is_empty() && app.may_renew_session(&caller.principal, *it));
@@ -37,16 +38,19 @@ pub async fn renew(
     };
     let (found, early) = tokio::join!(find(app, named, deadline), early);
     let (mut instance, mut revision) = found?;
+
     if instance.session().is_some_and(|it| !app.may_renew_session(&caller.principal, it)) {
         let detail =
             "the instance's session holds something that its owner or the caller has no permission for";
         return Err(ApiError::new(coracle_api::ErrorCode::PermissionDenied, detail));
     }
+
     if !caller.guards.is_empty() || has_changes(&instance, &news) {
         let done = change(app, caller, Operation::Renew(named.clone(), news)).await?;
         instance = done.outcome;
         revision = done.revision;
     }
+
     let valid_for = match instance.session() {
         None => None,
         Some(session) => match early.filter(|(known, _)| *known == session) {
@@ -127,6 +131,7 @@ async fn change(app: &App, caller: Caller, operation: Operation) -> Result<AppRe
 async fn find(app: &App, named: &InstanceRef, deadline: Instant) -> Result<(Instance, Revision), ApiError> {
     app.read_barrier(deadline).await?;
     let (found, revision) = app.node.read(|store| (live_instance(store, named), store.revision()));
+
     let ended = if found == Err(Rejection::NotFound) {
         let key = service::key(&named.service, &named.id);
         if InjectedBug::RenewalNeedsHistory.is_on() {
@@ -137,6 +142,7 @@ async fn find(app: &App, named: &InstanceRef, deadline: Instant) -> Result<(Inst
     } else {
         None
     };
+
     match found {
         Ok(instance) => Ok((instance, revision)),
         Err(rejection) => {

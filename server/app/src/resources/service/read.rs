@@ -57,10 +57,12 @@ impl MatchingInstances {
             any.admits(&it).then_some(InstanceMatch { row, is_healthy, is_wanted, is_permanent })
         };
         let mut matches: Vec<_> = taken.rows.into_iter().filter_map(admitted).collect();
+
         let healthy = matches.iter().filter(|it| it.is_healthy).count();
         let request = matches.iter().filter(|it| it.is_wanted).count();
         let settings = taken.settings;
         let degraded = is_protection_active(&settings.clone().unwrap_or_default(), healthy, request);
+
         if filter.healthy {
             matches.retain(|it| if degraded { it.is_wanted } else { it.is_healthy });
         }
@@ -102,12 +104,14 @@ pub async fn all(app: &App, prefix: &str, filter: &Filter) -> (Vec<(String, Matc
     let revision = app.revision();
     let mut found = Vec::new();
     let mut last = None::<String>;
+
     loop {
         let names = app.node.read(|store| service::names(store.view(), prefix, last.as_deref(), BATCH_SIZE));
         let mut services = Vec::with_capacity(names.len());
         for name in &names {
             services.push((name.clone(), read_rows(&app.node, name).await));
         }
+
         let filter = filter.clone();
         let filtered = move || {
             let filtered =
@@ -115,6 +119,7 @@ pub async fn all(app: &App, prefix: &str, filter: &Filter) -> (Vec<(String, Matc
             services.into_iter().map(filtered).collect::<Vec<_>>()
         };
         found.extend(run_blocking(filtered).await);
+
         if names.len() < BATCH_SIZE {
             return (found, revision);
         }
@@ -178,6 +183,7 @@ pub async fn wait(
         };
         return Ok(app.wait_until(selection, end, enough).await);
     }
+
     let query = Arc::new((app.clone(), name.to_owned(), filter.clone()));
     let enough = move || {
         let query = query.clone();
@@ -206,6 +212,7 @@ pub async fn pick(
     let Some(end) = end.filter(|_| picked.0.candidates.is_empty()) else {
         return Ok(Deferred::Ready(require_candidate(app, name, picked)?));
     };
+
     let waited = Box::pin(wait(app, name, filter, 1, end)).await?;
     let app = app.clone();
     let name = name.to_owned();

@@ -120,6 +120,7 @@ impl App {
         waits.sort_unstable_by(|one, other| other.key.cmp(&one.key));
         let mut reader = self.node.pinned_reader(Some(at));
         let mut walk = PositionScanner::default();
+
         while !waits.is_empty() {
             let read_fn = |view: View<'_>| {
                 let mut walk = walk.clone();
@@ -128,12 +129,14 @@ impl App {
                     waits.iter().rev().map_while(|wait| walk.position(view, &wait.key, &mut rows));
                 (positions.collect::<Vec<_>>(), walk)
             };
+
             let positions;
             (positions, walk) = match reader.read(read_fn).await {
                 // If the revision has been compacted meanwhile, use the current positions.
                 Err(HistoryError::Compacted(_)) => self.node.read(|store| read_fn(store.view())),
                 read => read?,
             };
+
             for position in positions {
                 waits.pop().expect("each position is that of a wait").position = position;
             }
@@ -198,6 +201,7 @@ fn describe_loss(revision: Revision, event: &Event) -> Option<SessionLoss> {
         };
         return Some(SessionLoss { what: describe_plain_key(&event.key), reason, revision });
     }
+
     let what = recipes::describe(event)?;
     let reason = match event.cause {
         Cause::Broken if what.op == "broken" => "broken",

@@ -47,6 +47,7 @@ impl HoldTarget for HeldSession {
             }
             holding.app.catch_up(self.seen).await?;
         }
+
         let session = holding.session;
         let seen = self.seen;
         let lost = holding.app.node.read(|store| lost(store, &holding.caller.principal, session, seen));
@@ -54,6 +55,7 @@ impl HoldTarget for HeldSession {
         for taken in lost.items {
             holding.send(HoldStreamFrame::Resource(taken));
         }
+
         if let Some(reason) = session_end_reason(&holding.app, session).await {
             holding.lost(reason, None);
         }

@@ -70,16 +70,19 @@ pub async fn hold(
     if app.node.read(|store| topic::subscription(store.view(), &receive.from).is_none()) {
         return Err(rejection_error(&topic::Rejection::NoSubscription).at_revision(app.revision()));
     }
+
     let alone = caller.unconditional();
     let open = OpenSession::new(generate_session_id(app.epoch()), Millis(hold.ttl.as_millis()));
     let AppReply { revision, replayed, outcome: (session, _) } =
         crate::resources::session::open(app, caller, open).await?;
+
     // It is unknown how much of an earlier stream arrived, so redeliver everything that it has not settled.
     let unsettled = app.node.read(|store| topic::receipts(store.view(), &receive.from, session));
     if !unsettled.is_empty() {
         let done = app.run_recipe(alone.clone(), requeue_uncounted(receive.from.clone(), unsettled)).await?;
         app.catch_up(done.revision).await?;
     }
+
     let receive = Receive { attach: Attach::Session(session), ..receive };
     let consuming =
         SubscriptionConsumer::new(SubscriptionReceiver::new(app, alone.clone(), receive), session, revision);
@@ -151,6 +154,7 @@ impl SubscriptionConsumer {
             return;
         }
         holding.set_granted(false);
+
         // Other receivers come and go, so report only changes and a periodic reminder.
         let behind = consumer.map(|(_, since, _)| since);
         let refresh_interval = holding.ttl().as_duration() / 6;
@@ -159,6 +163,7 @@ impl SubscriptionConsumer {
         }) {
             return;
         }
+
         self.reported_blocker = Some((behind, Instant::now()));
         let blocker = |(session, token, since)| Blocker::new(session, token, since);
         let blockers = consumer.map(blocker).into_iter().collect();
@@ -181,6 +186,7 @@ impl HoldTarget for SubscriptionConsumer {
             holding.lost(reason, None);
             return Ok(());
         }
+
         let room = self.free_capacity();
         while room > 0 && self.is_ready(holding.is_granted()).await {
             self.receiving.receive.max = room;
@@ -188,6 +194,7 @@ impl HoldTarget for SubscriptionConsumer {
             holding.app.catch_up(revision).await?;
             self.receiving.confirm_delivery();
             self.report_granted(holding);
+
             let is_delivered = !got.deliveries.is_empty();
             if is_delivered || got.gap.is_some() {
                 let visibility_left = self.receiving.visibility_left(&got);
@@ -202,6 +209,7 @@ impl HoldTarget for SubscriptionConsumer {
                 return Ok(());
             }
         }
+
         self.report_waiting(holding);
         Ok(())
     }
@@ -220,6 +228,7 @@ impl HoldTarget for SubscriptionConsumer {
             }
             return;
         }
+
         if let Some((_, scan)) = &mut self.front {
             tokio::select! {
                 biased;
@@ -227,6 +236,7 @@ impl HoldTarget for SubscriptionConsumer {
                 _ = self.session_watch.changed() => return,
             }
         }
+
         let name = &self.receiving.receive.from;
         let line = self.queued.get_or_insert_with(|| {
             let lines = app.receivers.clone();
@@ -238,6 +248,7 @@ impl HoldTarget for SubscriptionConsumer {
             first = line => first,
             _ = self.session_watch.changed() => return,
         };
+
         self.queued = None;
         self.front = Some((first, ReceiverScan::new(app, name)));
     }

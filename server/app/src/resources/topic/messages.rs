@@ -69,6 +69,7 @@ impl TopicStart {
         {
             return Ok((Self::After(kept).position_before(app, subject).await, Some((after, kept))));
         }
+
         if let Self::After(after) = self
             && app.is_beyond_cluster(caller, after, newest).await?
         {
@@ -166,6 +167,7 @@ pub async fn read(
     let what = topic::message_selection(&subject);
     let mut watch = app.node.watch(what.clone());
     app.prepare_read(caller, &what, freshness).await?;
+
     let (after, gap) = begin.resolve(app, caller, &subject).await?;
     let mut page = TopicMessagePage::read(app, &subject, after, limit, begin.may_miss()).await;
     if gap.is_some() && page.gap.is_some() {
@@ -173,9 +175,11 @@ pub async fn read(
         page = TopicMessagePage { found: Vec::new(), upto: after, more: true, ..page };
     }
     page.gap = gap.or(page.gap);
+
     let Some(wait) = wait.filter(|wait| page.is_empty() && !wait.is_zero()) else {
         return Ok(Deferred::Ready(page));
     };
+
     let place = app.admit_waiter()?;
     let app = app.clone();
     let end = Instant::now() + wait.as_duration();
@@ -203,6 +207,7 @@ impl TopicMessagePage {
         let mut page = Self { found: Vec::new(), gap: None, upto: after, more: false, revision: Revision(0) };
         let mut bytes = 0;
         let mut first = true;
+
         loop {
             let reach = ScanLimits {
                 messages: limit.saturating_sub(page.found.len()),
@@ -216,12 +221,14 @@ impl TopicMessagePage {
                     if first && may_miss { topic::find_gap(view, subject, None, page.upto, 0) } else { None };
                 (topic::read_after(view, subject, page.upto, reach), gap, view.revision())
             });
+
             bytes += ahead.found.iter().map(|found| found.message.bytes()).sum::<usize>();
             page.gap = page.gap.or(gap);
             page.found.extend(ahead.found);
             page.upto = ahead.upto;
             page.revision = revision;
             first = false;
+
             if ahead.end {
                 // Nothing else matches up to this revision, so the next read can skip it.
                 if topic::is_pattern(subject) {

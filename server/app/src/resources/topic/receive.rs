@@ -54,6 +54,7 @@ pub async fn receive(
 ) -> Result<Deferred<AppReply<SubscriptionReceived>>, ApiError> {
     let received = caller.received;
     let mut receiving = SubscriptionReceiver::new(app, caller, receive);
+
     let idle = if wait.is_zero() { None } else { receiving.confirm_idle().await? };
     let mut answered = match idle {
         Some(empty) => empty,
@@ -65,6 +66,7 @@ pub async fn receive(
     if answered.is_final() || wait.is_zero() {
         return receiving.finish(answered).await.map(Deferred::Ready);
     }
+
     // The request may already have had an effect: acknowledgments, or a session as the exclusive consumer.
     let is_changed = !receiving.settled.is_empty() || !matches!(receiving.receive.attach, Attach::None);
     let mark_unknown_effect =
@@ -174,6 +176,7 @@ impl SubscriptionReceiver {
         let from = (!self.receive.ack).then(|| self.receive.from.clone());
         let undo = Box::new(move |outcome: &recipes::Outcome| undo_receive(from?, outcome));
         let operation = Operation::Receive(self.receive.clone()).into();
+
         let DeliveryReply { done, undo_guard, was_undone: was_given_back } =
             match self.app.deliver(caller, &operation, undo).await {
                 Err(error) if error.code == ErrorCode::SubscriptionBusy => {
@@ -184,12 +187,14 @@ impl SubscriptionReceiver {
                 }
                 handed => handed?,
             };
+
         // A rejection is not stored, so its idempotency key is still unused and only a success advances the part.
         self.part += 1;
         self.undo_guard = Some(undo_guard);
         let recipes::Outcome::Topic(Outcome::Received(mut got)) = done.outcome else {
             return Err(ApiError::unexpected_outcome(&done.outcome));
         };
+
         if done.replayed {
             self.replayed = true;
             self.is_behind = was_given_back || self.app.has_idempotency_key(&self.caller.part(self.part));
@@ -202,6 +207,7 @@ impl SubscriptionReceiver {
                 }
             });
         }
+
         // Receipts are acknowledged once, in the first entry that is not rejected.
         if !self.receive.acks.is_empty() {
             self.receive.acks.clear();
@@ -271,6 +277,7 @@ impl SubscriptionReceiver {
                 WakeReason::Evicted(why) => return Err(why.into()),
             }
         };
+
         let mut scan = ReceiverScan::new(&app, &name);
         loop {
             let ready = scan.check(&self.receive.attach);
@@ -292,6 +299,7 @@ impl SubscriptionReceiver {
                 }
                 ReceiveReadiness::No => {}
             }
+
             if let WakeReason::Evicted(why) =
                 app.wait_for_wakeup(scan.changed(), Some(self.next_wakeup(end))).await
             {
@@ -331,6 +339,7 @@ impl SubscriptionReceiver {
             ReceiveAttempt::Received(revision, received) => (revision, received),
             ReceiveAttempt::Busy(error) => return Err(error),
         };
+
         // Also report the session of a receiver that has become the exclusive consumer but has no messages yet.
         let is_own = self.private.is_some() && matches!(self.receive.attach, Attach::Session(_));
         let holds = received.session.filter(|_| is_own || !received.deliveries.is_empty());
@@ -342,6 +351,7 @@ impl SubscriptionReceiver {
             }
             (Some(session), _) => Some((session, self.app.remaining_ttl(session).await)),
         };
+
         self.confirm_delivery();
         let visibility_left = self.visibility_left(&received);
         let outcome = SubscriptionReceived {

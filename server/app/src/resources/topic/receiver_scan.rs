@@ -54,6 +54,7 @@ impl ReceiverScan {
         selections.extend(filter.is_some().then(|| topic::settings_selection(name)));
         let mut subscription_watches = WaiterWatches::default();
         subscription_watches.set(&app.node, selections);
+
         Self {
             app: app.clone(),
             name: name.clone(),
@@ -87,6 +88,7 @@ impl ReceiverScan {
                 Some(progress.advance(view, name, &subscription))
             }
         });
+
         readiness.unwrap_or_else(|| {
             *self = Self::new(&self.app, &self.name);
             ReceiveReadiness::More

@@ -82,6 +82,7 @@ pub async fn count_lag(
     let (subscriptions, consumers): (Vec<_>, Vec<_>) = listed.into_iter().map(parts).unzip();
     let mut lags = LagCounter::of(subject, revision, subscriptions);
     let mut reader = past.map(|past| app.node.pinned_reader(Some(past)));
+
     loop {
         let batch = match &mut reader {
             Some(reader) => reader.read(|view| lags.scan(view, true)).await?,
@@ -92,6 +93,7 @@ pub async fn count_lag(
         }
         tokio::task::yield_now().await;
     }
+
     let read =
         |((name, subscription, lag), consumer)| SubscriptionSnapshot { name, subscription, lag, consumer };
     Ok(lags.finish().zip(consumers).map(read).collect())
@@ -175,6 +177,7 @@ pub async fn settle(
     let AppReply { revision, replayed, outcome: Outcome::Settled(settled, visibility) } = done else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
+
     let mut visibility_left = Vec::new();
     if let Some((name, receipts)) = renewed {
         // A renewed delivery of a subscription always has a timeout.

@@ -46,6 +46,7 @@ pub async fn watch_messages(
     let what = topic::message_selection(&subject);
     let watch = app.node.watch_pattern(topic::message_pattern(&subject, None));
     app.prepare_read(caller, &what, freshness).await?;
+
     let (last_loss_seen, bounds, revision) = app.node.read(|store| {
         let view = store.view();
         (newest_loss_number(store), topic::bounds(view, &subject), view.revision())
@@ -54,6 +55,7 @@ pub async fn watch_messages(
     let is_table = bounds.is_some_and(|bounds| bounds.max_per_key.is_some());
     let begin = begin.unwrap_or(if is_table { TopicStart::First } else { TopicStart::New });
     let (at, gap) = begin.resolve(app, caller, &subject).await?;
+
     // If losses are not numbered, their position distinguishes those that predate the stream.
     let before = || app.node.read(|store| topic::find_gap(store.view(), &subject, None, at, 0));
     let reported_upto =
@@ -86,6 +88,7 @@ impl WatchSource for TopicSource {
         if let Some((from, to)) = self.gap.take() {
             return SourceStep::Frame(WatchFrame::Gap { from, to });
         }
+
         let subject = &*self.subject;
         let at = self.at;
         let reach =
@@ -98,6 +101,7 @@ impl WatchSource for TopicSource {
             let lost = lost.filter(|(_, to)| self.last_loss_number > 0 || *to > self.reported_loss);
             (newest_loss_number(store), lost, topic::read_after(view, subject, at, reach), view.revision())
         });
+
         self.last_loss_number = last_loss_seen;
         if let Some((from, to)) = lost {
             if is_live && self.backlog {
@@ -107,6 +111,7 @@ impl WatchSource for TopicSource {
             self.reported_loss = to;
             return SourceStep::Frame(WatchFrame::Gap { from, to });
         }
+
         let TopicScan { found, upto, end, .. } = ahead;
         self.backlog = !end;
         self.at = match (self.is_pattern, end) {

@@ -64,6 +64,7 @@ pub async fn list(
     let mut found = BTreeMap::new();
     // The key to continue with, and the newest of its versions that has not been examined.
     let mut resume = Some((scope.first().clone(), newest));
+
     loop {
         let policy = read(app, |versions| {
             let (prefix, policy) = versions.policy_of(scope)?;
@@ -95,12 +96,14 @@ pub async fn list(
                     break;
                 }
             }
+
             if let Scope::Key(key) = scope {
                 let current = versions.unrecorded(key).filter(|it| it.revision <= newest);
                 found.extend(current.map(|it| ((Reverse(it.revision), key.clone()), it)));
             }
             Ok((prefix.clone(), policy.clone()))
         })?;
+
         if resume.is_none() {
             let next =
                 (found.len() > limit).then(|| found.pop_last()).flatten().map(|(position, _)| position);
@@ -125,10 +128,12 @@ pub async fn diff(
     let mut page = DiffPage { differences: Vec::new(), next: Some(start) };
     let mut examined = 0;
     let is_full = |page: &DiffPage, examined| page.differences.len() >= limit || examined >= MAX_SCANNED;
+
     while let Some(start) = page.next.clone().filter(|_| !is_full(&page, examined)) {
         read(app, |versions| {
             versions.check_revision(scope, from)?;
             versions.check_revision(scope, to)?;
+
             page.next = versions.next_key(scope, &start);
             let mut work = 0;
             while work < SLICE

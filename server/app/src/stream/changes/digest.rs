@@ -47,6 +47,7 @@ impl Digest {
         if !is_wanted && !affects_sessions {
             return;
         }
+
         let name = match resource_type {
             ResourceType::KV => std::str::from_utf8(event.key.name())
                 .ok()
@@ -56,6 +57,7 @@ impl Digest {
             etcd_v2::RESOURCE_TYPE => recipes::describe(event).map(|it| it.name),
             _ => recipes::object_name(&event.key),
         };
+
         let (is_selected, is_readable) = match (resource_type, &name) {
             (ResourceType::KV | ResourceType::SESSION, _) => {
                 (filter.matches(event), permissions.allows_event(event))
@@ -66,6 +68,7 @@ impl Digest {
             ),
             (_, None) => return,
         };
+
         if is_readable && affects_sessions {
             self.affected_sessions.extend(sessions.into_iter().flatten());
         }
@@ -90,6 +93,7 @@ impl Digest {
             };
             let events: Vec<_> =
                 app.node.read(|store| ids.iter().filter_map(|id| as_event(store, id)).collect());
+
             for event in &events {
                 self.add(event, filter, permissions);
             }

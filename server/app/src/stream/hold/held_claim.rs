@@ -64,6 +64,7 @@ impl App {
         let SubmittedClaim { claim, done, session, mut request } =
             self.submit_claim(caller, options, claim).await?;
         self.catch_up(done.revision).await?;
+
         let claim_watch = ClaimWatch::new(claim, session);
         let opened = HoldSession { session, replayed: done.replayed, wait: options.wait };
         let in_line = HeldClaim {
@@ -90,6 +91,7 @@ impl<C: Claim> HoldTarget for HeldClaim<C> {
             holding.send(HoldStreamFrame::Waiting(wait_position));
             return Ok(());
         }
+
         match self.claim_watch.status(&holding.app).await {
             ClaimState::Waiting(place) => {
                 let wait_position = self.position.store(self.claim_watch.claim.wait_position(&place));

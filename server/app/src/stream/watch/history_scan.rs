@@ -33,6 +33,7 @@ impl HistoryScan {
         if after >= newest {
             return Ok(scan);
         }
+
         let mut bytes = 0;
         for (seen, change) in store.changes_after(after)?.enumerate() {
             let is_matched = change.events.iter().any(|event| selection.matches(event));
@@ -42,11 +43,13 @@ impl HistoryScan {
                 scan.end = None;
                 return Ok(scan);
             }
+
             if is_matched {
                 scan.changes.push(change.clone());
             }
             scan.upto = change.revision;
         }
+
         scan.upto = newest;
         Ok(scan)
     }
@@ -60,6 +63,7 @@ impl HistoryScan {
         newest: Revision,
     ) -> Result<Self, HistoryError> {
         let run = app.node.changes_after(after, newest, std::slice::from_ref(selection), BATCH_BYTES).await?;
+
         let mut changes = run.changes;
         let mut upto = run.scanned_to;
         let mut bytes = 0;
@@ -71,6 +75,7 @@ impl HistoryScan {
             upto = Revision(changes[index].revision.0 - 1);
             changes.truncate(index);
         }
+
         Ok(Self { changes, upto, end: (upto >= newest).then_some(newest), is_archived: true })
     }
 }

@@ -117,6 +117,7 @@ impl App {
         let slot = self.admit_stream()?;
         let watch = self.node.watch(scope.selection.clone());
         self.prepare_read(caller, &scope.selection, freshness).await?;
+
         let after = begin.after.unwrap_or_default();
         let ahead = if begin.ahead { MAX_REVISIONS_AHEAD } else { 0 };
         let is_foreign = self.is_beyond_cluster(caller, after.0, |store| store.revision().0 + ahead).await?;
@@ -124,6 +125,7 @@ impl App {
             Some(after) => check_readable(self, std::slice::from_ref(&scope.selection), after).await?,
             None => None,
         };
+
         let (revision, keys) = self
             .node
             .read(|store| (store.revision(), KeySource::new(store, scope, begin, is_foreign, gap_end)));
@@ -188,6 +190,7 @@ impl KeySource {
         } else {
             unreadable.or(gap_end.map(|_| HistoryError::Compacted(oldest)))
         };
+
         // A client that has the key's current revision has seen nothing that a restore undid.
         let is_current = matches!(&scope.selection, Selection::Key(key) if store.get(key).is_some_and(|it| it.mod_revision == requested));
         let (after, gap) = match (missing, begin.on_gap) {
@@ -199,6 +202,7 @@ impl KeySource {
             (Some(_), _) => (oldest, Some((requested, oldest))),
         };
         let gap = gap.filter(|_| !InjectedBug::SilentGap.is_on());
+
         let lease = lease(store, &scope.selection).cloned();
         // A client that resumes may have missed the end of the lease.
         let has_ended =
@@ -260,12 +264,14 @@ impl KeySource {
         if after > newest {
             return Ok(SourceStep::End(newest));
         }
+
         service.load(app, after).await?;
         let (scan, _) = self.scan(app, after).await?;
         let Some(first) = scan.changes.first().map(|change| change.revision) else {
             self.skip_to(scan.upto);
             return Ok(step_without_changes(&scan));
         };
+
         let changes = service.advance(app, scan.changes).await?;
         self.at = KeyCursor::Changes(changes.last().map_or(first, |change| change.revision));
         Ok(SourceStep::Frame(WatchFrame::Changes(changes)))
@@ -281,6 +287,7 @@ impl KeySource {
         {
             service.load(app, *revision).await?;
         }
+
         Ok(match (&mut self.at, &self.scope.snapshot) {
             (KeyCursor::Records(revision, behind), _) => {
                 let at = *revision;
@@ -312,6 +319,7 @@ impl WatchSource for KeySource {
         if let Some((from, to)) = self.gap.take() {
             return SourceStep::Frame(WatchFrame::Gap { from: from.0, to: to.0 });
         }
+
         if let KeyCursor::Changes(after) = self.at {
             let step = match self.service.clone() {
                 Some(service) => Box::pin(self.next_service_changes(app, after, &service)).await,
@@ -332,6 +340,7 @@ impl WatchSource for KeySource {
                 Err(_) => SourceStep::Lost(after.0),
             };
         }
+
         // Boxed, so that this one-time step does not make every stream's future larger.
         match Box::pin(self.next_snapshot_part(app)).await {
             Ok((revision, items, next)) => {
@@ -387,11 +396,13 @@ fn records(view: View<'_>, selection: &Selection, behind: Option<&Key>) -> (Vec<
         Selection::Prefix(prefix) => (Key::from_bytes(prefix), Key::after_prefix(prefix)),
         Selection::Range { start, end } => (Some(start.clone()), Some(end.clone())),
     };
+
     let mut items = Vec::new();
     let mut bytes = 0;
     let Some(start) = behind.map(|key| key.extended(&[b"\0"])).or(start) else { return (items, false) };
     // An end key in the next resource type means the end of this one.
     let end = end.filter(|end| end.resource_type() == start.resource_type());
+
     // A part must end at the same key in the tail and in the archive, because its frame is shared and may be rebuilt.
     for (key, record) in view.span(&start, end.as_ref()) {
         if items.len() == PART || bytes > PART_BYTES {
@@ -414,6 +425,7 @@ async fn objects(
     let mut reader = app.node.pinned_reader(Some(at));
     let mut left = PART;
     let mut bytes = 0;
+
     while left > 0 {
         let slice = many.read_batch(&mut reader, behind.as_deref(), left).await?;
         left -= slice.items.len();
@@ -428,6 +440,7 @@ async fn objects(
                 items.push(item);
             }
         }
+
         if !slice.more {
             return Ok(None);
         }

@@ -120,6 +120,7 @@ impl ServiceProtection {
     ) -> Result<(), HistoryError> {
         let mut reader = app.node.pinned_reader(Some(at));
         let mut last = None;
+
         loop {
             let rows = reader.read(|view| self.rows(view, last.as_deref())).await?;
             for row in &rows {
@@ -128,6 +129,7 @@ impl ServiceProtection {
                     visit(row, &instance);
                 }
             }
+
             if rows.len() < BATCH_SIZE {
                 return Ok(());
             }
@@ -156,17 +158,20 @@ impl ServiceProtection {
         mut changes: Vec<Arc<Change>>,
     ) -> Result<Vec<Arc<Change>>, HistoryError> {
         let Some((first, rest)) = changes.split_first() else { return Ok(changes) };
+
         let was_degraded = self.is_degraded();
         match self.after(first) {
             Some(state) => *self.lock() = state,
             None => Box::pin(self.load(app, first.revision)).await?,
         }
+
         let is_degraded = self.is_degraded();
         if self.is_healthy_only && is_degraded != was_degraded {
             let change = Box::pin(self.with_flip_events(app, first)).await?;
             self.lock().has_flipped = true;
             return Ok(vec![Arc::new(change)]);
         }
+
         let mut count = 1;
         for change in rest {
             let Some(state) = self.after(change).filter(|it| it.is_degraded() == is_degraded) else { break };
@@ -196,6 +201,7 @@ impl ServiceProtection {
         let mut state =
             ProtectionState { at: Some(change.revision), has_flipped: false, ..self.lock().clone() };
         let prefix = service::prefix(&self.name);
+
         for event in change.events.iter().filter(|event| event.key.as_bytes().starts_with(&prefix)) {
             if service::changes_settings(event) {
                 return None;

@@ -48,6 +48,7 @@ pub(super) fn availability(
         }
         _ => ("member_unhealthy", "If that continues, check its log."),
     };
+
     let (severity, caution) = if member.role == Role::Voter && fault_tolerance == 0 {
         (Severity::Critical, " Do not restart another voter until it is healthy.")
     } else {

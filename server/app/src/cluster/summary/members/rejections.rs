@@ -33,6 +33,7 @@ pub(super) fn items<'a>(reports: impl Iterator<Item = (&'a str, &'a HealthReport
             by_code.entry(&streak.code).or_default().push((member, streak));
         }
     }
+
     let item = |(code, remedy): (ErrorCode, &str)| {
         let streaks = by_code.get(code.as_str())?;
         let members: Vec<_> = streaks.iter().map(|(member, _)| format!("`{member}`")).collect();
@@ -45,5 +46,6 @@ pub(super) fn items<'a>(reports: impl Iterator<Item = (&'a str, &'a HealthReport
         item.since = streaks.iter().map(|(_, streak)| streak.since).min().map(api_time);
         Some(item)
     };
+
     REMEDIES.into_iter().filter_map(item).collect()
 }

@@ -74,21 +74,25 @@ impl QueueReceiver {
         if find().is_none() {
             return Ok(false);
         }
+
         self.app.read_barrier(self.caller.deadline).await?;
         // A retry finds its position, or its messages, in the stored replies.
         let kept = find().filter(|_| !self.app.has_idempotency_key(&self.caller));
         let Some(KeptPosition { ticket, is_suitable }) = kept else { return Ok(false) };
+
         let caller = &self.caller;
         let receive = self.operation();
         // `Leave` does not check whose position it removes. The log will reject this request.
         if !self.app.is_authorized(caller, &receive) {
             return Ok(false);
         }
+
         let leave = recipes::Operation::from(Operation::Leave(self.request.queue.clone(), ticket));
         if !is_suitable || !self.request.acks.is_empty() || !caller.guards.is_empty() {
             self.app.write(caller.unconditional(), leave.encode()).await?;
             return Ok(false);
         }
+
         self.ticket = Some(ticket);
         self.is_continued = true;
         self.undo_guard.arm(Some(Undo::Program(leave.into())));
@@ -112,6 +116,7 @@ impl QueueReceiver {
                     }
                     reply => reply?,
                 };
+
             std::mem::replace(&mut self.undo_guard, undo_guard).disarm();
             let mut done = done.and_then(|outcome| self.record_outcome(outcome))?;
             match &mut done.outcome {

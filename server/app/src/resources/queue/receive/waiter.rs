@@ -78,6 +78,7 @@ impl ReceiveWaiter {
         if !is_alive && !self.replayed && self.wait_loop.renewal.is_none() {
             return Err(session_expired(self.session));
         }
+
         let AppReply { revision, replayed, outcome } = self.receiver.propose().await?;
         self.replayed |= replayed;
         match outcome {
