@@ -40,9 +40,11 @@ impl DnsListener {
             recursors: Recursors::new(config.dns_recursors.clone()),
             app: OnceLock::new(),
         });
+
         let (listener, socket) = bind_both(address).await?;
         let address = listener.local_addr()?;
         let socket = Arc::new(socket);
+
         let limits = tcp::Limits {
             connections: config.dns_max_connections,
             timeout: config.header_timeout.as_duration(),

@@ -104,6 +104,7 @@ fn parse_service(mut labels: &[&str]) -> Subject {
                 Subject::Service(name, Selector { port_name, ..selector })
             });
         }
+
         // The value has at least one label, and extends to the next keyword.
         let is_keyword = |label: &&str| matches!(*label, "service" | "tag" | "zone");
         let Some(next) = rest[..rest.len().saturating_sub(1)].iter().rposition(is_keyword) else { break };

@@ -61,16 +61,19 @@ impl Recursors {
 
     async fn query(&self, server: SocketAddr, question: &Query) -> io::Result<Vec<IpAddr>> {
         let _permit = self.sockets.acquire().await.map_err(io::Error::other)?;
+
         let mut request = Message::query();
         request.metadata.recursion_desired = true;
         request.add_query(question.clone());
         request.edns = Some(Edns::new().set_max_payload(MAX_UDP_BYTES).clone());
+
         // A random port for each query makes a response harder to forge.
         let any: IpAddr =
             if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let socket = UdpSocket::bind((any, 0)).await?;
         socket.connect(server).await?;
         socket.send(&request.to_vec().map_err(io::Error::other)?).await?;
+
         let mut buffer = vec![0; MAX_UDP_BYTES.into()];
         let length = socket.recv(&mut buffer).await?;
         let response = Message::from_vec(&buffer[..length]).map_err(io::Error::other)?;
@@ -79,6 +82,7 @@ impl Recursors {
         {
             return Err(io::Error::other("the response does not match the query"));
         }
+
         let records = response.answers.iter().filter(|it| it.record_type() == question.query_type);
         let addresses: Vec<_> = records.filter_map(|it| it.data.ip_addr()).collect();
         match response.response_code {

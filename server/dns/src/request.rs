@@ -33,12 +33,14 @@ impl Request {
         if message.len() > MAX_QUERY_BYTES {
             return None;
         }
+
         let mut decoder = BinDecoder::new(message);
         let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
         if metadata.message_type != MessageType::Query || counts.queries != 1 {
             return None;
         }
         let question = Query::read(&mut decoder).ok()?;
+
         let only_additionals = counts.answers == 0 && counts.authorities == 0;
         let has_edns =
             only_additionals && counts.additionals > 0 && message[decoder.index()..].starts_with(&EDNS_START);
@@ -49,6 +51,7 @@ impl Request {
         if !has_valid_rest {
             return None;
         }
+
         let unsupported = if metadata.op_code != OpCode::Query {
             Some((ResponseCode::NotImp, "only queries are supported"))
         } else if edns.as_ref().is_some_and(|edns| edns.version() > 0) {

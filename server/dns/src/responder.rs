@@ -64,9 +64,11 @@ impl Responder {
         let kind = request.question.query_type;
         let code = answer.code();
         tracing::debug!(client = %route.client, %name, %kind, ?code, "DNS query");
+
         let encoded = response::encode(&self.zone, request, &answer, limit)
             .inspect_err(|error| tracing::error!(%error, %name, %kind, "cannot encode a DNS response"))
             .ok()?;
+
         self.record(|metrics| {
             metrics.truncated.fetch_add(encoded.is_truncated.into(), Relaxed);
             let responses = match code {
@@ -115,6 +117,7 @@ impl Responder {
     /// Returns a CNAME with its addresses. A target in this zone is replaced by its own answer.
     async fn follow(&self, mut target: Name, kind: RecordType, route: Route) -> Result<Answer, LookupError> {
         let failed = |reason| Answer::Error { code: ResponseCode::ServFail, info: response::OTHER, reason };
+
         for _ in 0..MAX_ALIASES {
             let subject = self.zone.subject(&target);
             if subject == Subject::OutsideZone {
@@ -125,6 +128,7 @@ impl Responder {
                     }
                 });
             }
+
             let answer = match self.look_up(subject, route).await {
                 // The name in the question exists, although its target does not.
                 Ok(Answer::NoSuchName) | Err(LookupError::NoSuchName | LookupError::Denied(_)) => {
@@ -142,6 +146,7 @@ impl Responder {
         let app = || self.app.get().ok_or(LookupError::Loading);
         let only = |ip| Arc::new(Endpoints::from_iter([Target { host: Host::Ip(ip), port: 0, weight: 1 }]));
         let client = route.client.to_canonical();
+
         Ok(match subject {
             Subject::Service(name, selector) => {
                 Answer::Records(dns::service(app()?, client, &name, &selector).await?)

@@ -93,6 +93,7 @@ pub fn encode(zone: &Zone, request: &Request, answer: &Answer, limit: u16) -> Re
         limit: usize::from(limit) - edns.as_ref().map_or(0, |_| EDNS_BYTES + reason_bytes),
         is_truncated: false,
     };
+
     let header = writer.encoder.place::<Header>()?;
     // Resolvers that randomize the case of a name expect it back unchanged.
     request.question.emit(&mut writer.encoder)?;
@@ -110,6 +111,7 @@ pub fn encode(zone: &Zone, request: &Request, answer: &Answer, limit: u16) -> Re
         (Answer::Apex, RecordType::NS) => writer.answer(&RData::NS(NS(zone.name_server.clone())))?,
         _ => {}
     }
+
     let is_authoritative = matches!(answer.code(), ResponseCode::NoError | ResponseCode::NXDomain);
     if is_authoritative && writer.counts.answers == 0 && !writer.is_truncated {
         writer.negative_soa(zone, request)?;
@@ -118,6 +120,7 @@ pub fn encode(zone: &Zone, request: &Request, answer: &Answer, limit: u16) -> Re
         edns.emit(&mut writer.encoder)?;
         writer.counts.additionals += 1;
     }
+
     let Writer { mut encoder, counts, is_truncated, .. } = writer;
     let mut metadata = Metadata::response_from_request(&request.metadata);
     metadata.response_code = answer.code();
@@ -181,6 +184,7 @@ impl Writer<'_> {
             self.record(ttl, &RData::CNAME(CNAME(target.clone())))?;
             self.counts.answers += 1;
         }
+
         for ip in addresses {
             self.is_truncated |= self.encoder.len() + POINTER_BYTES + address_bytes(*ip) > self.limit;
             if self.is_truncated {
@@ -198,11 +202,13 @@ impl Writer<'_> {
         let mut additionals = Vec::new();
         let mut additional_bytes = 0;
         let mut seen = BTreeSet::new();
+
         for target in targets {
             let (name, ip) = match &target.host {
                 Host::Ip(ip) => (zone.address_name(*ip)?, seen.insert(*ip).then_some(*ip)),
                 Host::Name(name) => (absolute_name(name)?, None),
             };
+
             let name_offset = self.encoder.len() + POINTER_BYTES + RECORD_FIELDS_BYTES + SRV_FIELDS_BYTES;
             if let Some(ip) = ip {
                 additional_bytes +=
@@ -212,10 +218,12 @@ impl Writer<'_> {
                 self.is_truncated = true;
                 break;
             }
+
             additionals.extend(ip.map(|ip| (name.clone(), name_offset, ip)));
             let weight = target.weight.saturating_mul(WEIGHT_FACTOR);
             self.answer(&RData::SRV(SRV::new(1, weight, target.port, name)))?;
         }
+
         for (name, offset, ip) in additionals {
             match pointer(offset) {
                 Some(pointer) => self.encoder.emit_u16(pointer)?,

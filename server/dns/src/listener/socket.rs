@@ -43,12 +43,14 @@ impl ReplySocket {
             let (length, client) = self.socket.recv_from(buffer).await?;
             return Ok((length, Origin { client, local: self.bound }));
         }
+
         let receive = || {
             let mut buffers = [IoSliceMut::new(buffer)];
             let mut control = nix::cmsg_space!(in6_pktinfo);
             let socket = self.socket.as_raw_fd();
             let message =
                 recvmsg::<SockaddrStorage>(socket, &mut buffers, Some(&mut control), MsgFlags::empty())?;
+
             let local = message.cmsgs()?.find_map(|control| match control {
                 ControlMessageOwned::Ipv4PacketInfo(it) => {
                     Some(Ipv4Addr::from(it.ipi_addr.s_addr.to_ne_bytes()).into())
@@ -62,6 +64,7 @@ impl ReplySocket {
             let client = client.ok_or(io::ErrorKind::InvalidData)?;
             Ok((message.bytes, Origin { client, local: local.unwrap_or(self.bound) }))
         };
+
         self.socket.async_io(Interest::READABLE, receive).await
     }
 
@@ -69,6 +72,7 @@ impl ReplySocket {
         if !self.bound.is_unspecified() {
             return self.socket.send_to(message, origin.client).await;
         }
+
         let send = |source| {
             let socket = self.socket.as_raw_fd();
             let client = SockaddrStorage::from(origin.client);

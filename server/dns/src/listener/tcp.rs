@@ -34,6 +34,7 @@ pub async fn serve(listener: TcpListener, responder: Arc<Responder>, limits: Lim
             Some(_) = connections.join_next() => continue,
             accepted = listener.accept() => accepted,
         };
+
         match accepted {
             Ok((stream, _)) if connections.len() < limits.connections => {
                 connections.spawn(serve_connection(stream, responder.clone(), limits.timeout));

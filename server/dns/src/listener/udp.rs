@@ -22,6 +22,7 @@ pub async fn serve(socket: Arc<ReplySocket>, responder: Arc<Responder>) {
         // An error concerns one datagram, or an earlier reply that could not be delivered.
         let Ok((length, origin)) = socket.receive(&mut buffer).await else { continue };
         let Some(request) = responder.parse(&buffer[..length]) else { continue };
+
         let socket = socket.clone();
         let shared = responder.clone();
         let mut reply = Box::pin(async move {
@@ -32,6 +33,7 @@ pub async fn serve(socket: Arc<ReplySocket>, responder: Arc<Responder>) {
                 tracing::debug!(%error, client = %origin.client, "cannot send a DNS response");
             }
         });
+
         // Nearly every query is answered in its first poll, without the cost of a task.
         if futures::poll!(&mut reply).is_pending() {
             while waiting.try_join_next().is_some() {}
