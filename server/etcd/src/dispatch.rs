@@ -55,6 +55,7 @@ impl IncomingCall {
             MessageEncoding::Protobuf => (method.grpc, "token", "hasleader"),
             MessageEncoding::Json => (method.json, "grpc-metadata-token", "grpc-metadata-hasleader"),
         };
+
         let token = headers.get(token).filter(|it| !it.is_empty());
         let credentials = RequestCredentials::parse(
             token.or_else(|| headers.get(header::AUTHORIZATION)).map(HeaderValue::as_bytes),
@@ -96,10 +97,12 @@ impl IncomingCall {
             let found = Box::pin(etcd::await_leader(&client.app, method.error_ends_stream())).await;
             found.inspect_err(|error| client.app.count_rejection(error.code)).or_status()?;
         }
+
         let slot = client.app.admit(|| method.bypasses_admission());
         if slot.is_none() {
             input.reservation().enqueue(&client.app).or_status()?;
         }
+
         if let Err(error) = auth::admit(&mut client, &credentials, || !method.is_rate_limited()).await {
             drop(slot);
             client.audit_if_denied(&error);
@@ -120,6 +123,7 @@ impl IncomingCall {
             }
             return Err(status);
         }
+
         let mut guard = ResponseGuard {
             request: client.clone(),
             audit_detail: method.access.is_audited().then(AuditDetail::default),
@@ -129,6 +133,7 @@ impl IncomingCall {
         let slot = slot.filter(|_| needs_slot);
         let call = EtcdCall { client, encoding, audit_detail: guard.audit_detail.clone(), slot };
         let served = run(method, call, &guard.request, input, is_queued).await;
+
         let has_no_token = guard.request.auth.is_anonymous() && method.access != MethodAccess::NoAuth;
         match auth::finish(&mut guard, served).map_err(|status| reword_missing_token(status, has_no_token))? {
             CallResponse::Stream(responses) => {
@@ -154,6 +159,7 @@ async fn run(
         let kind = if method.releases_or_renews() { UsageKind::Renewals } else { UsageKind::Stream };
         client.auth.count_usage(&client.app, kind).or_status()
     };
+
     match method.run {
         MethodHandler::Unary(run) => {
             let request = receive(&mut call, input, is_queued).await?;

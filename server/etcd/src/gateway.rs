@@ -38,6 +38,7 @@ pub async fn respond(
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
         return response;
     }
+
     let incoming = IncomingCall::new(app.clone(), identity, method, MessageEncoding::Json, request.headers());
     match incoming.serve(JsonCallBody(app, request.into_body())).await {
         Ok(CallResponse::Unary(answer)) => full_response(StatusCode::OK, JSON, answer),
@@ -86,6 +87,7 @@ fn stream_response(responses: EncodedResponses) -> Response {
         *has_failed |= response.is_err();
         future::ready(line.map(Bytes::from))
     };
+
     streaming_response(JSON, responses.scan(false, line))
 }
 

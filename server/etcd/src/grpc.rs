@@ -35,10 +35,12 @@ pub async fn respond(
     let serving = method.ok_or_else(unknown).map(|method| {
         (IncomingCall::new(app.clone(), identity, method, MessageEncoding::Protobuf, request.headers()), app)
     });
+
     let mut grpc =
         Grpc::new(RawCodec).accept_compressed(CompressionEncoding::Gzip).max_decoding_message_size(limit);
     let response =
         grpc.streaming(SingleCallService(Some(serving), request.body().reservation.clone()), request).await;
+
     let failure =
         Status::from_header_map(response.headers()).map(|status| errors::http_status(status.code()));
     let (mut head, body) = response.into_parts();
@@ -50,6 +52,7 @@ pub async fn respond(
         None => body.map_err(Into::into).boxed_unsync(),
     };
     let mut response = Response::from_parts(head, body);
+
     // gRPC errors have HTTP status 200, so attach the status under which the metrics count this one.
     if let Some(failure) = failure {
         response.extensions_mut().insert(failure);

@@ -37,14 +37,17 @@ pub fn route<B>(request: &Request<B>) -> Option<EtcdRoute> {
     if is_grpc(request) {
         return Some(EtcdRoute(EtcdApi::Grpc(methods::by_grpc(path))));
     }
+
     if let Some(rest) =
         ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|version| path.strip_prefix(version))
     {
         return Some(EtcdRoute(EtcdApi::Json(methods::by_json(rest))));
     }
+
     if let Some(route) = v2::V2Route::from_path(path) {
         return Some(EtcdRoute(EtcdApi::V2(route)));
     }
+
     for (prefix, route) in [("/livez/", "/livez/{check}"), ("/readyz/", "/readyz/{check}")] {
         if path.starts_with(prefix) {
             return Some(EtcdRoute(EtcdApi::Check(route)));

@@ -88,6 +88,7 @@ impl V2Route {
     pub async fn respond(self, app: App, identity: Arc<ClientIdentity>, request: Request) -> Response {
         let access = self.access(self.subpath(request.uri()), request.method().is_safe());
         let mut client = EtcdCaller::new(app, identity, EtcdEndpoint { name: self.name(), access });
+
         let is_head = request.method() == http::Method::HEAD;
         let mut response = if self.methods().split(',').any(|method| request.method() == method) {
             self.serve(&mut client, request).await.unwrap_or_else(|error| {
@@ -101,6 +102,7 @@ impl V2Route {
             response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(self.methods()));
             response
         };
+
         if let Ok(id) = cluster::id(etcd::responder(&client.app).cluster).try_into() {
             response.headers_mut().insert("x-etcd-cluster-id", id);
         }
@@ -117,9 +119,11 @@ impl V2Route {
             body.reservation.enqueue(&client.app)?;
             client.app.admit_queued().await?
         };
+
         let credentials =
             RequestCredentials::parse(head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
         auth::admit(client, &credentials, frees).await?;
+
         if matches!(self, Self::Members | Self::Machines) {
             coracle_app::cluster::member::await_urls(&client.app).await;
         }
@@ -128,6 +132,7 @@ impl V2Route {
         } else {
             Ok(self.serve_local(client, self.subpath(&head.uri), head.method.is_safe()))
         };
+
         if client.endpoint.access.reads() {
             client.auth.recheck(&client.app)?;
         }
@@ -139,6 +144,7 @@ impl V2Route {
         let app = &client.app;
         let has_none = |kind| admin::read_policy(app, |view, _| admin::names(view, kind, None, 1).is_empty());
         let ok = |body| response::json(StatusCode::OK, &body);
+
         match (self, rest) {
             (Self::Members, _) if !only_reads => message(
                 StatusCode::NOT_IMPLEMENTED,

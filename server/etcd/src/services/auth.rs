@@ -69,6 +69,7 @@ pub async fn authenticate(call: EtcdCall, request: AuthenticateRequest) -> GrpcR
             return Err(errors::etcd(FailedPrecondition, "authentication is not enabled"));
         }
     }
+
     let AuthenticateRequest { name, password } = request;
     // A login has its own guard: its audit entry names the claimed user, and none is written while authentication is
     // disabled.
@@ -81,6 +82,7 @@ pub async fn authenticate(call: EtcdCall, request: AuthenticateRequest) -> GrpcR
             call.app.claimed_principal(&call.identity, &RequestCredentials::password(&name, "")),
         );
     }
+
     let done = finish(&mut guard, login.or_status()).map_err(|status| match status.code() {
         Unauthenticated => errors::invalid("authentication failed, invalid user ID or password"),
         // Drop the cause, which is already in the audit log.

@@ -46,10 +46,12 @@ pub async fn range_stream(
     call.require(|| Verb::Read.on(query.keys.names())).await.or_status()?;
     let (found, revision) =
         kv::range(&call.app, &call.caller(), &query, request.serializable).await.or_status()?;
+
     let RangeResult { items, more, count } = found;
     let mut last =
         Some(range_response(call.header(revision), &RangeResult { items: Vec::new(), more, count }));
     let mut items = items.into_iter().peekable();
+
     Ok(stream::iter(std::iter::from_fn(move || {
         let _held = &slot;
         let mut kvs = Vec::new();
@@ -140,14 +142,17 @@ pub async fn txn(call: EtcdCall, request: TxnRequest) -> GrpcResult<TxnResponse>
                 .chain(&transaction.otherwise)
                 .all(|it| matches!(it, EtcdOp::Delete(..)))
     };
+
     call.auth.count_request(&call.app, only_frees).or_status()?;
     authorize_transaction(&call, &transaction).await?;
+
     if writes {
         check_write_size(&call, &request)?;
         authorize_partial_puts(&call, &transaction).await?;
         let (done, revision) = write::transact(&call, transaction).await?;
         return Ok(txn_response(call.header(revision), &done));
     }
+
     let mut operations = request.success.iter().chain(&request.failure);
     let is_local =
         operations.all(|operation| operation.range.as_ref().is_some_and(|range| range.serializable));

@@ -58,6 +58,7 @@ pub fn keep_alive(
     let app = call.app.clone();
     let slot = call.app.admit_stream().or_status()?;
     let call = std::sync::Arc::new(call);
+
     let renew = move |Lease { id }| {
         let call = call.clone();
         async move {
@@ -74,6 +75,7 @@ pub fn keep_alive(
             })
         }
     };
+
     let stopping = async move {
         let _place = slot;
         loop {
@@ -85,6 +87,7 @@ pub fn keep_alive(
             }
         }
     };
+
     let responses =
         requests.map_ok(renew).try_buffered(MAX_CONCURRENT_RENEWALS).map(Some).chain(stream::iter([None]));
     let both = stream::select(responses, stopping.into_stream());

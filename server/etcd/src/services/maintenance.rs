@@ -31,6 +31,7 @@ pub async fn status(call: EtcdCall, _: EmptyMessage) -> GrpcResult<StatusRespons
     let leaderless = status.leader.is_none().then(|| errors::no_leader().message().to_owned());
     let alarms =
         alarms(&call.app).into_iter().map(|(_, name)| format!("memberID:{} alarm:{name} ", status.id));
+
     let sees_counts = auth::may_read_stats(&call);
     let count = |count: u64| if sees_counts { count } else { 0 };
     // Never 0, because tools divide by it.
@@ -56,6 +57,7 @@ pub async fn alarm(call: EtcdCall, request: AlarmRequest) -> GrpcResult<AlarmRes
     if request.action != 0 {
         auth::authorize(&call, MethodAccess::AdminWithoutQuorum).await.or_status()?;
     }
+
     let mut found = alarms(&call.app);
     match request.action {
         0 => found.retain(|(alarm, _)| [0, *alarm].contains(&request.alarm)),
@@ -69,6 +71,7 @@ pub async fn alarm(call: EtcdCall, request: AlarmRequest) -> GrpcResult<AlarmRes
             ));
         }
     }
+
     let alarms = found.into_iter().map(|(alarm, _)| Alarm { member: call.app.id(), alarm }).collect();
     Ok(AlarmResponse { header: call.header_now(), alarms })
 }

@@ -24,6 +24,7 @@ pub async fn snapshot(
     let (dump, slot) = dump::take(&call.app, &call.caller()).await.or_status()?;
     let header = call.header(dump.revision);
     let timeout = call.app.config.idle_timeout.as_duration();
+
     let (sender, receiver) = mpsc::channel(1);
     // A separate task, so that a stalled reader loses its slot and does not keep old values in memory.
     tokio::spawn(async move {
@@ -34,6 +35,7 @@ pub async fn snapshot(
         }
         run_blocking(move || drop((file, slot))).await;
     });
+
     Ok(stream::try_unfold(receiver, move |mut receiver| {
         let header = header.clone();
         async move {

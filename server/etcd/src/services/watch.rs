@@ -37,6 +37,7 @@ pub fn watch(
     let watches = WatchSet::open(&call.app, Some(progress_interval)).or_status()?;
     let revocation_watcher =
         (!call.auth.is_anonymous()).then(|| RevocationWatcher::new(&call.app, call.auth.clone()));
+
     let state = EtcdWatchStream {
         call,
         revocation_watcher,
@@ -46,6 +47,7 @@ pub fn watch(
         is_new: true,
         unsent: VecDeque::new(),
     };
+
     Ok(stream::try_unfold((state, requests.fuse()), |(mut state, mut requests)| async move {
         loop {
             if let Some(response) = state.unsent.pop_front() {
@@ -56,6 +58,7 @@ pub fn watch(
                 }
                 continue;
             }
+
             let due = poll_fn(|context| {
                 state.revocation_watcher.as_mut().map_or(Poll::Pending, |it| it.poll_due(context))
             });
@@ -124,6 +127,7 @@ impl EtcdWatchStream {
         let refused = |why: &str| Ok(WatchResponse { cancel_reason: why.to_owned(), ..rejection });
         let keys = kv::keys(if create.key.is_empty() { &[0] } else { &create.key }, &create.range_end)?;
         let Ok(from) = u64::try_from(create.start_revision) else { return refused(errors::COMPACTED) };
+
         let from = if create.float_start_revision > 0.0 {
             before_rounding(from, coracle_app::etcd::epoch_start(&self.call.app))
         } else {
@@ -136,6 +140,7 @@ impl EtcdWatchStream {
         if matches!(&keys, EtcdKeyRange::Range(start, Some(end)) if end <= start) {
             return refused("mvcc: watcher range is empty");
         }
+
         let id = match create.watch_id {
             0 => {
                 let id =
@@ -148,6 +153,7 @@ impl EtcdWatchStream {
             }
             id => id,
         };
+
         let all = WatcherOptions::all_of(&keys);
         let wanted = WatcherOptions {
             from: (from > 0).then_some(Revision(from)),
@@ -157,6 +163,7 @@ impl EtcdWatchStream {
             max_batch_bytes: if create.fragment { FRAGMENTED_BYTES } else { all.max_batch_bytes },
             ..all
         };
+
         // Reaching a limit of the node ends the whole stream. Clients retry that, but not the rejection of one watch.
         let revision = self.watches.add(&self.call.caller(), id, wanted).await.or_status()?;
         let previous_after = create.prev_kv.then(|| compaction_floor(&self.call.app));
@@ -178,6 +185,7 @@ impl EtcdWatchStream {
                 let Some(options) = self.options.get(&id) else { return };
                 let mut response = self.response(id, revision);
                 let mut bytes = 0;
+
                 for (revision, happened) in &events {
                     let event = event(
                         *revision,
@@ -217,6 +225,7 @@ fn event(
         ..KeyValue::default()
     };
     let is_new = record.as_ref().is_some_and(|record| record.create_revision == revision);
+
     Event {
         kind: record.is_none().into(),
         kv: Some(record.as_ref().map_or_else(gone, |record| kv::key_value(key, record))),

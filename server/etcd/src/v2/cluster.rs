@@ -52,6 +52,7 @@ pub fn self_stats(app: &App, with_counts: bool) -> Value {
     let sum = |count: fn(&PeerTraffic) -> u64| {
         replication_traffic(&figures).filter(|_| with_counts).map(|(_, it)| count(it)).sum::<u64>()
     };
+
     json!({
         "name": member::read(app, app.id()).map(|it| it.member.name).unwrap_or_default(),
         "id": id(app.id()),
@@ -101,6 +102,7 @@ pub fn store_stats(app: &App) -> Value {
         "expireCount": done.of(Action::Expire),
         "watchers": waiters,
     });
+
     for (name, action) in [
         ("sets", Action::Set),
         ("delete", Action::Delete),

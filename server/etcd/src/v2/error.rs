@@ -89,6 +89,7 @@ impl Error {
                 (StatusCode::BAD_REQUEST, "The event in requested index is outdated and cleared")
             }
         };
+
         let mut response =
             response::json(status, &V2ErrorBody { error_code: *code as u16, message, cause, index: *index });
         response.headers_mut().insert(response::INDEX_HEADER, (*index).into());

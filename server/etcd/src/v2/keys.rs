@@ -32,6 +32,7 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
     let app = &client.app;
     let form = options(head, &read_body(app, body).await?)?;
     let caller = client.auth.caller(Instant::now(), app.deadline());
+
     let (mut response, index) = match parse(&head.method, &head.uri.path()[KEYS.len()..], &form)? {
         KeysRequest::Change(operation, is_terse) => {
             let creates = matches!(
@@ -44,6 +45,7 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
                     ..redact::read_permission(&operation.path)
                 })
                 .await?;
+
             let redactor = PathRedactor::new(client, &operation.path);
             let is_audited = matches!(operation.verb, TreeOperation::Delete(DeleteScope::Tree))
                 && Audit::InFile.applies(app);
@@ -58,6 +60,7 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
                     Err(V2RequestError::Rejected(_)) => Err(ErrorCode::InvalidArgument),
                 });
             }
+
             let event = changed.map_err(|error| redactor.redact_error(error, creates))?;
             let is_new = matches!(event.action, Action::Set | Action::Create) && event.previous.is_none();
             let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
@@ -87,6 +90,7 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
             (streaming_response(JSON, event_lines(client, waiter, redactor).take(most)), index)
         }
     };
+
     let status = cluster::status(app);
     let headers = response.headers_mut();
     headers.insert(response::INDEX_HEADER, index.into());

@@ -77,6 +77,7 @@ pub fn sum_fields(
     if depth > DEPTH {
         return None;
     }
+
     let mut items = 0;
     while !message.is_empty() {
         let (tag, wire_type) = decode_key(&mut message).ok()?;

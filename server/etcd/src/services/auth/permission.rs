@@ -20,6 +20,7 @@ pub fn to_rule(Permission { kind, key, range_end }: &Permission) -> Option<Rule>
         READWRITE => &[Verb::Read, Verb::Write],
         _ => return None,
     };
+
     let first = Key::new(ResourceType::KV, key);
     let end = Key::new(ResourceType::KV, range_end);
     let names = match (&key[..], &range_end[..]) {
@@ -44,6 +45,7 @@ pub fn from_rule(Rule { verbs, names }: &Rule) -> Option<Permission> {
         (false, true) => WRITE,
         (false, false) => return None,
     };
+
     let names = names.with_resource_type(ResourceType::KV);
     let first = names.first().name();
     let end = names.end();

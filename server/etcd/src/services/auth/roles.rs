@@ -54,6 +54,7 @@ pub async fn get(call: EtcdCall, request: RoleRequest) -> GrpcResult<Permissions
             .or_status()?
             .0
     };
+
     let mut perm: Vec<_> = if role.is_admin() {
         vec![permission::root_permission()]
     } else {
@@ -103,11 +104,13 @@ pub async fn grant(call: EtcdCall, request: GrantPermissionRequest) -> GrpcResul
     let perm = perm.ok_or_else(|| errors::invalid("permission not given"))?;
     let rule = permission::to_rule(&perm).ok_or_else(invalid_auth_management)?;
     let Permission { key, range_end, .. } = &perm;
+
     let text = rules::text(&rule);
     if text.len() > rules::RULE_BYTES {
         return Err(coracle_app::error::rejection::too_large("rule_bytes", rules::RULE_BYTES as u64, None))
             .or_status();
     }
+
     call.audit_detail(|| format!("name={name:?} rule={text:?}"));
     let grant = |mut role: Role| {
         check_wildcard_rules(&role, key, range_end, rule.verbs)?;

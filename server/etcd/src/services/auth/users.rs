@@ -87,6 +87,7 @@ pub async fn grant(
     call.audit_detail(|| format!("name={user:?} role={role:?}"));
     admin::find::<User>(&call.app, &lookup_name(AuthKeyKind::User, &user).or_status()?).or_status()?;
     let role = lookup_name(AuthKeyKind::Role, &role).or_status()?;
+
     // etcd allows granting `root` without adding the role first.
     if &*role == ROOT {
         match roles::create(&call, role.clone()).await {
@@ -94,6 +95,7 @@ pub async fn grant(
             _ => {}
         }
     }
+
     let grant = |mut user: User| {
         user.roles.push(role.clone());
         Ok(user)
@@ -108,12 +110,14 @@ pub async fn revoke(
     const NOT_GRANTED: &str = "role is not granted to the user";
     call.audit_detail(|| format!("name={name:?} role={role:?}"));
     let role = admin::validate_name(&role).unwrap_or_default();
+
     if &*role == ROOT
         && admin::validate_name(&name).is_ok_and(|name| &*name == ROOT)
         && call.app.is_auth_enabled()
     {
         return Err(invalid_auth_management());
     }
+
     let revoke = |mut user: User| {
         let index = user.roles.iter().position(|it| *it == role);
         user.roles.remove(index.ok_or_else(|| ApiError::new(ErrorCode::RoleNotFound, NOT_GRANTED))?);

@@ -50,6 +50,7 @@ pub fn query(request: &RangeRequest) -> GrpcResult<RangeQuery> {
     );
     let order = sort.zip(enum_value(request.sort_order, [false, false, true]));
     let (sort, descending) = order.ok_or_else(|| invalid("invalid sort option"))?;
+
     let positive = |number: i64| u64::try_from(number).ok().filter(|number| *number > 0);
     let bounds =
         |least, most| (least != 0 || most != 0).then_some((least, if most == 0 { i64::MAX } else { most }));
@@ -98,6 +99,7 @@ pub fn transaction(request: &TxnRequest, operations: usize) -> GrpcResult<EtcdTx
 fn nested(request: &TxnRequest, most: usize) -> GrpcResult<EtcdTxn> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = most.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
+
     let step = |operation: &RequestOp| match operation {
         RequestOp { range: Some(range), put: None, delete: None, txn: None } => {
             query(range).map(EtcdOp::Range)
@@ -110,6 +112,7 @@ fn nested(request: &TxnRequest, most: usize) -> GrpcResult<EtcdTxn> {
         RequestOp { range: None, put: None, delete: None, txn: None } => Err(invalid("key not found")),
         _ => Err(invalid("a txn operation contains more than one request")),
     };
+
     Ok(EtcdTxn {
         compares: request.compare.iter().map(compare).collect::<GrpcResult<_>>()?,
         then: request.success.iter().map(step).collect::<GrpcResult<_>>()?,
@@ -155,6 +158,7 @@ impl<'a> WriteSet<'a> {
                 .iter()
                 .filter_map(|step| if let EtcdOp::Delete(keys, _) = step { Some(keys) } else { None }),
         );
+
         for step in steps {
             if let EtcdOp::Nested(nested) = step {
                 let then = Self::of(&nested.then)?;
@@ -163,6 +167,7 @@ impl<'a> WriteSet<'a> {
                 all.deletes.extend(then.deletes.into_iter().chain(otherwise.deletes));
             }
         }
+
         let mut own = BTreeSet::new();
         let mut puts =
             steps.iter().filter_map(|step| if let EtcdOp::Put(put) = step { Some(&put.key) } else { None });

@@ -34,6 +34,7 @@ pub fn reject_unauthenticated(
         cancel_reason: go_error_text(&status),
         ..WatchResponse::default()
     });
+
     let responses = async move {
         let is_asked =
             matches!(tokio::time::timeout(REJECTED_BODY_TIMEOUT, requests.next()).await, Ok(Some(Ok(_))));
