@@ -36,17 +36,20 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<SnapshotCont
         }
         _ => return Err(Error::NotEtcd("the data after its last page is not a checksum")),
     }
+
     let mut database = BoltReader::open(file, length)?;
     let mut buckets = database.buckets()?;
     let mut bucket =
         |name| buckets.remove(name).ok_or(Error::NotEtcd("it is a bbolt file without etcd's buckets"));
     let mut contents = keys(&mut database, bucket(schema::KEYS)?, prefix)?;
+
     database.rows(bucket(schema::LEASES)?, |row| {
         let granted = LeaseRecord::decode(row.value).ok().filter(|lease| lease.id.to_be_bytes() == row.key);
         let LeaseRecord { id, ttl } = granted.ok_or("a lease cannot be decoded")?;
         contents.leases.push(Lease { id, ttl });
         Ok(())
     })?;
+
     database.rows(bucket(schema::META)?, |row| {
         if schema::COMPACTED.contains(&row.key) {
             let compacted = RevisionKey::decode(row.value).ok_or("the compact revision is invalid")?;
@@ -58,6 +61,7 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<SnapshotCont
         }
         Ok(())
     })?;
+
     if let Ok(users) = bucket(schema::USERS) {
         database.rows(users, |row| {
             let user = UserRecord::decode(row.value).map_err(|_| "a user cannot be decoded")?;
@@ -105,6 +109,7 @@ fn keys<F: Read + Seek>(
     let mut newest = BTreeMap::new();
     let mut deleted = Vec::new();
     let mut revision = 1;
+
     database.rows(bucket, |row| {
         let position = RevisionKey::decode(row.key).ok_or("a revision is invalid")?;
         let entry = KeyValue::decode(row.value).map_err(|_| "a key cannot be decoded")?.into_entry();
@@ -112,6 +117,7 @@ fn keys<F: Read + Seek>(
             revision = position.revision;
             deleted.clear();
         }
+
         // A row without a key only marks a revision: `etcdutl snapshot restore --bump-revision` leaves one.
         if entry.key.is_empty() || !entry.key.starts_with(prefix) {
             return Ok(());
@@ -126,6 +132,7 @@ fn keys<F: Read + Seek>(
         }
         Ok(())
     })?;
+
     Ok(SnapshotContents {
         revision,
         keys: newest.into_values().collect(),

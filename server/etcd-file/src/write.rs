@@ -31,10 +31,12 @@ impl SnapshotChunks {
         if deleted.is_empty() && keys.last().is_none_or(|last| entry(last).mod_revision < revision) {
             deleted.push(Vec::new());
         }
+
         leases.sort_unstable_by_key(|lease| lease.id.to_be_bytes());
         let lease = |Lease { id, ttl }| (id.to_be_bytes().to_vec(), LeaseRecord { id, ttl }.encode_to_vec());
         let compacted = RevisionKey { revision, index: 0, is_delete: false }.encode();
         let meta = schema::COMPACTED.map(|name| (name.to_vec(), compacted.clone()));
+
         let mut buckets: Vec<(&[u8], Box<dyn BucketRows>)> = vec![
             (schema::KEYS, Box::new(KeyBucketRows { keys, deleted, entry, revision })),
             (schema::LEASES, Box::new(leases.into_iter().map(lease).collect::<Vec<_>>())),
@@ -44,6 +46,7 @@ impl SnapshotChunks {
             buckets.push((name.as_bytes(), Box::new(Vec::new())));
         }
         buckets.sort_unstable_by_key(|(name, _)| *name);
+
         let pages = BoltWriter::new(buckets);
         Self {
             remaining: pages.bytes(),

@@ -82,6 +82,7 @@ impl<'a, F: Read + Seek> BoltReader<'a, F> {
     ) -> Result<(), Error> {
         let mut ahead = vec![bucket.page];
         let mut last = Vec::new();
+
         while let Some(page) = ahead.pop() {
             let damaged = |what| Error::Damaged { what, page };
             let node = bucket.leaf.take().map_or_else(|| self.node(page), Ok)?;
@@ -89,6 +90,7 @@ impl<'a, F: Read + Seek> BoltReader<'a, F> {
             if children.is_empty() && rows.is_empty() && page != bucket.page {
                 return Err(damaged("a page within a tree is empty"));
             }
+
             ahead.extend(children.into_iter().rev());
             for row in rows {
                 if *row.key <= *last {
@@ -107,12 +109,14 @@ impl<'a, F: Read + Seek> BoltReader<'a, F> {
         if !(2..self.meta.pages).contains(&page) {
             return damaged("a tree refers to a page that does not exist");
         }
+
         let mut node = vec![0; to_usize(self.meta.page_bytes)];
         self.file.seek(SeekFrom::Start(page * self.meta.page_bytes))?;
         self.file.read_exact(&mut node)?;
         if read_le(&node[..8]) != page {
             return damaged("a page has the wrong page number");
         }
+
         let pages = 1 + read_le(&node[12..16]);
         let Some(seen) = self.seen.get_mut(to_usize(page)..to_usize(page + pages)) else {
             return damaged("a page extends beyond the last page");
@@ -121,6 +125,7 @@ impl<'a, F: Read + Seek> BoltReader<'a, F> {
             return damaged("a page is used twice");
         }
         seen.fill(true);
+
         node.resize(to_usize(pages * self.meta.page_bytes), 0);
         self.file.read_exact(&mut node[to_usize(self.meta.page_bytes)..])?;
         Ok(node)
@@ -133,6 +138,7 @@ impl MetaPage {
         let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(at))?;
         file.take(WHOLE as u64).read_to_end(&mut bytes)?;
+
         let meta = bytes.get(HEADER_BYTES..).unwrap_or_default();
         if at == 0 && !meta.starts_with(&MAGIC.to_le_bytes()) {
             return Err(Error::NotEtcd(match bytes[..] {
@@ -152,6 +158,7 @@ impl MetaPage {
                 _ => "it does not start with a bbolt header",
             }));
         }
+
         if bytes.len() < WHOLE {
             return Err(Error::Truncated { has: length, needs: at + WHOLE as u64 });
         }
@@ -162,6 +169,7 @@ impl MetaPage {
         if read_le(&meta[4..8]) != u64::from(VERSION) {
             return Err(Error::NotEtcd("its bbolt format version is not 2"));
         }
+
         let page_bytes = read_le(&meta[8..12]);
         if page_bytes < 512 || (at > 0 && page_bytes != at) {
             return damaged("the page size is invalid");
@@ -182,6 +190,7 @@ fn elements(node: &[u8], page: u64) -> Result<(Vec<u64>, Vec<BoltRow<'_>>), &'st
     if kind != u64::from(BRANCH) && kind != u64::from(LEAF) {
         return Err("a page of a tree is neither branch nor leaf");
     }
+
     let mut children = Vec::new();
     let mut rows = Vec::new();
     for (element, at) in elements.zip((HEADER_BYTES..).step_by(ELEMENT_BYTES)) {
@@ -192,6 +201,7 @@ fn elements(node: &[u8], page: u64) -> Result<(Vec<u64>, Vec<BoltRow<'_>>), &'st
         let (key, rest) = rest.split_at_checked(key).ok_or(OUTSIDE)?;
         let value = rest.get(..value).ok_or(OUTSIDE)?;
         next += key.len() + value.len();
+
         if kind == u64::from(LEAF) {
             rows.push(BoltRow { key, value, is_bucket: a & to_usize(IS_BUCKET.into()) != 0, page });
         } else {

@@ -74,6 +74,7 @@ impl BoltWriter {
         let tree = self.trees.len();
         let mut kind = LEAF;
         let mut level = 0..rows.count();
+
         while kind == LEAF || level.len() > 1 {
             let size = |element: usize| match kind {
                 LEAF => rows.key(element).len() + rows.value_len(element),
@@ -89,6 +90,7 @@ impl BoltWriter {
             kind = BRANCH;
             level = begun..self.nodes.len();
         }
+
         self.trees.push(rows);
         self.newest_bucket()
     }
@@ -110,6 +112,7 @@ impl BoltWriter {
         let rows = &self.trees[node.tree];
         let count = node.elements.len();
         let flags = if node.tree + 1 == self.trees.len() { IS_BUCKET } else { 0 };
+
         let mut body = vec![0; count * ELEMENT_BYTES];
         for (element, at) in node.elements.clone().zip((0..).step_by(ELEMENT_BYTES)) {
             let distance = le32(body.len() - at);
