@@ -124,6 +124,7 @@ impl AdvertisedAddresses {
         };
         let listed = || config.initial_cluster.0.iter().find(|f| f.name == config.name).map(|f| &f.peer);
         let named = config.advertise_peer.as_ref().or_else(listed);
+
         // A host name that is configured for peers is also advertised to clients.
         let host =
             named.and_then(|peer| peer.rsplit_once(':')).filter(|_| config.listen.ip().is_unspecified());
@@ -131,6 +132,7 @@ impl AdvertisedAddresses {
             Some((host, _)) => Some(format!("{host}:{}", config.listen.port())),
             None => at(config.listen),
         };
+
         let scheme = if config.tls_cert.is_some() { "https" } else { "http" };
         Self {
             peer: named.cloned().or_else(|| at(config.peer_listen)),

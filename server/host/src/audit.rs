@@ -137,6 +137,7 @@ impl AuditLog {
         let entry = &AuditEntry { who: &truncate(entry.who), what: &truncate(entry.what), ..*entry };
         let all = self.dropped();
         let unreported = all.saturating_sub(self.reported_dropped.fetch_max(all, Relaxed));
+
         let line = escape_controls(
             &serde_json::to_string(&AuditLine {
                 entry,
@@ -146,6 +147,7 @@ impl AuditLog {
             .unwrap_or_default(),
         );
         let line = mask_tokens(&line);
+
         match self.file.get() {
             None => tracing::info!(target: "audit", "{line}"),
             Some(file) if file.jobs.try_send(AuditJob::Write(line + "\n")).is_ok() => {}
@@ -216,6 +218,7 @@ fn run_writer(path: &Path, queue: &Receiver<AuditJob>, left_out: &AtomicU64) {
                 AuditJob::Flush(confirm) => waiting.push(confirm),
             }
         }
+
         let written = append(path, &lines.concat());
         if let Err(error) = &written {
             left_out.fetch_add(lines.len() as u64, Relaxed);
@@ -224,6 +227,7 @@ fn run_writer(path: &Path, queue: &Receiver<AuditJob>, left_out: &AtomicU64) {
             }
         }
         has_failed = written.is_err();
+
         for confirm in waiting {
             let _ = confirm.try_send(());
         }

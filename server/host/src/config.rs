@@ -408,6 +408,7 @@ impl Config {
     /// [`ConfigError::Contradiction`].
     pub fn check(&self) -> Result<(), ConfigError> {
         jwt::check(self).map_err(|wrong| ConfigError::Contradiction(wrong.to_owned()))?;
+
         let all_or_none = |files: &[bool]| files.iter().all(|f| *f) || !files.iter().any(|f| *f);
         let initial_members = &self.initial_cluster.0;
         // An existing data directory records the node's name.

@@ -22,6 +22,7 @@ pub fn raise_and_cap_connections(mut config: Config) -> Config {
     let recursor_sockets = if config.dns_recursors.is_empty() { 0 } else { MAX_RECURSOR_QUERIES };
     let others = config.metrics_listen.len() * MAX_METRICS_CONNECTIONS + recursor_sockets;
     let mut capacity = for_clients(files.saturating_sub(others as u64));
+
     if config.dns_listen.is_some() {
         if capacity / 2 < config.dns_max_connections {
             tracing::warn!(
@@ -34,6 +35,7 @@ pub fn raise_and_cap_connections(mut config: Config) -> Config {
         }
         capacity -= config.dns_max_connections;
     }
+
     if capacity < config.max_connections {
         tracing::warn!(
             files,

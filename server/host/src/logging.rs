@@ -29,6 +29,7 @@ static BUFFER: LogBuffer = LogBuffer::new();
 /// The log filter is invalid.
 pub fn start(config: &Config) -> Result<(), ConfigError> {
     start_writer(config.log_format);
+
     let filter = filter::build(&config.log_level).map_err(ConfigError::Contradiction)?;
     let registry = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer().with_writer(|| LogLineWriter);
@@ -39,6 +40,7 @@ pub fn start(config: &Config) -> Result<(), ConfigError> {
     if started.is_err() {
         tracing::debug!("a tracing subscriber is already installed");
     }
+
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }

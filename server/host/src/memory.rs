@@ -56,6 +56,7 @@ pub fn default_max_unsent(available: Option<u64>) -> ByteSize {
 /// The lowest of the machine's memory and the cgroup limits, from the Linux files that `read` returns.
 fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| bytes_of(&text, "MemTotal:"));
+
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let limits = groups.lines().flat_map(|line| {
         // `0::/of/v2` or `4:memory:/of/v1`
@@ -73,6 +74,7 @@ fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         // `max` means no limit, and is skipped because it does not parse.
         around.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).collect()
     });
+
     limits.chain(machine).min()
 }
 

@@ -89,6 +89,7 @@ impl DenialThrottle {
         if self.sources.len() >= MAX_SOURCES && !self.sources.contains_key(&key) {
             return ThrottleDecision::Discard;
         }
+
         let source = self.sources.entry(key).or_default();
         let has_spare = self.shared_lines < SHARED_LINES;
         if source.lines == 0 || (source.lines < LINES_PER_SOURCE && has_spare) {
@@ -96,6 +97,7 @@ impl DenialThrottle {
             source.lines += 1;
             return ThrottleDecision::Write;
         }
+
         let what = truncate(entry.what);
         let counts = source.folded.len();
         if let Some(same) = source.folded.iter_mut().find(|it| it.what == what && it.outcome == entry.outcome)

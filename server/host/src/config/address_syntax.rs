@@ -11,6 +11,7 @@ pub fn listen(text: &str) -> Result<SocketAddr, String> {
         return Err("expected one address; --etcd-listen adds further client ports".to_owned());
     }
     without_scheme(text)?;
+
     let wrong = "not an address with a port up to 65535, such as 127.0.0.1:7070, 0.0.0.0:7070 or [::]:7070";
     let (host, port) = text.rsplit_once(':').unwrap_or(("localhost", text));
     let port: u16 = port.parse().map_err(|_| wrong)?;

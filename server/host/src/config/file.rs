@@ -27,6 +27,7 @@ fn values(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
             format!("expected TOML lines such as quota = \"2GiB\". {error}")
         }
     })?;
+
     let mut values = BTreeMap::new();
     for (key, value) in table {
         let name = key.replace('-', "_");

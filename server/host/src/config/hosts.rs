@@ -43,12 +43,14 @@ impl FromStr for HostPattern {
         let is_label = |label: &str| {
             !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
         };
+
         // `HOST:*` is accepted, because the port is ignored anyway.
         let host = if is_address(text) { text } else { host_of(text.trim_end_matches(":*")) };
         let name = host.strip_prefix("*.").unwrap_or(host);
         if host == "*" || is_address(host) || name.split('.').all(is_label) {
             return Ok(Self(host.to_ascii_lowercase()));
         }
+
         let within_url = text.rsplit("://").next().and_then(|rest| rest.split('/').next());
         let within_url = host_of(within_url.unwrap_or_default());
         let advice = if text.contains([' ', '\t', '\n', ';']) {

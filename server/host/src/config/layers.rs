@@ -56,10 +56,12 @@ impl Layers {
     ) -> (Self, Vec<ConfigError>) {
         let mut layers = Self::defaults();
         let mut errors = Vec::new();
+
         let named = variables.iter().find(|(name, path)| name == FILE_VARIABLE && !path.is_empty());
         if let Some(path) = file.or(named.map(|(_, path)| Path::new(path))) {
             errors.extend(layers.apply_file(path.to_owned()).err());
         }
+
         for (name, text) in variables.into_iter().filter(|(name, _)| name != FILE_VARIABLE) {
             let name = name.to_string_lossy().into_owned();
             match SETTINGS.iter().position(|setting| setting.variable() == name) {
@@ -69,9 +71,11 @@ impl Layers {
                 None => layers.warnings.extend(suggestions::variable(&name, &text)),
             }
         }
+
         for (name, given) in flags {
             errors.extend(layers.set(name, given).err());
         }
+
         if layers.read("etcd_history", bool::read) == Ok(true) {
             for name in ETCD_HISTORY {
                 if layers.of(name).origin == SettingOrigin::Default {
@@ -83,6 +87,7 @@ impl Layers {
                 }
             }
         }
+
         (layers, errors)
     }
 

@@ -71,6 +71,7 @@ pub fn check(config: &Config) -> Result<(), String> {
 pub fn warnings(config: &Config) -> Vec<String> {
     let timing = config.timing();
     let mut warnings = Vec::new();
+
     let failover = timing.election_timeout * FAILOVER_ELECTION_TIMEOUTS;
     if timing.election_timeout > Timing::DEFAULT.election_timeout
         && config.request_timeout.as_duration() < failover
@@ -82,6 +83,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
             Span::from(failover)
         ));
     }
+
     // A stopping leader spends at most half of the grace period on the handover.
     let grace = timing.handover_timeout() * 2;
     if timing.heartbeat_interval > Timing::DEFAULT.heartbeat_interval
@@ -94,6 +96,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
             Span::from(grace)
         ));
     }
+
     warnings
 }
 

@@ -70,6 +70,7 @@ pub fn log_level(_: &LegacySettings, text: &str) -> Result<String, String> {
 pub fn warnings(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut warn = |is_so: bool, message: &str| warnings.extend(is_so.then(|| message.to_owned()));
+
     warn(
         config.is_given("cluster_token") && config.initial_cluster.0.len() < 2,
         "--cluster-token does nothing unless --initial-cluster lists several members, and it is not a password",
@@ -97,6 +98,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
         config.cluster_token.is_empty(),
         "--cluster-token is empty, which is not the same as the default token",
     );
+
     warn(
         config.snapshot_dir.is_none()
             && (config.is_given("snapshot_every") || config.is_given("snapshot_keep")),
@@ -106,6 +108,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
         config.snapshot_dir.as_ref().is_some_and(|dir| dir.starts_with(&config.data)),
         "--snapshot-dir is inside --data: if the data directory is lost, the backups are lost with it",
     );
+
     for (flag, advertised) in [("url", &config.advertise_url), ("peer", &config.advertise_peer)] {
         let address =
             advertised.as_deref().and_then(|advertised| advertised.rsplit("://").next()).unwrap_or_default();
@@ -124,6 +127,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
             .any(|member| member.peer.starts_with("0.0.0.0:") || member.peer.starts_with("[::]:")),
         "other machines cannot reach a member at 0.0.0.0 or [::]: use its machine's name or address in --initial-cluster",
     );
+
     warn(
         config.quota.0 <= 8192,
         "--quota is too small to be useful: a number without a unit is bytes, so write a unit, as in 2GiB",
@@ -142,6 +146,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
     ] {
         warn(is_zero, &format!("--{flag} 0 means none, not unlimited; for no limit, use --{flag} unlimited"));
     }
+
     for name in ["sample", "headers", "resource", "ca"] {
         let is_idle = config.otlp.is_none() && config.is_given(&format!("otlp_{name}"));
         warn(is_idle, &format!("--otlp-{name} does nothing without --otlp"));
@@ -150,6 +155,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
         config.otlp.as_ref().is_some_and(|url| url.contains(":4317/")),
         "port 4317 is usually a collector's gRPC port, but --otlp uses HTTP, which is usually on port 4318",
     );
+
     warnings.extend(filter::warnings(&config.log_level));
     warnings
 }

@@ -77,6 +77,7 @@ impl LogBuffer {
                 std::mem::swap(&mut state.lines, &mut batch);
                 std::mem::take(&mut state.unreported)
             };
+
             if unreported > 0 {
                 report_dropped(unreported);
             }

@@ -55,6 +55,7 @@ fn read_section(section: &str, entries: &Mapping, input: &mut EtcdInput) -> Resu
         let place = format!("key={:?}", format!("{section}.{written}").trim_start_matches('.'));
         let wrong = || format!("a value has the wrong type or indentation {place}");
         let flag = flag_name(section, &key);
+
         if SECTIONS.contains(&key.as_str()) {
             if !section.is_empty() {
                 return Err(wrong());

@@ -27,9 +27,11 @@ impl EtcdInput {
             .iter()
             .filter_map(|(variable, value)| input.read_variable(&variable.to_string_lossy(), value).err())
             .collect();
+
         let mut of_variables = input.values.clone();
         input.read_arguments(arguments)?;
         let path = input.values.remove("config-file").or_else(|| of_variables.remove("config-file"));
+
         if let Some(path) = path {
             let in_file = |reason| format!("{reason} path={path}");
             let mut file = file::read(Path::new(&path)).map_err(in_file)?;
@@ -42,6 +44,7 @@ impl EtcdInput {
         } else {
             input.check_overridden(&of_variables)?;
         }
+
         input.resolve_misplaced()?;
         Ok(input)
     }
@@ -66,6 +69,7 @@ impl EtcdInput {
         let placed = self.values.clone();
         let misplaced = std::mem::take(&mut self.misplaced);
         let has = |name: &str| placed.contains_key(name);
+
         for (&name, (value, place)) in &misplaced {
             let is_safe = match name {
                 // etcd cannot serve TLS without them.
@@ -81,6 +85,7 @@ impl EtcdInput {
                 }
                 _ => flags::restricts(name, value),
             };
+
             if is_safe && !has(name) {
                 self.values.insert(name, value.clone());
                 self.warnings.push(format!(
@@ -95,6 +100,7 @@ impl EtcdInput {
                     .push(format!("as in etcd, a misplaced or misspelled setting is ignored {place}"));
             }
         }
+
         if let Some((path, _)) = misplaced.get("data-dir") {
             self.legacy_data_dir = Some(path.clone());
         } else if let Some((name, _)) = misplaced.get("name").filter(|_| !has("data-dir")) {
@@ -166,6 +172,7 @@ impl EtcdInput {
                     ),
                 });
             };
+
             let (name, attached) =
                 flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
             let (name, row) = flags::find(name).ok_or_else(|| {
@@ -174,6 +181,7 @@ impl EtcdInput {
                     name.escape_debug()
                 )
             })?;
+
             let value = match attached {
                 Some(value) => value,
                 None if row.is_boolean(name) => "true",

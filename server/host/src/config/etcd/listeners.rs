@@ -126,23 +126,27 @@ pub fn clients(out: &mut Translation) -> Result<(), String> {
     let (http, probes): (Vec<_>, Vec<_>) = urls(out, "listen-client-http-urls", "")?
         .into_iter()
         .partition(|url| has_gateway && (url.is_tls || grpc.iter().any(|port| !port.is_tls)));
+
     for url in &probes {
         out.warn(format!("this port of --listen-client-http-urls serves only health and metrics url={url}"));
     }
     if !has_gateway {
         out.warn("--enable-grpc-gateway=false is ignored for --listen-client-urls: they serve JSON with the same access control as gRPC");
     }
+
     let mut ports = dual_stack([grpc, http].concat(), !advertised.is_empty());
     // The first port is --listen, which uses TLS if any port does, and from which a missing advertised URL is derived.
     ports.sort_by_key(|url| (!url.is_tls, url.is_loopback()));
     out.set(LISTEN, &ports[0].address);
     out.set_other(LISTEN, "etcd_listen", ports[1..].iter().map(Url::to_string).collect::<Vec<_>>().join(","));
+
     if let Some(url) = advertised.iter().min_by_key(|url| url.is_loopback()) {
         out.set("advertise-client-urls", url.to_string());
         if advertised.len() > 1 {
             out.warn(format!("only one of --advertise-client-urls is advertised url={url}"));
         }
     }
+
     let hosts = out.input.get("host-whitelist").unwrap_or("*").to_owned();
     out.set("host-whitelist", hosts);
     if out.input.get("cert-file").is_some() || out.input.is_true("client-cert-auth") {
@@ -150,6 +154,7 @@ pub fn clients(out: &mut Translation) -> Result<(), String> {
             out.warn(format!("this client port has neither TLS nor client certificates, because its URL begins with http url={url}"));
         }
     }
+
     metrics(out, probes, ports[0].is_tls)?;
     if ports[0].is_tls { client_tls(out) } else { Ok(()) }
 }
@@ -159,6 +164,7 @@ fn client_tls(out: &mut Translation) -> Result<(), String> {
     for flag in ["cert-file", "key-file", "trusted-ca-file"] {
         out.copy(flag);
     }
+
     if out.input.is_true("client-cert-auth") {
         require(out, "--client-cert-auth", &["trusted-ca-file"])?;
         out.set("client-cert-auth", "true");
@@ -170,6 +176,7 @@ fn client_tls(out: &mut Translation) -> Result<(), String> {
         require(out, "--client-crl-file", &["trusted-ca-file"])?;
         out.copy("client-crl-file");
     }
+
     match (out.input.get("tls-min-version"), out.input.get("cipher-suites")) {
         (Some("TLS1.3"), _) => out.set("tls-min-version", "none"),
         (None | Some("TLS1.2"), None) => {}
@@ -220,6 +227,7 @@ pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<
         out.warn(format!("--initial-advertise-peer-urls differs from --initial-cluster, whose URL is used until the next start url={listed}"));
     }
     let own = listed.or(advertised.iter().min_by_key(|url| url.is_loopback()));
+
     let ports = dual_stack(urls(out, "listen-peer-urls", "http://localhost:2380")?, own.is_some());
     let mismatch =
         |url: &&Url| (Some(*url) != own, own.is_some_and(|own| own.port() != url.port()), url.is_loopback());
@@ -231,10 +239,12 @@ pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<
     if let Some(own) = own {
         out.set("initial-advertise-peer-urls", &own.address);
     }
+
     let in_use = members.values().filter(|_| is_first_start);
     if let Some(other) = in_use.chain(own).find(|url| url.is_tls != port.is_tls) {
         return Err(format!("all peer URLs must use the same scheme listen={port} other={other}"));
     }
+
     if port.is_tls {
         require(
             out,
@@ -244,6 +254,7 @@ pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<
         for flag in ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"] {
             out.copy(flag);
         }
+
         if !out.input.is_true("peer-skip-client-san-verification") {
             out.set("peer-skip-client-san-verification", "true");
             let gates = out.input.get("feature-gates").unwrap_or_default();
@@ -256,6 +267,7 @@ pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<
             "the peer port has neither TLS nor certificates, because its URL begins with http url={port}"
         ));
     }
+
     if !is_first_start {
         return Ok(());
     }

@@ -16,6 +16,7 @@ pub fn translate(input: EtcdInput) -> Result<(GivenSettings, Vec<String>), Strin
     let mut out = Translation { input, settings: Vec::new() };
     listeners::drop_unused_auto_tls(&mut out);
     out.check_untranslated()?;
+
     let name = out.input.get("name").unwrap_or("default").to_owned();
     let data = out.input.get("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
     // As in etcd, only the first start uses the name and the initial cluster.
@@ -29,6 +30,7 @@ pub fn translate(input: EtcdInput) -> Result<(GivenSettings, Vec<String>), Strin
         out.set("name", &name);
     }
     out.set("data-dir", data);
+
     listeners::clients(&mut out)?;
     listeners::peers(&mut out, &name, is_first_start)?;
     out.timing()?;
@@ -96,6 +98,7 @@ impl Translation {
                 "--election-timeout must be at least 5 times --heartbeat-interval, and at most 50000 milliseconds election-timeout={election} heartbeat-interval={heartbeat}"
             ));
         }
+
         // etcd replaces a leader after one to two of its timeouts, and Coracle after about three.
         let heartbeat = heartbeat.clamp(10, 5000);
         let halved = (election / 2).max(3 * heartbeat).max(50);
@@ -118,6 +121,7 @@ impl Translation {
             }
             _ => {}
         }
+
         self.set_other(RETENTION, "etcd_history", "true");
         let retention = self.input.get(RETENTION).filter(|text| text.contains(|c| ('1'..='9').contains(&c)));
         let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -135,6 +139,7 @@ impl Translation {
                 return Err(format!("--auto-compaction-mode must be periodic or revision value={mode:?}"));
             }
         }
+
         // The file has durations in nanoseconds.
         let progress = match self.input.get("watch-progress-notify-interval") {
             None | Some("0" | "0s") => "10m".to_owned(),

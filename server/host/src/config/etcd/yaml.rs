@@ -40,11 +40,13 @@ pub fn parse(text: &str) -> Result<(Mapping, Vec<String>), String> {
     if text.contains('\0') {
         return Err("it has a NUL character".to_owned());
     }
+
     // In YAML 1.1, these end a line, and with it a comment.
     let text = text.replace(['\u{85}', '\u{2028}', '\u{2029}'], "\n");
     let parser = Parser::new_from_str(&text);
     let mut loader = Loader { parser, anchors: BTreeMap::new(), size: 0, line: 1, warnings: Vec::new() };
     let mut documents = Vec::new();
+
     loop {
         match loader.event()? {
             Event::StreamEnd => break,
@@ -52,6 +54,7 @@ pub fn parse(text: &str) -> Result<(Mapping, Vec<String>), String> {
             event => documents.push(loader.value(event, 0)?),
         }
     }
+
     let has_more = documents.iter().skip(1).any(|document| !document.is_empty());
     if has_more {
         loader.warnings.push("as in etcd, only the first YAML document is read".to_owned());
@@ -92,6 +95,7 @@ impl Loader<'_> {
         if depth > MAX_DEPTH || self.size > MAX_SIZE {
             return Err(self.at_line("it is too large or nested too deeply"));
         }
+
         let (value, anchor) = match first {
             Event::Scalar(text, style, anchor, tag) => {
                 self.size += text.len();
@@ -121,6 +125,7 @@ impl Loader<'_> {
             }
             _ => return Err(self.at_line("expected a value")),
         };
+
         if anchor != 0 {
             self.anchors.insert(anchor, (value.clone(), self.size - size_before));
         }
@@ -135,6 +140,7 @@ impl Loader<'_> {
             if event == Event::MappingEnd {
                 break;
             }
+
             let is_merge = is_merge_key(&event);
             let key = match self.value(event, depth)? {
                 // Between braces, YAML 1.1 drops the question mark.
@@ -142,11 +148,13 @@ impl Loader<'_> {
                 _ => return Err(self.at_line("a key must be a name")),
             };
             let value = self.event().and_then(|event| self.value(event, depth))?;
+
             if !is_merge {
                 written.entry(key.clone()).or_insert_with(|| value.clone());
                 entries.insert(key, value);
                 continue;
             }
+
             // In a list, the first mapping has precedence.
             let sources = if let Value::List(sources) = value { sources } else { vec![value] };
             for source in sources.into_iter().rev() {
@@ -156,6 +164,7 @@ impl Loader<'_> {
                 entries.extend(source);
             }
         }
+
         for (key, _) in written.iter().filter(|(key, value)| entries[*key] != **value) {
             self.warnings.push(format!("as in etcd, a later value replaces the first one whole key={key:?}"));
         }
