@@ -106,6 +106,7 @@ impl Endpoint {
         for describe in parts {
             describe(&mut operation);
         }
+
         let params = path.split('/').enumerate().filter(|(_, segment)| segment.starts_with('{'));
         Box::new(Self {
             path,

@@ -92,6 +92,7 @@ impl Default for HttpMetrics {
         let durations = Family::new_with_constructor(buckets);
         let help = "Time until the response headers are ready or the request starts to wait";
         registry.register_with_unit("http_request_duration", help, Unit::Seconds, durations.clone());
+
         let waits = Histogram::new(exponential_buckets(0.01, 4.0, 9));
         registry.register_with_unit(
             "http_wait",
@@ -99,6 +100,7 @@ impl Default for HttpMetrics {
             Unit::Seconds,
             waits.clone(),
         );
+
         let mut counter = |name: &str, help: &str| {
             let counter = Counter::default();
             registry.register(name, help, counter.clone());
@@ -111,6 +113,7 @@ impl Default for HttpMetrics {
         let connections_refused =
             counter("connections_refused", "Client connections rejected at the connection limit");
         let handshake_failures = counter("tls_handshake_failures", "Failed TLS handshakes with clients");
+
         let mut dates = |name: &str, help: &str| {
             let dates = Gauges::default();
             registry.register_with_unit(name, help, Unit::Seconds, dates.clone());
@@ -122,9 +125,11 @@ impl Default for HttpMetrics {
             dates("crl_next_update_timestamp", "Next-update time of a certificate revocation list");
         let credentials_read =
             dates("credentials_read_timestamp", "Time when the credentials in use on a port were loaded");
+
         let credentials_refused = Gauges::default();
         let help = "Whether a port's newer credential files failed to load, so that the old ones stay in use";
         registry.register("credentials_refused", help, credentials_refused.clone());
+
         Self {
             registry,
             object_counts: ObjectCounts::default(),

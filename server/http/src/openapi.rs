@@ -64,6 +64,7 @@ fn document() -> Value {
             known.insert(endpoint.method.as_str().to_ascii_lowercase(), operation);
         }
     }
+
     let tags = families
         .iter()
         .map(|RouteGroup { name, description, .. }| json!({ "name": name, "description": description }));
@@ -87,6 +88,7 @@ fn document() -> Value {
         "security": [{}, { "token": [] }, { "password": [] }, { "certificate": [] }],
         "x-problem-codes": [ErrorCode::RouteNotFound, ErrorCode::MethodNotAllowed],
     });
+
     let mut document = schemas.put_into(document);
     for_each_object(&mut document, &mut portable::format_integer);
     portable::alias_constructor_names(&mut document);
@@ -123,10 +125,12 @@ fn operation_id(endpoint: &Endpoint) -> String {
     if !endpoint.operation.id.is_empty() {
         return endpoint.operation.id.to_owned();
     }
+
     let path = documented_path(endpoint);
     let is_word = |part: &&str| !part.is_empty() && !part.starts_with('{') && *part != "v1";
     let words: Vec<_> = path.split('/').filter(is_word).collect();
     let id = words.join(".").replace(".json", "");
+
     let children = format!("{path}/{{");
     let names_children = handlers::endpoints().any(|other| documented_path(other).starts_with(&children));
     let shared = handlers::endpoints().filter(|other| other.path == endpoint.path).count() > 1;
@@ -149,12 +153,14 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
         "parameters": parameters(endpoint),
         "responses": responses(endpoint, schemas, shared),
     });
+
     operation["x-right"] = endpoint.permission.text(endpoint.recipe).into();
     if matches!(endpoint.permission, Permission::Public | Permission::Password) {
         operation["security"] = json!([]);
     }
     set_unless_empty(&mut operation, "description", endpoint.operation.description);
     set_unless_empty(&mut operation, "x-needs", endpoint.operation.example_query);
+
     match endpoint.operation.body {
         BodyKind::Ignored => {}
         BodyKind::Value | BodyKind::ValueOrBatch => operation["requestBody"] = portable::raw_body(),
@@ -163,6 +169,7 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
             operation["requestBody"] = json!({ "required": endpoint.operation.requires_body, "content": { "application/json": { "schema": schema } } });
         }
     }
+
     if !endpoint.operation.example_body.is_empty() {
         let example = endpoint.operation.example_body;
         let (kind, sample) = match serde_json::from_str(example) {
@@ -200,6 +207,7 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
         };
         response["content"][kind] = json!({ "schema": schema });
     }
+
     // A stored value may be JSON itself.
     for (status, _) in all.iter().filter(|(_, content)| matches!(content, Content::Value)) {
         if let Some(response) = responses.get_mut(&status.to_string())
@@ -209,6 +217,7 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
             content["schema"] = json!({ "anyOf": [content["schema"].take(), stored] });
         }
     }
+
     if let Some((frames, when)) = endpoint.operation.stream {
         let schema = schemas.response(frames);
         let response = responses.entry("200".to_owned()).or_insert_with(|| success_response(200, endpoint));
@@ -218,6 +227,7 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
             response["content"][kind] = content;
         }
     }
+
     let mut problems: BTreeMap<u16, Vec<ErrorCode>> = BTreeMap::new();
     for code in problems::of_endpoint(endpoint) {
         problems.entry(code.status()).or_default().push(code);
@@ -245,6 +255,7 @@ fn success_response(status: u16, endpoint: &Endpoint) -> Value {
         503 => "A health check failed.",
         _ => "Success.",
     };
+
     let takes = |name| endpoint.operation.accepts(name);
     let is_claim = takes("hold") && takes("claim");
     let optional = [
@@ -254,6 +265,7 @@ fn success_response(status: u16, endpoint: &Endpoint) -> Value {
         endpoint.operation.warns.then_some("Coracle-Warning"),
         (status == 201).then_some("Location"),
     ];
+
     let mut names = headers::EVERY_RESPONSE.to_vec();
     names.extend(optional.into_iter().flatten());
     json!({ "description": description, "headers": headers::references(&names) })

@@ -123,6 +123,7 @@ impl ClientSocket {
         change(&mut probing);
         let wanted = probing.callers > 0;
         probing.max_outage = probing.max_outage.filter(|_| wanted);
+
         let stream = self.stream();
         let socket = SockRef::from(stream.tcp());
         let configure = || -> io::Result<()> {
@@ -140,6 +141,7 @@ impl ClientSocket {
                 kernel::set_user_timeout(&socket, probing.max_outage)
             }
         };
+
         if let Err(error) = configure() {
             tracing::debug!(%error, "failed to set the TCP keepalive options of a connection");
         }

@@ -52,6 +52,7 @@ async fn list(
         // The scan hides the sessions of other principals.
         (None, prefix, name) => name.or(prefix).unwrap_or_default().to_ascii_lowercase(),
     };
+
     let resource_type = recipes::resource_type_by_name(family).unwrap_or(ResourceType::SESSION);
     call.await_freshness(&Selection::Prefix(vec![resource_type.0]), freshness).await?;
     let scan = ObjectScan {
@@ -64,6 +65,7 @@ async fn list(
         limit: usize::MAX,
     };
     let found = scan.run(&call.state).await?;
+
     let mut body = AttentionList::default();
     body.items = found.problems.worst().to_vec();
     body.total = found.problems.total();

@@ -143,6 +143,7 @@ async fn set_user(
         }
         given => given.as_ref().map(|_| None),
     };
+
     let edit = |before: Option<(User, Revision)>| {
         let before = check_precondition(before, &name, precondition)?.unwrap_or_default();
         Ok(User {
@@ -157,6 +158,7 @@ async fn set_user(
         let detail = "this Idempotency-Key was already used with a different password";
         return Err(Problem::from_code(ErrorCode::IdempotencyKeyReused, detail).into());
     }
+
     let mut response = written_response::<User>(&call, &name, &done)?;
     if let Some(AuditNote(detail, _)) = response.extensions_mut().get_mut()
         && password.is_some()

@@ -133,6 +133,7 @@ fn config(params: &api::NewBarrier, members: u64) -> HandlerResult<Config> {
         }
         (_, Some(parties)) => parties,
     };
+
     if exact.is_some() && kind != BarrierKind::Double {
         return Err(bad_body("exact is only for double barriers"));
     }
@@ -144,6 +145,7 @@ fn config(params: &api::NewBarrier, members: u64) -> HandlerResult<Config> {
     if timeout.is_some_and(|timeout| !(shortest..=longest).contains(&timeout)) {
         return Err(bad_body(format!("timeout: min={shortest} max={longest}")));
     }
+
     let (kind, exact) = match kind {
         BarrierKind::Gate => (Kind::Gate, false),
         BarrierKind::Cyclic => (Kind::Cyclic, false),

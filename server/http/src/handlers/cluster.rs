@@ -86,6 +86,7 @@ async fn configure(
             "at least one of quota_bytes, history_age, history_count, history_bytes and history_memory_bytes is required",
         ));
     }
+
     let stored = |limit: u64| Limit::from(limit).unwrap_or(u64::MAX);
     let requested = PartialSettings {
         quota_bytes: body.quota_bytes,
@@ -94,6 +95,7 @@ async fn configure(
         history_bytes: body.history_bytes.map(stored),
         history_memory: body.history_memory_bytes,
     };
+
     let done = app::configure(&call.state, caller, requested).await?;
     let settings = settings(&done.outcome, app::level(&call.state));
     Ok(Reply::written(&done, &settings).audit_note(&body))

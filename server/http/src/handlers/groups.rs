@@ -88,6 +88,7 @@ async fn show(
         }
         return WATCHED.watch(call, watch, Some(name), String::new()).await.map(Reply::from);
     }
+
     if let Some(min) = min {
         let wait = wait.unwrap_or_default();
         let found = app::wait(&call.state, &call.plain_caller(), &name, min, wait, slots).await?;
@@ -96,6 +97,7 @@ async fn show(
             Deferred::Pending(found) => Ok(Reply::later(async { wait_response(name, found.await?).await })),
         };
     }
+
     if let Some(unchanged) = call.prepare_read(GROUPS.selection(&name)?, mode.read).await? {
         return Ok(unchanged.into());
     }
@@ -156,10 +158,12 @@ async fn join(
     let caller = claim.only_if(matches!(attach, Attach::Session(_)))?.add_to(caller);
     let group = name.into();
     let prepared = holds::prepare(&call, lifetime.hold)?;
+
     let join = Join { group, id: id.as_str().into(), attach, payload, content_type, progress };
     let (done, mut undo_guard) = app::join(&call.state, caller, join).await?;
     let session = done.outcome.session;
     let received = call.received;
+
     if let Some(prepared) = prepared {
         return sessions::hold_written(&call, prepared, done.map(|_| session))
             .await
@@ -168,6 +172,7 @@ async fn join(
     }
     let valid_for = call.state.initial_ttl(lifetime.private, session, received).await;
     undo_guard.disarm();
+
     let GroupSummary { size, view } = done.outcome.group;
     let revision = done.revision.0;
     let body = api::Joined { id, session: wire::session(session), valid_for, size, view: view.0, revision };

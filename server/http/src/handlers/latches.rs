@@ -76,6 +76,7 @@ async fn create(
         }
         Some(count) => count,
     };
+
     let create = Create { latch: name.as_str().into(), count, members, ttl };
     let done = app::create(&call.state, caller, create).await?;
     Ok(Reply::written(&done, &to_json(&name, done.outcome.latch.clone())).created_if(done.outcome.is_new))

@@ -125,6 +125,7 @@ async fn acquire(
     if convert && reentrant {
         return Err(bad_query("convert", "cannot be combined with reentrant"));
     }
+
     let claim = app::LockClaim(Acquire {
         lock: name.into(),
         mode: mode.unwrap_or(Mode::Exclusive),
@@ -157,6 +158,7 @@ async fn acquire_many(
     if !(1..=MAX_LOCKS_PER_CLAIM).contains(&count) {
         return Err(bad_body(format!("items: must list 1 to {MAX_LOCKS_PER_CLAIM} locks actual={count}")));
     }
+
     call.state.sync_normalization_level(call.deadline).await?;
     let mut locks = Vec::with_capacity(count);
     for item in body.items {
@@ -170,6 +172,7 @@ async fn acquire_many(
         };
         locks.push((Box::from(name), mode));
     }
+
     let many = AcquireMany { locks, attach: options.attach(), owner, wait: options.waits(), within };
     let claim = app::MultiLockClaim::new(many)?;
     claims::make_claim(call, caller, options, claim).await
@@ -235,6 +238,7 @@ async fn configure(
         .settings(&call, |view| lock::read(view, &name, 0).is_some_and(|it| it.config.is_some()))
         .await
         .map_err(|error| hints::for_rejected_input(call.endpoint, error))?;
+
     let time = |what: &str, span: Option<Span>, most: u64| match span {
         Some(span) if span.as_millis() > most => {
             let most = Span::from_millis_saturating(most);
@@ -247,6 +251,7 @@ async fn configure(
         min_hold: time("min_hold", body.min_hold, MAX_HOLD_MS)?,
         max_hold: time("max_hold", body.max_hold, MAX_HOLD_MS)?,
     };
+
     let done = app::configure(&call.state, caller, &name, config).await?;
     let lock = body::configured(&name, &done.outcome);
     let created = done.outcome.is_new && lock.config.is_some();

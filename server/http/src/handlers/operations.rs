@@ -63,6 +63,7 @@ async fn limits(call: Call) -> ApiResult<api::ServerLimits> {
     let config = &call.state.config;
     let NodeStatus { settings, revision, .. } = cluster::status(&call.state);
     let quota = settings.quota_bytes;
+
     let mut body = api::ServerLimits::default();
     body.key_bytes_max = limits::KEY_BYTES as u64;
     body.value_bytes_max = config.max_value.0;
@@ -193,6 +194,7 @@ impl CheckParams {
         let verbose = self.verbose;
         let excluded = self.exclude.as_ref().map_or("", |it| &it.0);
         let excluded: Vec<_> = excluded.split(',').map(coracle_app::etcd::health_check).collect();
+
         let mut text = String::new();
         let mut failed = false;
         for (name, problem) in checks {
@@ -208,6 +210,7 @@ impl CheckParams {
         for warning in warnings.iter().filter(|_| verbose) {
             let _ = writeln!(text, "[!]{warning}");
         }
+
         let status = if failed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
         if !failed && !verbose {
             "ok\n".clone_into(&mut text);

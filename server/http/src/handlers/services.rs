@@ -127,16 +127,19 @@ async fn put(
     if permanent && lifetime.is_given() {
         return Err(bad_query("permanent", "cannot be combined with session, ttl or hold"));
     }
+
     let unverified = registration.unverified.filter(|unverified| *unverified);
     let status = parse::initial_status(&registration)?;
     let note = parse::note(registration.note.as_deref(), |detail| bad_body(format!("note: {detail}")))?;
     let description = parse::description(registration)?;
+
     let attach = if lifetime.is_given() || permanent { lifetime.attach } else { Attach::Keep };
     let caller = claim.only_if(matches!(attach, Attach::Session(_)))?.add_to(caller);
     let prepared = holds::prepare(&call, lifetime.hold)?;
     let register = Register { named: named.clone(), description, status, attach, note, unverified };
     let (done, mut undo_guard) = app::register(&call.state, caller, register).await?;
     let app::InstanceRegistered { snapshot: current_state, is_new } = &done.outcome;
+
     if let Some(prepared) = prepared
         && let Some(session) = current_state.instance.session()
     {
@@ -145,6 +148,7 @@ async fn put(
         return Ok(response.into());
     }
     undo_guard.disarm();
+
     let location = (*is_new && call.endpoint.method == http::Method::POST).then(|| {
         let [service, id] =
             [&*named.service, &*named.id].map(|part| utf8_percent_encode(part, NON_ALPHANUMERIC));

@@ -86,6 +86,7 @@ async fn open(
     }
     check_range("stall_after", body.stall_after, TTL_MIN..=TTL_MAX)?;
     check_range("lock_delay", body.lock_delay, Span::ZERO..=wire::span(Millis(limits::LOCK_DELAY_MS)))?;
+
     let prepared = holds::prepare(&call, params.hold.with_ttl(ttl)?)?;
     let open = OpenSession {
         id: generate_session_id(call.state.epoch()),
@@ -99,6 +100,7 @@ async fn open(
         lock_delay: body.lock_delay.filter(|delay| !delay.is_zero()).map(|delay| Millis(delay.as_millis())),
         stall_after: body.stall_after.map(|after| Millis(after.as_millis())),
     };
+
     let opened = app::open(&call.state, caller, open).await?;
     let (id, valid_for) = opened.outcome;
     let revision = opened.revision;
@@ -106,6 +108,7 @@ async fn open(
         let held = HeldSession::session(&call.state, id, revision);
         return open_hold_stream(&call, prepared, opened.map(|_| id), held).await.map(Reply::from);
     }
+
     let body = api::SessionCreated { id: wire::session(id), ttl, valid_for, revision: revision.0 };
     Ok(Reply::written(&opened, &body)
         .status(StatusCode::CREATED)

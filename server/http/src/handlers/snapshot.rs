@@ -41,6 +41,7 @@ async fn save(QueryParams(freshness): QueryParams<Freshness>, call: Call) -> Han
         }
         piece.transpose().map(|piece| piece.map(|piece| (piece, (backup, app))))
     });
+
     let mut response = Response::new(Body::from_stream(pieces));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(OCTET_STREAM));

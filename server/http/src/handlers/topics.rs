@@ -109,6 +109,7 @@ pub fn retention(config: &api::TopicConfig, base: &Retention) -> HandlerResult<R
     if max_per_key.is_some_and(|most| most > MAX_PER_KEY) {
         return Err(bad_body(format!("max_per_key: must be at most {MAX_PER_KEY}")));
     }
+
     // A table of current values has no age limit, unless one was requested.
     let becomes_table = max_per_key.is_some() && base.max_per_key.is_none();
     let age = if becomes_table && base.max_age == Retention::default().max_age { None } else { base.max_age };

@@ -81,6 +81,7 @@ async fn run(
     let words_of = |branch: &[api::TxnStep]| branch.iter().map(|it| it.operation.word()).collect::<Vec<_>>();
     let words = words_of(&txn.then);
     let other_words = words_of(&txn.otherwise);
+
     check_unique_keys(&txn.then)?;
     check_unique_keys(&txn.otherwise)?;
     if txn
@@ -91,6 +92,7 @@ async fn run(
     {
         call.state.require_rule(FeatureLevel::acks_subscriptions_in_transactions, call.deadline).await?;
     }
+
     let conditions = txn.compares.into_iter().map(|it| parts::condition(&call.state, it));
     let transaction = Transaction {
         conditions: conditions.collect::<HandlerResult<_>>()?,
@@ -98,6 +100,7 @@ async fn run(
         otherwise: parts::operations(&call.state, txn.otherwise)?,
     };
     comment.add_to(&mut caller, &call).await?;
+
     if app::is_oversized(&call.state, &caller, &transaction).await? {
         // The error reveals something about the size of the values.
         for key in app::gets(&transaction) {
@@ -105,6 +108,7 @@ async fn run(
         }
         return Err(app::response_too_large().into());
     }
+
     let Transaction { then, otherwise, .. } = &transaction;
     let audit = call.start_audit(Audit::InFile, || range_deletes(then.iter().chain(otherwise)));
     let audit = audit.map(|audit| (audit, range_deletes(then), range_deletes(otherwise)));
@@ -115,6 +119,7 @@ async fn run(
         }
         audit.finish(done.as_ref().map(|it| it.revision).map_err(|error| error.code));
     }
+
     let done = done?;
     let is_large = body::value_bytes(&done.outcome) > limits::VALUE_BYTES;
     let respond = move || body::done(&done, if done.outcome.succeeded { &words } else { &other_words });

@@ -38,6 +38,7 @@ pub fn for_unknown_path(method: &Method, path: &str) -> Option<Advice> {
     let found = handlers::endpoints().filter_map(collection).find(|name| is_meant_by(name, given))?;
     let endpoints: Vec<&Endpoint> =
         handlers::endpoints().filter(|it| collection(it) == Some(found)).collect();
+
     let base = format!("/v1/{found}");
     let is_recipe = endpoints.iter().any(|it| !it.recipe.is_empty());
     let text = if found != *given || !path.starts_with("/v1/") {

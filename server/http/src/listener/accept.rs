@@ -103,6 +103,7 @@ async fn accept(
             () = stop.cancelled() => return,
             accepted = next => accepted,
         };
+
         match accepted {
             Ok((tcp, _)) if connections.len() >= state.config.max_connections => {
                 state.metrics.connections_refused.inc();
@@ -159,6 +160,7 @@ impl ClientConnection {
             }
             Err(_) => return,
         };
+
         let multiplexed = tokio::select! {
             () = self.stop.cancelled() => return,
             version = tokio::time::timeout(timeout, speaks_h2(&stream)) => match version {
@@ -166,6 +168,7 @@ impl ClientConnection {
                 Ok(Err(_)) | Err(_) => return,
             },
         };
+
         let from = stream.tcp().peer_addr().ok().map(|address| address.ip().to_canonical());
         // etcd takes a user name only from the common name.
         let names = if self.state.config.is_from_etcd() { Vec::new() } else { stream.alternative_names() };
@@ -183,11 +186,13 @@ impl ClientConnection {
             host: OnceLock::new(),
             socket: Arc::downgrade(&socket),
         });
+
         let command = tokio::select! {
             biased;
             Some(()) = revoked => ConnectionCommand::Close,
             command = self.serve(&socket, client, multiplexed) => command,
         };
+
         if command != ConnectionCommand::Close
             && let Some(socket) = Arc::into_inner(socket)
         {
@@ -218,6 +223,7 @@ impl ClientConnection {
         if multiplexed {
             activity.mark_http2();
         }
+
         let service = self.service.clone();
         let watched = activity.clone();
         let state = self.state.clone();
@@ -229,6 +235,7 @@ impl ClientConnection {
             }
             service.handle(request, client.clone()).map_ok(|response| open.track_response(response, state))
         };
+
         let served = async {
             if multiplexed {
                 let body_timeout = self.state.config.body_timeout.as_duration();
@@ -238,6 +245,7 @@ impl ClientConnection {
                 Ok(serve_http1(socket, &activity, handler).await?)
             }
         };
+
         let mut served = pin!(served);
         let until_closed = poll_fn(|context| match activity.current_command() {
             ConnectionCommand::Close => Poll::Ready(Ok(())),
@@ -263,6 +271,7 @@ async fn serve_http1<F: Future<Output = Result<OutgoingResponse, ClientGone>>>(
         .max_buf_size(HEAD_BYTES)
         .header_read_timeout(None)
         .serve_connection(TokioIo::new(ConnectionIo::new(socket.clone(), activity.clone(), None)), service);
+
     let mut connection = pin!(connection);
     let mut is_finishing = false;
     let mut pause = RecheckTimer::default();
@@ -285,6 +294,7 @@ async fn speaks_h2(stream: &Stream) -> std::io::Result<bool> {
     if let Stream::Tls(_) = stream {
         return Ok(stream.protocol() == Some(b"h2"));
     }
+
     let mut first = [0; 4];
     loop {
         let count = stream.tcp().peek(&mut first).await?;

@@ -255,6 +255,7 @@ impl ConnectionActivity {
             let since = since.load(Ordering::Relaxed);
             since > 0 && self.now().saturating_sub(since) > limit.saturating_add(slack)
         };
+
         let rests = |since, limit| !self.has_requests() && over(since, limit);
         // HTTP/2 gets a GOAWAY first, so that a request in transit is not lost.
         let notice = if self.multiplexed.load(Ordering::Relaxed) { head } else { 0 };
@@ -291,6 +292,7 @@ impl InFlightRequest {
         if self.0.multiplexed.load(Ordering::Relaxed) && response.headers().contains_key(header::CONNECTION) {
             self.0.command(ConnectionCommand::Drain);
         }
+
         let body = match std::mem::take(response.body_mut()) {
             OutgoingBody::Streamed(frames) => {
                 let frames = frames.into_data_stream();
@@ -336,6 +338,7 @@ impl InFlightRequest {
             }
             small => small,
         };
+
         *response.body_mut() = body;
         response
     }
@@ -366,6 +369,7 @@ impl<S: Stream<Item = Result<Bytes, axum::Error>> + Unpin> Stream for TrackedBod
                 return Poll::Ready(Some(piece.map_err(axum::Error::new)));
             }
             self.rest = None;
+
             match ready!(Pin::new(&mut self.frames).poll_next(context)) {
                 Some(Ok(frames)) if frames.len() > SMALL => {
                     self.rest = Some(self.state.body_budget.keep(frames, 0));

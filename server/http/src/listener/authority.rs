@@ -90,6 +90,7 @@ fn rewrite_authority(block: &mut [u8], at: usize) -> Option<()> {
             }
         }
     };
+
     let text = fields.text(&value)?;
     if Authority::try_from(&text[..]).is_ok() || !(1..=text.len()).contains(&value.bytes.len()) {
         return None;

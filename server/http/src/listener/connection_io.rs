@@ -86,6 +86,7 @@ impl ConnectionIo {
             let problem = malformed::problem(bare_error_status(written)?, &self.activity.head());
             self.replacement = Some((close::raw_response(&problem).into_bytes(), 0));
         }
+
         let (bytes, done) = self.replacement.as_mut()?;
         while *done < bytes.len() {
             match Pin::new(&mut *self.link.stream()).poll_write(context, &bytes[*done..]) {
@@ -95,6 +96,7 @@ impl ConnectionIo {
                 Poll::Pending => return Some(Poll::Pending),
             }
         }
+
         self.replacement = None;
         Some(Poll::Ready(Ok(written.len())))
     }
@@ -114,6 +116,7 @@ impl AsyncRead for ConnectionIo {
             if buf.filled().len() > before {
                 return Poll::Ready(Ok(()));
             }
+
             ready!(self.read(context, buf))?;
             match &mut self.rewriter {
                 Some(rewriter) if buf.filled().len() > before => rewriter.put(&buf.filled()[before..]),

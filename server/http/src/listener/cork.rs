@@ -54,6 +54,7 @@ impl Cork {
         if held.is_empty() {
             return Poll::Ready(Ok(()));
         }
+
         let mut stream = link.stream();
         while !held.is_empty() {
             let written = Pin::new(&mut *stream).poll_write(context, &held);
@@ -63,6 +64,7 @@ impl Cork {
                 count => drop(held.drain(..count)),
             }
         }
+
         *held = Vec::new();
         // If this flush is pending, h2's next flush completes it.
         Pin::new(&mut *stream).poll_flush(context)

@@ -82,6 +82,7 @@ where
     .await?;
     drop(handshake);
     activity.head_received();
+
     let timer = pin!(tokio::time::sleep(PING_AFTER));
     let mut pings = Pings { peer: connection.ping_pong(), timer, last_read: Instant::now(), is_sent: false };
     let mut pumps = FuturesUnordered::new();
@@ -92,6 +93,7 @@ where
             is_finishing = true;
             connection.graceful_shutdown();
         }
+
         while let Poll::Ready(accepted) = connection.poll_accept(context) {
             let Some((request, mut responder)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
             // A request that is already canceled costs no task.
@@ -111,6 +113,7 @@ where
                 return Poll::Ready(Err("the client sent a flood of canceled requests".into()));
             }
         }
+
         while let Poll::Ready(Some(())) = pumps.poll_next_unpin(context) {}
         if pings.poll_lost(context, turn.read.swap(0, Ordering::Relaxed) > 0).is_ready() {
             activity.command(ConnectionCommand::Close);
@@ -154,6 +157,7 @@ impl Pings<'_> {
             self.last_read = Instant::now();
             self.is_sent = false;
         }
+
         while self.timer.as_mut().poll(context).is_ready() {
             let now = Instant::now();
             if self.is_sent {

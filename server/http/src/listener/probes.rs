@@ -109,12 +109,14 @@ async fn handle(request: IncomingRequest, state: Option<HttpState>) -> HandlerRe
     let path = uri.path();
     let query = || QueryString::parse(&uri);
     let params = || CheckParams::of_probe(query()?);
+
     let is_etcd = path == "/health" || path.starts_with("/livez/") || path.starts_with("/readyz/");
     if !is_etcd && !matches!(path, "/livez" | "/readyz" | "/metrics") {
         let text =
             "this port serves /livez, /readyz, /health and /metrics; use the --listen port for the API\n";
         return Ok(plain(StatusCode::NOT_FOUND, TEXT, text.to_owned()));
     }
+
     match (path, state) {
         _ if !reads => Ok(method_not_allowed()),
         ("/livez", Some(state)) => Ok(params()?.report(health::liveness(&state), &[])),

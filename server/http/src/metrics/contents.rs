@@ -32,6 +32,7 @@ pub fn state(
         families.map(|(family, bytes)| ([("family", coracle_recipes::resource_type_name(*family))], *bytes));
     page.gauges("state_family_bytes", "Live bytes by resource type", families)?;
     page.gauge("quota_bytes", "Storage quota", status.settings.quota_bytes)?;
+
     page.gauge("history_changes", "Changes retained in the history", contents.history.changes)?;
     page.gauge("history_bytes", "Size of the retained history", contents.history.bytes)?;
     page.gauge("history_memory_bytes", "Size of the history in memory", contents.history.memory_bytes)?;
@@ -50,6 +51,7 @@ pub fn state(
         "Failed writes to the history's files",
         contents.history.write_errors,
     )?;
+
     page.gauge("keys", "Keys in the key-value store", contents.keys)?;
     page.gauge("versioned_prefixes", "Prefixes whose keys keep versions", contents.versioned_prefixes)?;
     page.gauge("sessions", "Live sessions", contents.sessions)?;
@@ -88,6 +90,7 @@ impl Census {
 pub fn object_counts(page: &mut Samples<'_>, census: &Census, read_filter: &ReadFilter) -> fmt::Result {
     let Census { locks, queues, subscriptions, instances, schedules, rates, .. } = census;
     problems(page, census, read_filter)?;
+
     let began = [
         ("locks", locks.as_ref().map(|count| count.began)),
         ("queues", queues.as_ref().map(|count| count.began)),
@@ -99,22 +102,27 @@ pub fn object_counts(page: &mut Samples<'_>, census: &Census, read_filter: &Read
     let ages = began.into_iter();
     let ages = ages.filter_map(|(family, at)| Some(([("family", family)], at?.elapsed().as_secs_f64())));
     page.gauges("census_age_seconds", "Time since the reported count of a resource type started", ages)?;
+
     if let Some(FinishedCount { sum, .. }) = locks {
         page.gauge("locks", "Locks that are held, waited for or configured", sum.all)?;
         page.gauge("lock_waiters", "Waiters across all locks", sum.waiters)?;
     }
+
     if let Some(FinishedCount { sum, .. }) = queues {
         all_queues(page, sum)?;
         named_queues(page, sum, read_filter)?;
     }
+
     if let Some(FinishedCount { sum, .. }) = subscriptions {
         all_subscriptions(page, sum)?;
         named_subscriptions(page, sum, read_filter)?;
     }
+
     if let Some(FinishedCount { sum, .. }) = instances {
         let counts = sum.by_status().map(|(status, count)| ([("status", status)], count));
         page.gauges("service_instances", "Instances of all services", counts)?;
     }
+
     if let Some(FinishedCount { sum, .. }) = schedules {
         page.gauges(
             "schedules",
@@ -126,6 +134,7 @@ pub fn object_counts(page: &mut Samples<'_>, census: &Census, read_filter: &Read
         let help = "Longest time by which a schedule is late in firing";
         page.gauge("schedule_late_seconds", help, sum.late.as_secs_f64())?;
     }
+
     rates
         .as_ref()
         .map_or(Ok(()), |rates| page.gauge("rates", "Rate limits that have not refilled", rates.sum))

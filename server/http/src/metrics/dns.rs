@@ -12,6 +12,7 @@ pub fn listener(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     if app.config.dns_listen.is_none() {
         return Ok(());
     }
+
     let counts = &app.dns.metrics;
     let labeled =
         |label| move |(value, count): (&'static str, &AtomicU64)| ([(label, value)], count.load(Relaxed));
@@ -28,6 +29,7 @@ pub fn listener(page: &mut Samples<'_>, app: &App) -> fmt::Result {
         "DNS responses that lacked room for all records",
         counts.truncated.load(Relaxed),
     )?;
+
     let dropped = [("malformed", &counts.dropped_malformed), ("overloaded", &counts.dropped_overloaded)];
     page.counters("dns_dropped", "DNS messages dropped without a response", dropped.map(labeled("reason")))?;
     page.gauge(
@@ -37,6 +39,7 @@ pub fn listener(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     )?;
     let help = "TCP connections of DNS clients rejected at the connection limit";
     page.counter("dns_connections_refused", help, counts.refused_connections.load(Relaxed))?;
+
     let help = "Whether DNS lookups fail because authentication is enabled and there is no DNS role";
     page.flag("dns_role_missing", help, dns::role_problem(app).is_some())
 }

@@ -43,6 +43,7 @@ fn server(page: &mut Samples<'_>, app: &App, status: &NodeStatus, figures: &Node
         "Times that this node found a leader",
         figures.leaders_seen,
     )?;
+
     page.counter("etcd_server_proposals_committed", "Index of the last committed entry", status.committed)?;
     page.counter("etcd_server_proposals_applied", "Index of the last applied entry", status.applied)?;
     page.gauge("etcd_server_proposals_pending", "Proposals waiting for a result", figures.pending)?;
@@ -53,6 +54,7 @@ fn server(page: &mut Samples<'_>, app: &App, status: &NodeStatus, figures: &Node
         "Proposals that failed or timed out",
         figures.failed + timed_out,
     )?;
+
     page.gauge("etcd_server_quota_backend_bytes", "Storage quota", status.settings.quota_bytes)?;
     for name in ["etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"] {
         page.gauge(name, "Live bytes counted against the quota", status.live_bytes)?;
@@ -73,6 +75,7 @@ fn peers(page: &mut Samples<'_>, figures: &NodeMetrics) -> fmt::Result {
         }
         totals.into_iter().map(move |(id, total)| ([(label, format!("{id:x}"))], total))
     };
+
     page.counters(
         "etcd_network_peer_sent_bytes",
         "Bytes sent to members",
@@ -82,6 +85,7 @@ fn peers(page: &mut Samples<'_>, figures: &NodeMetrics) -> fmt::Result {
     page.counters("etcd_network_peer_received_bytes", "Bytes received from members", received)?;
     let failures = by_member("To", |it| it.missed_pings).skip(1);
     page.counters("etcd_network_peer_sent_failures", "Pings that found no connection to a member", failures)?;
+
     let pings = figures.ping_micros.iter().map(|(id, micros)| ([("To", format!("{id:x}"))], &**micros));
     page.histograms("etcd_network_peer_round_trip_time_seconds", "Round-trip time to a member", pings)
 }
@@ -94,6 +98,7 @@ fn calls(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     let sent = total(|it| &it.sent_bytes);
     page.counter("etcd_network_client_grpc_received_bytes", "Bytes of v3 requests", received)?;
     page.counter("etcd_network_client_grpc_sent_bytes", "Bytes of v3 responses", sent)?;
+
     let methods = || {
         all.iter().filter_map(|(path, counts)| {
             let (service, method) = path.strip_prefix('/')?.split_once('/')?;
@@ -103,14 +108,17 @@ fn calls(page: &mut Samples<'_>, app: &App) -> fmt::Result {
             ))
         })
     };
+
     let started = methods().map(|(labels, counts)| (labels, counts.started.load(Relaxed)));
     page.counters("grpc_server_started", "Calls of the v3 API that have started", started)?;
+
     let handled = methods().flat_map(|(labels, counts)| {
         let by_code = CODES.split(' ').zip(&counts.handled).map(|(code, count)| (code, count.load(Relaxed)));
         let seen = by_code.filter(|(code, count)| *count > 0 || *code == "OK");
         seen.map(move |(code, count)| ([&[("grpc_code", code)], &labels[..]].concat(), count))
     });
     page.counters("grpc_server_handled", "Calls of the v3 API that have ended", handled)?;
+
     let unary =
         methods().filter(|(_, counts)| counts.micros.count() > 0).map(|(labels, it)| (labels, &it.micros));
     page.histograms("grpc_server_handling_seconds", "Duration of unary calls of the v3 API", unary)
@@ -122,6 +130,7 @@ fn process(page: &mut Samples<'_>, figures: &NodeMetrics) -> fmt::Result {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let started = *STARTED.get_or_init(|| now.saturating_sub(figures.uptime).as_secs());
     page.gauge("process_start_time_seconds", "When this node started, in seconds since 1970", started)?;
+
     let cpu = clock_gettime(ClockId::ProcessCPUTime);
     let micros = (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1000).unsigned_abs();
     page.counter("process_cpu_seconds", "CPU time of this process", seconds(micros))?;
@@ -130,6 +139,7 @@ fn process(page: &mut Samples<'_>, figures: &NodeMetrics) -> fmt::Result {
         "Resident memory of this process",
         memory::resident(),
     )?;
+
     page.optional_gauge("process_open_fds", "Open file descriptors", file_limit::open_files())?;
     page.optional_gauge(
         "process_max_fds",

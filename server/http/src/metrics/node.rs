@@ -14,6 +14,7 @@ pub fn consensus(page: &mut Samples<'_>, status: &NodeStatus, figures: &NodeMetr
     let identity = [("cluster_id", cluster_id(status.cluster)), ("incarnation", incarnation)];
     page.gauges("cluster_info", "Always 1, with the cluster that this node belongs to", [(identity, 1)])?;
     page.gauge("epoch", "When the cluster was last restored, in seconds since 1970, or 0", status.epoch)?;
+
     page.flag("server_has_leader", "Whether a leader is known", status.leader.is_some())?;
     page.flag(
         "server_can_serve",
@@ -29,6 +30,7 @@ pub fn consensus(page: &mut Samples<'_>, status: &NodeStatus, figures: &NodeMetr
     )?;
     page.flag("diverged", "Whether a replica has a different state hash", status.diverged)?;
     page.gauge("feature_level", "Current feature level of the cluster", u32::from(figures.level.0))?;
+
     page.gauge("raft_term", "Raft term of this node", status.term)?;
     page.gauge("raft_last_log_index", "Index of the last entry in the log", status.last_log)?;
     let help =
@@ -36,6 +38,7 @@ pub fn consensus(page: &mut Samples<'_>, status: &NodeStatus, figures: &NodeMetr
     page.gauge("raft_purged_index", help, status.purged)?;
     page.gauge("raft_committed_index", "Index of the last entry known to be committed", status.committed)?;
     page.gauge("raft_applied_index", "Index of the last entry applied", status.applied)?;
+
     page.counter("raft_proposals", "Proposals that this node accepted as leader", figures.proposed)?;
     page.counter("raft_proposals_committed", "Entries that this node saw committed", figures.committed)?;
     page.counter("raft_proposals_applied", "Entries that this node has applied", figures.applied)?;
@@ -54,14 +57,17 @@ pub fn storage(page: &mut Samples<'_>, status: &NodeStatus, figures: &NodeMetric
         "Log segment files started because the previous one was full",
         wal.segments(),
     )?;
+
     page.flag("log_full", "Whether there is no disk space for the log", status.full)?;
     page.flag("state_full", "Whether there is no disk space for checkpoints", status.state_full)?;
+
     page.gauge("checkpoint_index", "Index of the last entry in the durable checkpoint", status.checkpointed)?;
     let help = "Time since the checkpoint last contained every change";
     page.gauge("checkpoint_age_seconds", help, figures.checkpoint_age.as_secs_f64())?;
     page.counter("checkpoints", "Checkpoints written", checkpoint.written.load(Relaxed))?;
     page.counter("checkpoint_seconds", "Time spent in checkpoints", seconds(checkpoint.micros.sum()))?;
     page.histogram("checkpoint_duration_seconds", "Time to write one checkpoint", &checkpoint.micros)?;
+
     let help = "Snapshots created for members that are far behind";
     page.counter("snapshots_spooled", help, snapshots.spooled.load(Relaxed))?;
     page.counter("snapshots_installed", "Snapshots received and installed", snapshots.installed.load(Relaxed))
@@ -70,6 +76,7 @@ pub fn storage(page: &mut Samples<'_>, status: &NodeStatus, figures: &NodeMetric
 pub fn members(page: &mut Samples<'_>, figures: &NodeMetrics) -> fmt::Result {
     let of = |one: &MemberMetrics| [("member", one.id.to_string()), ("name", one.name.clone())];
     let all = || figures.members.iter();
+
     let up = all().map(|one| (of(one), u32::from(one.is_connected)));
     page.gauges("member_up", "Whether this node is connected to a member", up)?;
     page.gauges(
@@ -77,6 +84,7 @@ pub fn members(page: &mut Samples<'_>, figures: &NodeMetrics) -> fmt::Result {
         "Whether a member is a voter",
         all().map(|one| (of(one), u32::from(one.voter))),
     )?;
+
     let lags = all().filter_map(|one| Some((of(one), one.lag?)));
     page.gauges(
         "member_lag_entries",
@@ -85,12 +93,14 @@ pub fn members(page: &mut Samples<'_>, figures: &NodeMetrics) -> fmt::Result {
     )?;
     let silences = all().map(|one| (of(one), one.silence.as_secs_f64()));
     page.gauges("member_last_contact_seconds", "Time since a member last responded to this node", silences)?;
+
     let clocks = figures.clocks.iter().map(|(member, ahead)| {
         let by = Duration::from_millis(ahead.unsigned_abs()).as_secs_f64();
         ([("member", *member)], if *ahead < 0 { -by } else { by })
     });
     let help = "How far a voter's clock is ahead of calendar time, reported by the leader";
     page.gauges("clock_ahead_seconds", help, clocks)?;
+
     let trips = figures.traffic.iter().map(|(peer, class, traffic)| {
         let class = format!("{class:?}").to_ascii_lowercase();
         ([("peer", peer.to_string()), ("class", class)], traffic.round_trip.as_secs_f64())

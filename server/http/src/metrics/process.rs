@@ -22,6 +22,7 @@ pub fn machine(
     let version = [("version", env!("CARGO_PKG_VERSION"))];
     page.gauges("build_info", "Always 1, with the version of the program", [(version, 1)])?;
     page.gauge("uptime_seconds", "Time since this node was started", figures.uptime.as_secs_f64())?;
+
     page.optional_gauge(
         "disk_free_bytes",
         "Free space on the data directory's file system",
@@ -32,6 +33,7 @@ pub fn machine(
         "Size of the data directory's file system",
         disk.map(|disk| disk.size),
     )?;
+
     page.optional_gauge("memory_resident_bytes", "Resident memory of this node", memory::resident())?;
     let limit = memory::available();
     page.gauge(
@@ -41,6 +43,7 @@ pub fn machine(
     )?;
     let fits = memory::fits(status.settings.quota_bytes, limit);
     page.flag("quota_fits_memory", "Whether this node has enough memory for the storage quota", fits)?;
+
     page.counter(
         "log_lines_dropped",
         "Log lines dropped because standard error was not read in time",

@@ -31,12 +31,14 @@ pub fn authorize(mut request: Request, mut next: impl InnerService) -> impl Futu
     let credentials = RequestCredentials::parse(header);
     let call = Context::of(request.extensions_mut());
     let route = call.endpoint;
+
     let is_public_scrape =
         route.permission == Permission::Metrics && call.state.config.public_metrics && !has_credentials;
     if route.permission == Permission::Public || is_public_scrape {
         let respond = if call.state.is_auth_enabled() { hide_revision } else { std::convert::identity };
         return Either::Right(next.call(request).map_ok(respond).boxed());
     }
+
     let mut endpoint = HttpEndpoint { route, target: None };
     let is_authorized = |auth: &AuthContext| {
         let permissions = || required_permissions(call).ok();
@@ -59,6 +61,7 @@ pub fn authorize(mut request: Request, mut next: impl InnerService) -> impl Futu
                 if is_plain {
                     return response;
                 }
+
                 let app = state.app.clone();
                 let identity = client.identity.clone();
                 let request = GuardedRequest { app, identity, auth, endpoint, is_unauthenticated: false };
@@ -89,9 +92,11 @@ async fn run_guarded(
     let mut request = GuardedRequest::new(call.state.app.clone(), call.client.identity.clone(), endpoint);
     let audit_detail = route.audit.applies(&call.state).then(AuditDetail::default);
     let mut guard = ResponseGuard { request: request.clone(), audit_detail };
+
     let authorized = authorize_guarded(call, &mut request, auth).await;
     call.auth = request.auth.clone();
     guard.request = request;
+
     if let Err(error) = authorized {
         // A recheck of a client that is still anonymous would replace a retryable error such as `no_leader` with 401.
         let response = error.into_response();
@@ -101,6 +106,7 @@ async fn run_guarded(
             response_guard::finish(guard, response)
         });
     }
+
     Ok(response_guard::finish(guard, next.call(http).await?))
 }
 

@@ -39,10 +39,12 @@ pub fn client(
     if !request.headers().contains_key(header.name()) {
         return connection;
     }
+
     let Hop { address, host } = first_hop(proxies, header, request.headers(), peer);
     if let Some(host) = host {
         request.extensions_mut().insert(ForwardedHost(host));
     }
+
     // The connection's certificate identifies the proxy, not its clients.
     let identity = Arc::new(ClientIdentity::new(Some(address), &[], None, false));
     Arc::new(ClientInfo { identity, ..ClientInfo::clone(&connection) })
@@ -64,6 +66,7 @@ fn first_hop(proxies: &TrustedProxies, header: ProxyHeader, headers: &HeaderMap,
             break;
         }
     }
+
     if header == ProxyHeader::XForwardedFor {
         let line = headers.get_all("x-forwarded-host").into_iter().next_back();
         hop.host = line.and_then(|line| text(split_from_right(line.as_bytes(), b',').next()?));

@@ -38,6 +38,7 @@ pub fn check(
         let detail = "cannot be combined with transfer-encoding, because the body length would be ambiguous";
         return Err(bad_header("content-length", detail));
     }
+
     let needs_known_host = || {
         !client.secure && (state.hosts.is_exact || (hosts::is_checked(request) && !state.is_auth_enabled()))
     };
@@ -53,11 +54,13 @@ pub fn check(
             return Err(state.hosts.reject(host).into());
         }
     }
+
     // A proxy may have replaced `Host` with this node's address, which is always allowed.
     let forwarded = request.extensions().get().map(|ForwardedHost(host)| host.as_str());
     if let Some(host) = forwarded.filter(|host| !state.hosts.allows(host) && needs_known_host()) {
         return Err(state.hosts.reject(host).into());
     }
+
     // Another site cannot read a backup, but could make the node produce one with the browser's client certificate.
     let action = match *request.method() {
         Method::GET | Method::HEAD if is_backup => "backups",
@@ -90,6 +93,7 @@ fn same_origin(action: &str, headers: &HeaderMap, host: Option<&str>, secure: bo
         );
         HttpError::from(problem.with(name, header_text))
     };
+
     if let Some(site) = headers.get(&SEC_FETCH_SITE) {
         return if matches!(site.as_bytes(), b"same-origin" | b"none") {
             Ok(())
@@ -97,6 +101,7 @@ fn same_origin(action: &str, headers: &HeaderMap, host: Option<&str>, secure: bo
             Err(denied("sec-fetch-site", site))
         };
     }
+
     let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
     let text = origin.to_str().unwrap_or_default();
     // Allow an HTTPS origin on a plain connection, because a proxy may have terminated TLS. Reject an HTTP origin on a

@@ -38,6 +38,7 @@ pub fn adapt_to_versions(request: Request, mut next: impl InnerService) -> impl 
     {
         return Either::Left(next.call(request));
     }
+
     let state = call.state.clone();
     Either::Right(Box::pin(async move {
         let mut checked = Ok(());
@@ -51,6 +52,7 @@ pub fn adapt_to_versions(request: Request, mut next: impl InnerService) -> impl 
             // The request is authorized, so its failure is audited like that of a handler.
             return Ok(HttpError::from(error).into_response());
         }
+
         let response = values::with_encoding(values, Box::pin(next.call(request))).await?;
         Ok(if is_legacy_client { legacy::adapt_response(response) } else { response })
     }))

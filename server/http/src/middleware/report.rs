@@ -38,11 +38,13 @@ pub fn respond(
 ) -> impl Future<Output = Result<Response, Infallible>> {
     Context::of(request.extensions_mut()).endpoint = endpoint;
     let call = Context::of_request(&request);
+
     let id = RequestId::next();
     let method = request.method().clone();
     let state = call.state.clone();
     let started = call.received.into_std();
     let mut record = RequestRecord::open(&state, &request, &call.client, id, route);
+
     // Only POST requests acquire resources that other clients may be waiting for.
     let socket = (method == Method::POST).then(|| call.client.socket.clone());
     // Boxed, so that a waiting request keeps only what its deferred response needs.
@@ -61,6 +63,7 @@ pub fn respond(
                 overloaded(&state, &id, record.as_deref_mut())
             }
         };
+
         let mut parked = None;
         while let Some(pending) = respond::take_deferred(&mut response) {
             parked.get_or_insert_with(Instant::now);
@@ -72,10 +75,12 @@ pub fn respond(
             let Ok(result) = waited else { return Ok(Extension(ClientGone).into_response()) };
             response = result.unwrap_or_else(IntoResponse::into_response);
         }
+
         if let Some(PendingProblem(problem)) = response.extensions_mut().remove() {
             response = problem_response(&state, *problem, &id, record.as_deref_mut());
         }
         add_common_headers(&state, &id, record.as_deref(), response.headers_mut());
+
         let took = parked.unwrap_or_else(Instant::now) - started;
         state.metrics.record_response(route, &method, response.status(), took);
         if let Some(parked) = parked {
@@ -106,6 +111,7 @@ fn add_common_headers(
     if state.is_shutting_down() {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+
     headers.entry(header::CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
     headers.insert(MEMBER, state.member.clone());
     headers.insert(CLUSTER, state.identity.current(state).1);
@@ -116,6 +122,7 @@ fn add_common_headers(
     if let Some(leader) = state.leader() {
         headers.insert(LEADER, respond::number(leader));
     }
+
     if let Ok(value) = HeaderValue::from_bytes(&id.text()) {
         headers.insert(REQUEST_ID, value);
     }
@@ -160,6 +167,7 @@ pub(super) fn problem_response(
     if let Some(record) = record {
         record.problem = Some(problem.error_code());
     }
+
     if problem.error_code() == ErrorCode::Unauthenticated {
         // The revision reveals how busy the cluster is, so hide it from unauthenticated clients.
         problem.revision = Some(0);
@@ -170,6 +178,7 @@ pub(super) fn problem_response(
     if problem.status >= 500 && problem.error_code() != ErrorCode::Overloaded {
         tracing::warn!(request = %id, traceparent, code = problem.error_code().as_str(), detail = ?problem.detail, "request failed");
     }
+
     let mut body = Vec::with_capacity(512);
     json::to_json(&mut body, &problem);
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -177,6 +186,7 @@ pub(super) fn problem_response(
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
     headers.insert(REVISION, respond::number(problem.revision.unwrap_or_default()));
+
     let sends_away = match problem.error_code() {
         // A healthy node also returns these codes, for a revision that does not exist or when its disk is slow.
         ErrorCode::NotReady | ErrorCode::CommitTimeout => !state.can_serve(),
@@ -186,6 +196,7 @@ pub(super) fn problem_response(
     if sends_away {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+
     if let Some(after) = retry_after(problem.error_code()) {
         let retry_hint = problem.extra.get("retry_after").and_then(serde_json::Value::as_u64);
         headers.insert(header::RETRY_AFTER, HeaderValue::from(retry_hint.unwrap_or(after.as_secs())));

@@ -53,6 +53,7 @@ impl RequestRecord {
         if client_trace.is_none() && !is_logged && state.config.otlp.is_none() {
             return None;
         }
+
         let recording = SpanRecorder::begin(state, request, client, client_trace);
         let trace = recording.as_ref().map(|span| span.own_context).or(client_trace);
         Some(Box::new(Self {

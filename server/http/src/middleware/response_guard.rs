@@ -31,6 +31,7 @@ pub fn finish(mut guard: ResponseGuard<HttpEndpoint>, mut response: Response) ->
             Ok(finish(guard, result.unwrap_or_else(HttpError::into_response)))
         });
     }
+
     let is_stream = is_stream(response.body());
     let GuardedRequest { app, auth, .. } = &guard.request;
     let checked =
@@ -39,6 +40,7 @@ pub fn finish(mut guard: ResponseGuard<HttpEndpoint>, mut response: Response) ->
     if let Err(error) = checked.and_then(|()| counted()) {
         return audited(&mut guard, interrupted(route, error).into_response());
     }
+
     let mut response = audited(&mut guard, response);
     if is_stream {
         let body = std::mem::take(response.body_mut());

@@ -50,10 +50,12 @@ impl HttpService {
         {
             return Either::Left(Box::pin(delegated(state, delegation, request, client)));
         }
+
         let unread = UnreadBody::of(&mut request);
         let call = Box::new(Context::new(state, request.uri().clone(), client));
         request.extensions_mut().insert(ContextSlot(Some(call)));
         let routed = Box::pin(router.call(request));
+
         Either::Right(async move {
             let Ok(mut response) = routed.await;
             if let Some(gone) = response.extensions_mut().remove() {
@@ -78,6 +80,7 @@ async fn delegated(
     let method = request.method().clone();
     let mut record = RequestRecord::open(state, &request, &client, id, delegation.route);
     let browser = BrowserRequest::of(&request);
+
     // HTTP/2 detects dead clients with its own pings.
     let is_alone = request.version() < Version::HTTP_2;
     let closes = is_alone && state.is_shutting_down();
@@ -86,6 +89,7 @@ async fn delegated(
     if let Some(record) = &mut record {
         record.is_grpc = delegation.is_grpc;
     }
+
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
     let answer =
         match if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, &client, false) } {
@@ -97,6 +101,7 @@ async fn delegated(
                 rejection.map(|it| std::future::ready(it).boxed()).ok_or(error)
             }
         };
+
     let handled = Box::pin(async move { Ok(answer?.await.map(OutgoingBody::Delegated)) });
     let answer = run_handler(state, &id, record.as_deref(), handled);
     let answer = if is_alone && delegation.waits {
@@ -107,6 +112,7 @@ async fn delegated(
     let mut response = answer.unwrap_or_else(|HttpError(problem)| {
         message::outgoing(problem_response(state, *problem, &id, record.as_deref_mut()))
     });
+
     if let OutgoingBody::Delegated(body) = response.body_mut()
         && body.size_hint().exact().is_none()
     {
@@ -117,6 +123,7 @@ async fn delegated(
             response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
         }
     }
+
     if let Some(browser) = browser {
         browser.protect(&mut response);
     }
@@ -126,6 +133,7 @@ async fn delegated(
     if closes {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+
     let status = response.extensions().get().copied().unwrap_or(response.status());
     let mut took = started.elapsed();
     if delegation.waits {

@@ -50,6 +50,7 @@ impl SpanRecorder {
             }
             _ => return None,
         };
+
         // Replace a line that is not text with an invalid list member.
         let lines =
             request.headers().get_all("tracestate").into_iter().map(|line| line.to_str().unwrap_or("?"));
@@ -72,6 +73,7 @@ impl SpanRecorder {
         let began = self.began.duration_since(UNIX_EPOCH).unwrap_or_default();
         let nanos =
             |at: Instant| u64::try_from((began + (at - record.started)).as_nanos()).unwrap_or(u64::MAX);
+
         let method = METHODS.into_iter().find(|known| *known == record.method.as_str());
         let route = Some(record.route).filter(|route| route.starts_with('/'));
         let rpc = route.filter(|_| record.is_grpc).and_then(|route| route[1..].split_once('/'));
@@ -79,6 +81,7 @@ impl SpanRecorder {
             Some((service, method)) => format!("{service}/{method}"),
             None => [method.unwrap_or("HTTP")].into_iter().chain(route).collect::<Vec<_>>().join(" "),
         };
+
         let id = record.id.to_string();
         let status = record.status;
         let failure = status.as_ref().filter(|status| status.is_server_error());
@@ -106,6 +109,7 @@ impl SpanRecorder {
             .sums
             .iter()
             .map(|(stage, sum)| (stage_attribute(*stage), AttributeValue::Seconds(sum.as_secs_f64())));
+
         let call = OtlpSpan {
             trace_id: self.own_context.trace_id,
             id: self.own_context.parent_id,
@@ -121,6 +125,7 @@ impl SpanRecorder {
         };
         let mut bytes = Vec::with_capacity(1024);
         call.write(&mut bytes);
+
         let mut whole = call.id;
         for stretch in &times.intervals {
             let id = span_id();
@@ -138,6 +143,7 @@ impl SpanRecorder {
             child.write(&mut bytes);
             whole = if stretch.stage.is_substage() { whole } else { id };
         }
+
         self.queue.put(SpanBatch { bytes, spans: 1 + times.intervals.len() as u64 });
     }
 }

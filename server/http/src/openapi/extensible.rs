@@ -45,6 +45,7 @@ pub fn name_frames(schemas: &mut Map<String, Value>) {
             Some((name.strip_suffix("Frame")?.to_owned(), variants.collect()))
         })
         .collect();
+
     for (stem, variants) in &unions {
         let mut choices = Vec::new();
         let mut mapping = Map::new();
@@ -59,6 +60,7 @@ pub fn name_frames(schemas: &mut Map<String, Value>) {
             mapping.insert(kind.to_owned(), format!("{SCHEMAS}{name}").into());
             choices.push(reference(&name));
         }
+
         let name = format!("{stem}Frame");
         let known = format!("Known{stem}Frame");
         schemas[&name] = json!({
@@ -72,6 +74,7 @@ pub fn name_frames(schemas: &mut Map<String, Value>) {
         });
         schemas.insert(known, known_frames);
     }
+
     let unknown = json!({
         "description": "A frame of a type that a newer server has added. Ignore it.",
         "type": "object",

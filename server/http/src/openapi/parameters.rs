@@ -43,6 +43,7 @@ fn merged(all: &[Param]) -> (Vec<Param>, Vec<&'static str>) {
 /// Returns all parameters of an endpoint, including their header equivalents.
 pub fn parameters(Endpoint { path, operation, .. }: &Endpoint) -> Vec<Value> {
     let (query, formats) = merged(&operation.query);
+
     let mut params = Vec::new();
     for name in path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')) {
         let name = name.trim_start_matches('*');
@@ -50,6 +51,7 @@ pub fn parameters(Endpoint { path, operation, .. }: &Endpoint) -> Vec<Value> {
         let param = operation.path.iter().find(|param| param.name == name).unwrap_or(&plain);
         params.push(parameter(&param.required(), "path"));
     }
+
     params.extend(query.iter().map(|param| parameter(param, "query")));
     if let Some(first) = formats.first() {
         let mut format = json!({
@@ -63,6 +65,7 @@ pub fn parameters(Endpoint { path, operation, .. }: &Endpoint) -> Vec<Value> {
         }
         params.push(format);
     }
+
     for param in &query {
         let Some((header, form)) = param.header else { continue };
         let mut header = json!({
@@ -74,6 +77,7 @@ pub fn parameters(Endpoint { path, operation, .. }: &Endpoint) -> Vec<Value> {
         set_unless_empty(&mut header, "x-with", param.requires);
         params.push(header);
     }
+
     params.extend((operation.body == BodyKind::ValueOrBatch).then(headers::message_header));
     params.push(headers::traceparent());
     params
@@ -123,6 +127,7 @@ fn parameter(param: &Param, location: &str) -> Value {
         Kind::Session => (json!({ "type": "string", "pattern": schema::SESSION }), "7587d8aa00000001"),
         Kind::Pattern(pattern) => (json!({ "type": "string", "pattern": pattern }), "1"),
     };
+
     let schema = if param.repeats { json!({ "type": "array", "items": schema }) } else { schema };
     let example = if param.example.is_empty() { example } else { param.example };
     let mut rendered = json!({
@@ -138,6 +143,7 @@ fn parameter(param: &Param, location: &str) -> Value {
         _ if param.repeats => json!([example]),
         _ => example.into(),
     };
+
     if matches!(param.kind, Kind::Flag) {
         // A flag without a value means true.
         rendered["allowEmptyValue"] = true.into();
@@ -158,6 +164,7 @@ pub fn share_parameters(paths: &mut BTreeMap<String, Map<String, Value>>) -> BTr
         uses.entry(param.to_string()).or_default().push(param);
     }
     uses.retain(|_, params| params.len() > 1);
+
     // The location keeps these names apart from those of schemas, and `If-Held` apart from `if_held`.
     let stem =
         |param: &Value| ["in", "name"].map(|field| param[field].as_str().unwrap_or_default()).join(".");

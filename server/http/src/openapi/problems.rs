@@ -67,6 +67,7 @@ pub fn additional_fields(schemas: &mut Schemas) -> Map<String, Value> {
     let texts = json!({ "type": "array", "items": text });
     let text_or_number = json!({ "anyOf": [text, number] });
     let text_or_texts = json!({ "anyOf": [text, texts] });
+
     let fields = [
         ("actual", &number, "`too_large`, `too_many_ops`: the size or count in the request."),
         ("blockers", &blockers, "`lock_held`, `permits_exhausted`, `not_elected`: the holders and earlier waiters."),
@@ -105,6 +106,7 @@ pub fn additional_fields(schemas: &mut Schemas) -> Map<String, Value> {
         ("value", &number, "`out_of_range`, `revision_mismatch`: the counter's value."),
         ("waiting", &number, "The number of other waiters, or of the parties at a barrier."),
     ];
+
     let described = |(name, schema, description): (&str, &Value, &str)| {
         let mut schema = schema.clone();
         schema["description"] = description.into();

@@ -53,6 +53,7 @@ impl Schemas {
         let problem_fields = problems::additional_fields(&mut self);
         let mut answers = self.responses.take_definitions(true);
         let mut requests = self.requests.take_definitions(true);
+
         for (name, schema) in &mut requests {
             let is_in_responses = answers.contains_key(name);
             extensible::flatten_enum(schema, if is_in_responses { extensible::KNOWN_VALUES } else { "enum" });
@@ -65,6 +66,7 @@ impl Schemas {
                 members.retain(|keyword, value| keyword != "additionalProperties" || *value != false);
             }
         }
+
         extensible::name_frames(&mut answers);
         events::document(&mut answers["Event"]);
         events::document_past(&mut answers["HistoryEvent"]);
@@ -72,9 +74,11 @@ impl Schemas {
         for (name, field) in problem_fields {
             answers["Problem"]["properties"][name] = field;
         }
+
         let own = differing_types(&answers, &requests);
         let in_request = |name: &str| request_name(name, &own);
         document = renamed(document, &|name| name.strip_prefix(REQUEST).map_or(name.to_owned(), in_request));
+
         let mut all = answers;
         for (plain, schema) in requests {
             all.insert(in_request(&plain), renamed(schema, &in_request));

@@ -106,12 +106,14 @@ pub fn is_batch(query: &QueryString) -> bool {
 pub async fn read(request: Request, kind: BodyKind) -> HandlerResult<(Call, HeaderMap, Bytes)> {
     let (Parts { headers, mut extensions, .. }, body) = request.into_parts();
     let mut call = Context::take(&mut extensions);
+
     let is_json = kind == BodyKind::Json || (kind == BodyKind::ValueOrBatch && is_batch(&call.query));
     let (limit, max) = match kind {
         BodyKind::Ignored => ("body_bytes", 64 * 1024),
         _ if is_json => ("body_bytes", JSON_BYTES),
         _ => ("value_bytes", usize::try_from(call.state.config.max_value.0).unwrap_or(usize::MAX)),
     };
+
     let mut bytes = Bytes::new();
     if !body.is_end_stream() {
         let announced =
@@ -130,6 +132,7 @@ pub async fn read(request: Request, kind: BodyKind) -> HandlerResult<(Call, Head
             }
         };
     }
+
     if kind != BodyKind::Ignored {
         check_unencoded(&headers)?;
     }
@@ -156,6 +159,7 @@ async fn collect(
     {
         let frame = frame.map_err(|e| bad_body(format!("failed to read the request body: {e}")))?;
         let Ok(data) = frame.into_data() else { continue };
+
         let so_far = rest.as_ref().map_or(first.len(), BytesMut::len);
         if so_far + data.len() > max {
             return Err(too_large(limit, max as u64, None));
@@ -169,6 +173,7 @@ async fn collect(
             let detail = "too many large requests are in progress; retry later";
             return Err(Problem::from_code(ErrorCode::Overloaded, detail).into());
         }
+
         match &mut rest {
             Some(rest) => rest.extend_from_slice(&data),
             None if first.is_empty() => first = data,
@@ -205,6 +210,7 @@ fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
             }
             _ => continue,
         };
+
         let detail = format!("{detail} {name}={value:?}");
         return Err(Problem::from_code(ErrorCode::UnsupportedMediaType, detail).into());
     }

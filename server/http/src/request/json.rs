@@ -160,6 +160,7 @@ fn parse<T: DeserializeOwned + JsonSchema>(bytes: &[u8]) -> HandlerResult<Option
             )));
         }
     }
+
     let mut reader = serde_json::Deserializer::from_str(&text);
     let value = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
         bad_body(error::explain(&text, &error, SchemaGenerator::into_root_schema_for::<T>))

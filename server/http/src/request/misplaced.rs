@@ -9,6 +9,7 @@ pub fn check(body: &[u8], parameters: &[&str]) -> HandlerResult<()> {
     let text = String::from_utf8_lossy(body);
     let text = text.trim_start_matches('\u{feff}').trim();
     let json = serde_json::from_str(text);
+
     let is_given = |name: &str| match &json {
         Ok(Value::Object(members)) => members.get(name).is_some_and(|value| !value.is_null()),
         Ok(Value::Number(_)) => name == "delta",
@@ -18,6 +19,7 @@ pub fn check(body: &[u8], parameters: &[&str]) -> HandlerResult<()> {
                 || text.contains(&format!("form-data; name=\"{name}\""))
         }
     };
+
     match parameters.iter().find(|name| is_given(name)) {
         Some(name) => {
             Err(bad_body(format!("this endpoint has no body; pass {name} in the query string, as ?{name}=…")))

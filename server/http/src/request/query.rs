@@ -46,6 +46,7 @@ impl QueryString {
     /// Fails on too many parameters, on an invalid percent-escape, or on a duplicate that is not in [`REPEATED`].
     pub fn parse(uri: &Uri) -> HandlerResult<Self> {
         let Some(text) = uri.query() else { return Ok(Self::default()) };
+
         let mut params: Vec<QueryPair> = Vec::new();
         let mut start = 0;
         for part in text.split('&') {
@@ -57,6 +58,7 @@ impl QueryString {
                         .with("max", MAX_PARAMETERS)
                         .into());
                 }
+
                 let split = part.find('=').unwrap_or(part.len());
                 let name = decode_name(&part[..split])?;
                 check_escapes(part).map_err(|detail| bad_query(&name, detail))?;
@@ -72,6 +74,7 @@ impl QueryString {
             }
             start = end + 1;
         }
+
         Ok(Self { target: uri.path_and_query().cloned(), params, known: Vec::with_capacity(KNOWN_CAPACITY) })
     }
 

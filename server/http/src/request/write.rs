@@ -122,6 +122,7 @@ impl Context {
             hasher.update(&(bytes.len() as u64).to_le_bytes());
             hasher.update(bytes);
         };
+
         part(self.endpoint.method.as_str().as_bytes());
         part(self.uri.path().as_bytes());
         for (name, value) in

@@ -35,6 +35,7 @@ fn key_event(out: &mut Vec<u8>, event: &Event, values: EventValues) {
     out.extend_from_slice(op.as_bytes());
     out.extend_from_slice(b"\",");
     json::bytes_field(out, "key", event.key.name());
+
     if let Some(record) = &event.record {
         values.append(out, &record.value, &record.content_type);
         json::number_field(out, "version", record.version);
@@ -44,6 +45,7 @@ fn key_event(out: &mut Vec<u8>, event: &Event, values: EventValues) {
     } else {
         out.extend_from_slice(b",\"create\":true");
     }
+
     json::optional_field(out, "cause", wire::cause(event.cause));
     json::session_field(out, event.record.as_ref().and_then(|it| it.session()));
     json::deadline_field(out, event.record.as_ref().and_then(|it| it.deadline()));
@@ -59,6 +61,7 @@ fn session_event(out: &mut Vec<u8>, event: &Event, id: SessionId) {
         event,
         &EventDescription { family, op, name, item: None, session: Some(id), token: None },
     );
+
     // Reopen the object to append the fields that are specific to sessions.
     out.pop();
     if let Some(session) = is.as_ref().or(was.as_ref()).filter(|session| !session.name.is_empty()) {

@@ -52,6 +52,7 @@ impl FrameBuffer {
         if let Cow::Owned(escaped) = escape_line_separators(&self.body) {
             self.body = escaped;
         }
+
         // Incremental growth would double the memory of a large frame.
         self.out.reserve(self.body.len() + 80);
         if self.sse {
@@ -123,6 +124,7 @@ impl FrameBuffer {
         json::field(body, "time");
         time(body, change.time);
         body.extend_from_slice(extra);
+
         json::field(body, "events");
         body.push(b'[');
         let empty = body.len();
@@ -136,6 +138,7 @@ impl FrameBuffer {
             }
             pack(body, before);
         }
+
         if body.len() == empty {
             return false;
         }

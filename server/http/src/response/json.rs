@@ -173,6 +173,7 @@ pub fn typed_value_fields(out: &mut Vec<u8>, bytes: &[u8], kind: &ContentType) {
         string_field(out, "content_type", content_type(kind));
         return;
     }
+
     if matches!(kind, ContentType::Text)
         && let Ok(text) = std::str::from_utf8(bytes)
     {
@@ -180,6 +181,7 @@ pub fn typed_value_fields(out: &mut Vec<u8>, bytes: &[u8], kind: &ContentType) {
         string_field(out, "content_type", api::TEXT);
         return;
     }
+
     // Serialize through the wire type, so that only one place decides whether JSON can be embedded.
     let value = api::Value::new(bytes.to_vec(), content_type(kind));
     let entry = api::Entry {
@@ -190,6 +192,7 @@ pub fn typed_value_fields(out: &mut Vec<u8>, bytes: &[u8], kind: &ContentType) {
         version: 0,
         session: None,
     };
+
     let mut whole = Vec::with_capacity(bytes.len() + 128);
     to_json(&mut whole, &entry);
     let start = br#"{"key":"""#.len();

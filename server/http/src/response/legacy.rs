@@ -32,6 +32,7 @@ pub fn adapt_response(mut response: Response) -> Response {
     if response.headers().contains_key(header::CONTENT_SECURITY_POLICY) {
         return response;
     }
+
     if let Some(json) = take_whole(response.body_mut()) {
         match rewrite_as_base64(&json) {
             Some(edited) if response.extensions_mut().remove::<IsPacked>().is_some() => {
@@ -42,6 +43,7 @@ pub fn adapt_response(mut response: Response) -> Response {
         }
         return response;
     }
+
     response.map(|pieces| {
         let mut begun = BytesMut::new();
         let lines = pieces.into_data_stream().try_filter_map(move |piece| {
@@ -64,12 +66,14 @@ fn rewrite_as_base64(json: &[u8]) -> Option<Bytes> {
     // The parser rejects the raw control characters of a packed body, so it reads a copy without them.
     let blanked: Vec<u8> = json.iter().map(|byte| b' '.max(*byte)).collect();
     let mut out = String::with_capacity(rest.len());
+
     while let Some((before, from_value)) = rest.split_once(VALUE) {
         // Skip the value as a whole, because it may contain fields with the same names.
         let from = json.len() - from_value.len();
         let mut reader = serde_json::Deserializer::from_slice(&blanked[from..]).into_iter::<IgnoredAny>();
         reader.next()?.ok()?;
         let (value, after) = from_value.split_at(reader.byte_offset());
+
         if let Some(exact) = after.strip_prefix(EXACT) {
             out.extend([before, ",\"value_base64\":"]);
             rest = exact;
@@ -78,6 +82,7 @@ fn rewrite_as_base64(json: &[u8]) -> Option<Bytes> {
             rest = after;
         }
     }
+
     out.push_str(rest);
     Some(out.into())
 }

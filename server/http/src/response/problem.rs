@@ -87,6 +87,7 @@ impl From<ApiError> for HttpError {
             Some(name) => Problem::invalid("query", name, detail),
             None => Problem::from_code(code, detail),
         };
+
         problem.effect = effect;
         problem.revision = revision.map(|revision| revision.0);
         for (name, fact) in facts {

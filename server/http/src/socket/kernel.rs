@@ -74,6 +74,7 @@ fn request(local: SocketAddr, peer: SocketAddr, cookie: u64) -> Vec<u8> {
     out.extend(NLM_F_REQUEST.to_ne_bytes());
     // No sequence number, no port id.
     out.extend([0; 8]);
+
     let (family, interface) = match peer {
         SocketAddr::V4(_) => (AF_INET, 0),
         SocketAddr::V6(peer) => (AF_INET6, peer.scope_id()),
@@ -81,6 +82,7 @@ fn request(local: SocketAddr, peer: SocketAddr, cookie: u64) -> Vec<u8> {
     out.extend([family, IPPROTO_TCP, 1 << (INET_DIAG_INFO - 1), 0]);
     // In any state.
     out.extend([0xff; 4]);
+
     out.extend(local.port().to_be_bytes());
     out.extend(peer.port().to_be_bytes());
     for address in [local.ip(), peer.ip()] {

@@ -75,6 +75,7 @@ pub fn while_connected<F: Future + Unpin>(
     let began = Instant::now();
     let mut pause = RecheckTimer::default();
     let mut has_yielded = true;
+
     poll_fn(move |context| {
         let link = presence.0.upgrade().ok_or(ClientGone)?;
         // hyper checks for a reset of an HTTP/2 stream only while the response is pending, so yield once.
@@ -83,6 +84,7 @@ pub fn while_connected<F: Future + Unpin>(
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         loop {
             ready!(pause.poll(context));
             if link.is_closed() {

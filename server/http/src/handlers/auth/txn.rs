@@ -58,6 +58,7 @@ async fn run(Write(mut call, caller, txn): Write<AuthTxn>) -> ApiResult<AuthTxnR
     // A password is compared with the stored one, and a new hash would end the user's logins.
     call.await_freshness(&Selection::All, Freshness::default()).await?;
     let wanted = validate(&call, txn).await?;
+
     // Hashing many passwords may have used up the request's time.
     call.deadline = call.fresh_deadline();
     let caller = super::without_idempotency(caller).with_deadline(call.deadline);
@@ -74,6 +75,7 @@ async fn run(Write(mut call, caller, txn): Write<AuthTxn>) -> ApiResult<AuthTxnR
             done => break done?,
         }
     };
+
     Ok(reply(&call, &done, &changes, &wanted))
 }
 
@@ -86,16 +88,19 @@ async fn validate(call: &Context, txn: AuthTxn) -> HandlerResult<Vec<(Box<str>, 
         role.limits.write_rate = config.write_rate;
         wanted.push((name, Wanted::Role(role)));
     }
+
     for (name, config) in txn.users {
         let name = admin::validate_name(&name)?;
         let user = validate_user(call, &name, config).await.map_err(|error| about("users", &name, error))?;
         wanted.push((name, user));
     }
+
     for (name, config) in txn.tokens {
         let name = admin::validate_name(&name)?;
         let token = validate_token(config).map_err(|error| about("tokens", &name, error))?;
         wanted.push((name, token));
     }
+
     Ok(wanted)
 }
 
@@ -222,6 +227,7 @@ fn reply(
             _ => {}
         }
     }
+
     let mut reply = Reply::written(done, &body);
     reply.extensions_mut().insert(AuditNote(audit_detail(&body, wanted), None));
     reply
@@ -237,6 +243,7 @@ fn audit_detail(changed: &AuthTxnResult, wanted: &[(Box<str>, Wanted)]) -> Strin
         let names: Vec<_> = roles.chain(users).chain(tokens).collect();
         detail = format!("{} objects changed: {}", names.len(), names.join(" "));
     }
+
     let users: BTreeSet<&str> = changed.users.iter().map(|it| it.name.as_str()).collect();
     for (name, object) in wanted.iter().filter(|(name, _)| users.contains(&**name)) {
         if let Wanted::User { password: WantedPassword::Replace(password), .. } = object {
@@ -247,6 +254,7 @@ fn audit_detail(changed: &AuthTxnResult, wanted: &[(Box<str>, Wanted)]) -> Strin
             ]);
         }
     }
+
     if detail.len() > MAX_AUDIT_BYTES {
         detail.truncate(detail.floor_char_boundary(MAX_AUDIT_BYTES));
         detail.push('…');

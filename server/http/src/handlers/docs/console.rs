@@ -66,6 +66,7 @@ pub(super) async fn serve(call: &Context, headers: &HeaderMap, name: &str) -> Ha
         Some(folder) => read(folder, name).await?,
         None => Bytes::from_static((call.state.assets.console_file)(name).ok_or_else(|| not_found(name))?),
     };
+
     let etag = format!("\"{:016x}\"", xxhash_rust::xxh3::xxh3_64(&content));
     let mut response = Response::default();
     if headers.get_all(header::IF_NONE_MATCH).iter().any(|known| lists_etag(known, &etag)) {
@@ -75,6 +76,7 @@ pub(super) async fn serve(call: &Context, headers: &HeaderMap, name: &str) -> Ha
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type(name)));
     }
     response.extensions_mut().insert(ConsoleFile);
+
     let headers = response.headers_mut();
     headers.extend(HeaderValue::try_from(etag).map(|etag| (header::ETAG, etag)));
     // The browser revalidates on every load, so it gets the new console as soon as the node is upgraded.

@@ -65,6 +65,7 @@ fn status(call: &Context, headers: &HeaderMap) -> String {
     } else {
         (AUTH_REQUIRED.to_owned(), String::new())
     };
+
     let mut out = format!("{TITLE}\n{TAGLINE}\n{state}\n");
     for port in exposure::exposed_ports(&call.state) {
         let _ = writeln!(out, "\nWARNING: {port}");
@@ -72,6 +73,7 @@ fn status(call: &Context, headers: &HeaderMap) -> String {
     if !members.is_empty() {
         let _ = write!(out, "\nMembers:\n{members}");
     }
+
     out.push_str("\nMore:\n");
     for (path, what) in LINKS {
         let _ = writeln!(out, "  {path:16} {what}");

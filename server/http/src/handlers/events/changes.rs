@@ -47,9 +47,11 @@ async fn stream(
     let heartbeat = stream.heartbeat();
     let sse = stream.format.is_sse();
     let StreamParams { limit, freshness, .. } = stream;
+
     let filter = filter.authorize(&mut call).await?;
     let request = ChangesRequest { filter, after, interval: interval.as_duration(), heartbeat, freshness };
     let (revision, stream) = call.state.watch_changes(&call.plain_caller(), request).await?;
+
     let feed = (call.state.clone(), stream, FrameBuffer::new(sse), limit);
     let pieces = futures::stream::unfold(Some(feed), |feed| async move {
         let (state, mut stream, mut frames, left) = feed?;
@@ -73,6 +75,7 @@ fn write(frames: &mut FrameBuffer, frame: ChangesFrame) -> Revision {
     | ChangesFrame::Progress(after)
     | ChangesFrame::Gap { to: after, .. }
     | ChangesFrame::Bye(_, after)) = frame;
+
     match frame {
         ChangesFrame::Synced(_) => frames.mark("synced", after),
         ChangesFrame::Progress(_) => frames.mark("progress", after),

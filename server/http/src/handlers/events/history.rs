@@ -104,6 +104,7 @@ fn reply(page: &HistoryPage, list: u64) -> Reply<api::History> {
         frame::time(out, change.time);
         out.push(b'}');
     }
+
     let out = body.buffer();
     out.push(b']');
     if let Some(next) = page.next {

@@ -24,6 +24,7 @@ pub fn written(
 ) -> Reply<api::Put> {
     let AppReply { revision, replayed, outcome: PutOutcome { key, version, session, previous, deadline } } =
         done;
+
     let mut out = Vec::with_capacity(96 + key.name().len());
     out.push(b'{');
     json::bytes_field(&mut out, "key", key.name());
@@ -89,6 +90,7 @@ pub fn listed(
 ) -> Reply<api::KvPage> {
     let mut resume_after = listed.last_examined().filter(|_| listed.more);
     let revision = listed.revision;
+
     let mut items = Vec::with_capacity(512);
     let mut folders = Vec::new();
     let mut last = None;
@@ -116,6 +118,7 @@ pub fn listed(
         }
         last = Some(row.name());
     }
+
     let cursor = pagination.next_cursor(revision, resume_after.map(cursor_name));
     let mut out = Vec::with_capacity(items.len() + folders.len() + 128);
     out.extend_from_slice(b"{\"items\":[");
@@ -154,6 +157,7 @@ pub fn history(
             more = true;
             break;
         }
+
         let mut item = b"{\"revision\":".to_vec();
         json::number(&mut item, version.revision.0);
         json::field(&mut item, "time");
@@ -168,6 +172,7 @@ pub fn history(
         oldest = Some(version.revision);
         items.push(item);
     }
+
     items.reverse();
     let mut out = Vec::with_capacity(bytes + 256);
     out.extend_from_slice(b"{\"items\":");

@@ -78,6 +78,7 @@ fn parse_tags(name: &str, text: &str) -> HandlerResult<EntityTags> {
     if text.trim() == "*" {
         return Ok(EntityTags::Any);
     }
+
     let mut is_in_quotes = false;
     let elements = text.split(|it| {
         is_in_quotes ^= it == '"';
@@ -86,6 +87,7 @@ fn parse_tags(name: &str, text: &str) -> HandlerResult<EntityTags> {
     let invalid = || bad_query(name, "must be a revision, with or without quotes, or *");
     let mut elements = elements.map(str::trim).filter(|tag| !tag.is_empty()).peekable();
     elements.peek().ok_or_else(invalid)?;
+
     let mut revisions = Vec::new();
     for tag in elements {
         let tag = tag.strip_prefix("W/").unwrap_or(tag);

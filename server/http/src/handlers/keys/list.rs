@@ -108,12 +108,14 @@ async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) 
     {
         return Ok(read::get(PathParams(key), QueryParams(one), call).await?.widen(Listed::from));
     }
+
     let Listing { range, keys_only, contains, count_only, delimiter, order } = listing;
     let keys = selector(range)?.unwrap_or(KeySelector::Prefix(Vec::new()));
     call.require(|| Verb::Read.on(keys.names())).await?;
     if let Some(watch) = mode.watch {
         return watch::open(call, watch, watch::HttpWatchScope::kv(keys.selection())).await.map(Reply::from);
     }
+
     let order = order.unwrap_or(Order::Ascending);
     if delimiter.as_ref().is_some_and(Vec::is_empty) {
         return Err(bad_query("delimiter", "must not be empty"));
@@ -128,22 +130,26 @@ async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) 
     ];
     let counts = [u8::from(count_only)];
     parts.extend(contains.iter().flat_map(|text| [text.as_bytes(), &counts]));
+
     let pagination = Pagination::new(page, &parts)?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, keys.selection(), mode.read).await? {
         return Ok(unchanged.into());
     }
+
     if count_only && contains.is_none() {
         let found = app::count(&call.state, &keys, pagination.pinned_revision()).await;
         let (count, revision) = found.map_err(|error| pagination.history_error(error))?;
         let count = ListCount { count, scanned: count, next_cursor: None, revision };
         return Ok(body::counted(count).widen(Listed::List));
     }
+
     let mut after = None;
     if let Some(mark) = pagination.after() {
         let name = app::resolve_cursor_name(&call.state, mark, pagination.pinned_revision()).await;
         let name = name.map_err(|error| pagination.history_error(error))?;
         after = Some(name.ok_or_else(|| bad_query("cursor", "the cursor does not belong to this list"))?);
     }
+
     let list = KeyListQuery {
         keys: &keys,
         order,
@@ -155,6 +161,7 @@ async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) 
         at: pagination.pinned_revision(),
     };
     let listed = app::list(&call.state, &list).await.map_err(|error| pagination.history_error(error))?;
+
     if count_only {
         let resume_after = listed.last_examined().filter(|_| listed.more).map(app::cursor_name);
         let count = ListCount {
@@ -165,6 +172,7 @@ async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) 
         };
         return Ok(body::counted(count).widen(Listed::List));
     }
+
     let scanned = contains.is_some().then_some(listed.scanned);
     Ok(body::listed(&pagination, &listed, keys_only, scanned).widen(Listed::List))
 }
@@ -187,6 +195,7 @@ async fn delete(
     {
         return write::delete(PathParams(key), QueryParams(one), Write(call, caller, ())).await;
     }
+
     let Some(keys) = selector(params.range)? else {
         return Err(bad_query("prefix", "required unless start or end is given"));
     };
@@ -196,6 +205,7 @@ async fn delete(
     for verb in [Verb::Write, Verb::Read] {
         call.require(|| verb.on(keys.names())).await?;
     }
+
     params.comment.add_to(&mut caller, &call).await?;
     let audit = call.start_audit(Audit::InFile, || "delete a range of keys".to_owned());
     let done = app::delete_range(&call.state, caller, keys).await;

@@ -97,6 +97,7 @@ pub(super) async fn get(
     mut call: Call,
 ) -> ApiResult<One> {
     call.require(|| Verb::Read.on(NameSet::One(key.clone()))).await?;
+
     // The rare paths are boxed, so that the future of a plain read stays small.
     if let Some(watch) = params.watch {
         let warning = hint_if_missing(&call.state, &key);
@@ -106,6 +107,7 @@ pub(super) async fn get(
     if let Some(history) = params.history {
         return Ok(Box::pin(list::history(call, key, history)).await?.widen(One::History));
     }
+
     let KeyRead { revision: at, conditions, format, read: ReadOptions { freshness, poll }, .. } = params;
     let wanted = KeyReadParams { key, format, conditions };
     let reply = match poll {
@@ -154,6 +156,7 @@ impl KeyReadParams {
                 None => error,
             });
         };
+
         if self.conditions.if_match.as_ref().is_some_and(|tags| !tags.matches(record.mod_revision)) {
             // This is the same error as for a write.
             let mismatch = Rejection::RevisionMismatch(key.clone(), record.mod_revision);
@@ -164,6 +167,7 @@ impl KeyReadParams {
             respond::item_headers(response.headers_mut(), &record);
             return Ok(response.into());
         }
+
         Ok(match self.format {
             Format("json") => body::entry(revision, key, &record),
             _ => respond::raw(revision, &record).into(),

@@ -110,15 +110,18 @@ async fn put(
     if keep_value && !value.is_empty() {
         return Err(bad_query("keep_value", "cannot be combined with a body"));
     }
+
     let NewLifetime { session: lifetime, deadline } = lifetime;
     let private = lifetime.private;
     let prepared = holds::prepare(&call, lifetime.hold)?;
     comment.add_to(&mut caller, &call).await?;
+
     let attach = if keep_session || keep_expiry { Attach::Keep } else { lifetime.attach };
     let return_previous = returns == Some("previous");
     let keeps_value = keep_value.then_some(true);
     let put = Put { key, value, content_type, attach, precondition, return_previous, deadline, keeps_value };
     let done = app::put(&call.state, caller, put).await?;
+
     if let Some(prepared) = prepared
         && let Some(session) = done.outcome.session
     {
@@ -179,6 +182,7 @@ async fn append(
             Problem::from_code(ErrorCode::MethodNotAllowed, "POST requires a path that ends with a slash");
         return Err(problem.with("allowed", "GET, HEAD, PUT, DELETE").into());
     };
+
     // The server appends a slash and twenty digits.
     let max = limits::KEY_BYTES - 21;
     let actual = directory.len();
@@ -186,17 +190,20 @@ async fn append(
         let detail = format!("must be 1 to {max} bytes before the trailing slash actual={actual}");
         return Err(Problem::invalid("path", "key", detail).into());
     }
+
     let directory = Key::new(ResourceType::KV, directory);
     let NewLifetime { session: Lifetime { attach, private, hold }, deadline } = params.lifetime;
     let prepared = holds::prepare(&call, hold)?;
     params.comment.add_to(&mut caller, &call).await?;
     let append = Append { directory, value, content_type, attach, deadline };
     let done = app::append(&call.state, caller, append).await?;
+
     if let Some(prepared) = prepared
         && let Some(session) = done.outcome.session
     {
         return sessions::hold_written(&call, prepared, done.map(|_| session)).await.map(Reply::from);
     }
+
     let valid_for = valid_for(&call, private, done.outcome.session).await;
     let location = format!("/v1/kv/{}", escape_key(done.outcome.key.name()));
     Ok(body::written(&done, valid_for, false)

@@ -227,6 +227,7 @@ fn age(at: Timestamp) -> Span {
 
 pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueInfo {
     let QueueSnapshot { statistics: seen, progress, consumers } = snapshot;
+
     let mut body = wire::QueueInfo::default();
     name.clone_into(&mut body.name);
     body.config = config::to_json(&seen.config);

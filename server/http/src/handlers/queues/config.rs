@@ -115,6 +115,7 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
             return Err(bad_body("dead_letter: must be a different queue"));
         }
     }
+
     let duration = |field, given, least| checked_duration(field, given, least..=MAX_DURATION.0);
     let visibility = duration("visibility", wanted.visibility, MIN_VISIBILITY.0)?;
     let retention = duration("retention", wanted.retention, MIN_VISIBILITY.0)?;
@@ -126,6 +127,7 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
     check_range("max_deliveries", wanted.max_deliveries, 0, 1_000)?;
     check_range("max_length", wanted.max_length, 1, u64::MAX)?;
     check_range("retry.factor", wanted.retry.map(|retry| retry.factor), 1, 10)?;
+
     Ok(Config {
         kind: match wanted.kind {
             wire::QueueKind::Fifo => Kind::Fifo,
@@ -168,6 +170,7 @@ fn barrier_from_json(app: Option<&App>, wanted: wire::Barrier) -> HandlerResult<
         return Err(bad_body("on_deadline: requires deadline"));
     }
     let guard = wanted.guard.as_deref().map(|text| guard(app, text)).transpose()?;
+
     Ok(barrier::BarrierQueueConfig {
         any: wanted.when == wire::BarrierMode::Any,
         size: wanted.size,

@@ -93,6 +93,7 @@ async fn messages(
     if requested.is_some() && generation.is_some() {
         return Err(bad_query("generation", "cannot be combined with state"));
     }
+
     let word = requested.unwrap_or_default();
     let state = requested.and_then(state_of);
     let queue = if word == "dead" {
@@ -101,6 +102,7 @@ async fn messages(
         name.clone()
     };
     call.require(|| Verb::Read.on(coracle_recipes::auth::object(queue::RESOURCE_TYPE, &queue))).await?;
+
     let wanted = MessageSelector { queue, state, generation };
     let selection = QUEUES.selection(&wanted.queue)?;
     if let Some(watch) = mode.watch {
@@ -114,6 +116,7 @@ async fn messages(
             watch::HttpWatchScope::objects(selection, wanted.lister(LazyMessage::whole), event_writer);
         return watch::open(call, watch, scope).await.map(Reply::from);
     }
+
     let filter = MessageFilter { id: id.as_deref().map(parse_id).transpose()?, group, contains };
     let number = generation.map(u64::to_be_bytes).unwrap_or_default();
     let id = filter.id.map(|id| id.to_string()).unwrap_or_default();
@@ -127,6 +130,7 @@ async fn messages(
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection, mode.read).await? {
         return Ok(unchanged.into());
     }
+
     let page = if filter.is_empty() {
         pagination.page(&call, &wanted.lister(move |handle| LazyMessage { handle, preview })).await?
     } else {
@@ -149,6 +153,7 @@ async fn search(
     preview: Option<usize>,
 ) -> HandlerResult<ListPage<LazyMessage>> {
     let after = pagination.after_name()?.map(str::to_owned);
+
     let mut items = Vec::new();
     let mut bytes = 0;
     let add = |handle| {
@@ -161,6 +166,7 @@ async fn search(
             ControlFlow::Break(())
         }
     };
+
     let end = selector.search(&call.state, filter, pagination.pinned_revision(), after, add).await;
     let end = end.map_err(|error| pagination.history_error(error))?;
     let next_cursor = pagination.next_cursor(end.revision, end.next.map(String::into_bytes));
@@ -295,6 +301,7 @@ fn write_event(out: &mut Vec<u8>, event: &Event, state: Option<MessageStateKind>
         }
         return true;
     };
+
     match queue::state_transition(event) {
         Some((described, of)) if of == state => {
             frame::named_event(out, event, &described);

@@ -72,6 +72,7 @@ async fn receive(
         format,
         lifetime,
     } = params;
+
     if app::is_broadcast(&call.state, &call.plain_caller(), &name, after.is_some()).await? {
         if format.is_raw() {
             return Err(bad_query("format", "must be one of json"));
@@ -82,6 +83,7 @@ async fn receive(
     if after.is_some() {
         return Err(app::not_broadcast_error(&call.state, &name).into());
     }
+
     let is_raw = format.is_raw();
     if is_raw && max > 1 {
         return Err(bad_query("max", "must be 1 with format=raw"));
@@ -92,11 +94,13 @@ async fn receive(
     let acks: Result<Vec<_>, _> = acks.iter().map(|text| receipt::parse_receipt(text)).collect();
     let acks = acks.map_err(|detail| bad_query("acks", detail))?;
     let owner = Some(owner).filter(|owner| !owner.is_empty());
+
     let prepared = holds::prepare_deliveries(&call, lifetime.hold, is_raw, !acks.is_empty())?;
     let bound = lifetime.is_given();
     let Lifetime { attach, private, .. } = lifetime;
     let terms = QueueReceiveOptions { max: max.into(), visibility, bound, at_most_once, node: None };
     let queue = name.as_str().into();
+
     if let Some(prepared) = prepared
         && let Attach::Private(open) = &attach
     {
@@ -109,6 +113,7 @@ async fn receive(
         };
         return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames).into());
     }
+
     let wait_options = WaitOptions { attach, private, wait, keep };
     let request = ReceiveRequest { queue, terms, acks: acks.clone(), owner };
     let deferred = match app::receive(&call.state, caller, wait_options, request).await {
@@ -118,6 +123,7 @@ async fn receive(
         }
         deferred => deferred?,
     };
+
     Ok(Reply::deferred(deferred, move |done| {
         let response = if is_raw {
             Reply::from(raw(&done, at_most_once)).replayed(done.replayed)
@@ -150,6 +156,7 @@ fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> UntypedReply {
             headers.insert(name, value);
         }
     };
+
     if !is_once {
         let receipt = Receipt { id: message.id, delivery: message.delivery };
         add("coracle-receipt", &receipt::encode(&receipt));

@@ -48,12 +48,14 @@ async fn redrive(
     if !ids.is_empty() && (rate.is_some() || limit.is_some()) {
         return Err(bad_query("id", "cannot be combined with rate or limit"));
     }
+
     if ids.is_empty() {
         let max = limit.unwrap_or(u64::MAX);
         let redrive = RedriveRequest { queue: name.into(), to: to.map(Into::into), rate, max };
         let done = app::redrive(&call.state, caller, redrive).await?;
         return Ok(Reply::written(&done, &body::count(done.outcome, done.revision)));
     }
+
     let done = app::redrive_ids(&call.state, caller, &name, to.as_deref(), ids).await?;
     Ok(Reply::written(&done, &body::redriven(&done)))
 }

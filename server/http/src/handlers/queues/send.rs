@@ -123,6 +123,7 @@ async fn send(
             return Ok(sent.widen(SentOneOrMany::Many));
         }
     };
+
     let MessageParams { priority, group, delay, ttl, dedup_id, id: item } = params.message;
     let ttl = match ttl {
         Some(ttl) => Some(Box::pin(message_ttl(&call, &name, &ttl)).await?),
@@ -132,15 +133,18 @@ async fn send(
     let Lifetime { attach, private, hold } =
         ttl.map_or(params.lifetime, |ttl| Lifetime::private(&call, ttl, None));
     let prepared = holds::prepare(&call, hold)?;
+
     let wait = params.wait.filter(|wait| !wait.is_zero());
     if wait.is_some() && prepared.is_some() && call.query.has(&["wait"]) {
         let detail = "cannot be combined with hold, because the stream reports the release";
         return Err(bad_query("wait", detail));
     }
+
     let delay = delay.unwrap_or_default();
     let ttl = ttl.map(|ttl| Millis(ttl.as_millis()));
     let message = Message { value, content_type, priority, group, delay, ttl, dedup_id, headers, item };
     let wanted = params.options.request(&name, vec![message], attach)?;
+
     if let Some(prepared) = prepared {
         let AppReply { revision, replayed, outcome } =
             Box::pin(app::hold_item(&call.state, caller, prepared.hold, prepared.slot, wanted)).await?;
@@ -154,6 +158,7 @@ async fn send(
             }
         });
     }
+
     if let Some(wait) = wait {
         // Check the wait limit first, because the item would stay in the queue if this failed after the send.
         call.auth.count_usage(&call.state, UsageKind::Wait)?;
@@ -162,6 +167,7 @@ async fn send(
             Reply::deferred(deferred, move |done| awaited_response(&name, &done)).widen(SentOneOrMany::One)
         );
     }
+
     Ok(sent_response(&name, &app::send_one(&call.state, caller, private, wanted).await?)
         .widen(SentOneOrMany::One))
 }
@@ -248,10 +254,12 @@ async fn send_many(
         return Err(bad_body("items: must not be empty"));
     }
     check_size("send_messages", many.items.len(), MAX_SEND_BATCH as u64)?;
+
     let most = call.state.config.max_value.0;
     let messages =
         many.items.into_iter().map(|item| parse_item(item, most)).collect::<HandlerResult<Vec<_>>>()?;
     let sent = app::send(&call.state, caller, options.request(&name, messages, attach)?).await?;
+
     let item = |sent: &Sent| wire::SentItem {
         id: sent.id.to_string(),
         duplicate: sent.duplicate,
@@ -272,6 +280,7 @@ fn parse_item(item: wire::Send, most: u64) -> HandlerResult<Message> {
     if priority.is_some_and(|priority| priority > 9) {
         return Err(bad_body("priority: must be an integer min=0 max=9"));
     }
+
     Ok(Message {
         content_type: body::stored_content_type(&value.content_type, &value.bytes),
         value: Value::from(&*value.bytes),

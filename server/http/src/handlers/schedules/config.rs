@@ -36,6 +36,7 @@ pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> 
         (Target::Queue(_), Some(ScheduleOverlap::Queue)) => Overlap::Queue,
         (Target::Queue(_), _) => Overlap::Skip,
     };
+
     let priority = wanted.priority.filter(|given| *given > 0);
     check_range("priority", priority, 0, 9)?;
     if wanted.topic.is_some()
@@ -46,9 +47,11 @@ pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> 
         ));
     }
     check_range("max_attempts", wanted.max_attempts, 1, MAX_ATTEMPTS)?;
+
     let value = wanted.message.map_or_else(|| api::Value::from(""), |message| message.value);
     let max = app.map_or(u64::MAX, |it| it.config.max_value.0).min(MAX_VALUE_BYTES as u64);
     check_size("schedule_value_bytes", value.bytes.len(), max)?;
+
     Ok(Definition {
         timing,
         target,
@@ -117,6 +120,7 @@ fn catch_up(wanted: &api::ScheduleConfig) -> HandlerResult<CatchUp> {
 pub fn to_json(definition: Definition) -> api::ScheduleConfig {
     let Definition { timing, target, value, content_type, overlap, catch_up, grace, jitter, .. } = definition;
     let span = |span: Millis| Some(Span::from_millis_saturating(span.0));
+
     let mut body = api::ScheduleConfig::default();
     match timing {
         Timing::Cron { expression: cron, zone } => {
@@ -130,6 +134,7 @@ pub fn to_json(definition: Definition) -> api::ScheduleConfig {
         Target::Queue(name) => body.queue = Some(name.into()),
         Target::Topic(name) => body.topic = Some(name.into()),
     }
+
     body.message = (!value.is_empty())
         .then(|| api::Value::new(value.as_bytes().to_vec(), json::content_type(&content_type)).into());
     body.on_overlap = Some(match overlap {
@@ -142,6 +147,7 @@ pub fn to_json(definition: Definition) -> api::ScheduleConfig {
         CatchUp::Last => (Some(ScheduleCatchUp::Last), None),
         CatchUp::All(limit) => (Some(ScheduleCatchUp::All), Some(limit)),
     };
+
     body.grace = span(grace);
     body.jitter = span(jitter);
     body.starting_deadline = definition.starting_deadline.and_then(span);

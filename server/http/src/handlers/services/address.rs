@@ -11,6 +11,7 @@ pub fn check(address: &str) -> Result<(), String> {
     if address.len() > 255 {
         return Err(format!("must be 1 to 255 bytes actual={}", address.len()));
     }
+
     let name = address.strip_suffix('.').unwrap_or(address);
     let why = match address.parse().map(|ip: IpAddr| ip.to_canonical()) {
         Ok(ip) if ip.is_unspecified() => {

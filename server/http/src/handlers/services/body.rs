@@ -104,6 +104,7 @@ pub fn instance(id: &str, instance: &Instance) -> api::InstanceInfo {
         &instance.description;
     let time = |at: Option<Timestamp>| at.map(instant);
     let text = |text: &str| text.to_owned();
+
     let mut body = api::InstanceInfo::default();
     body.id = text(id);
     body.generation = instance.generation.0;

@@ -22,10 +22,12 @@ pub fn description(registration: api::InstanceSpec) -> HandlerResult<InstanceDes
     if port == Some(0) || ports.values().any(|port| *port == 0) {
         return Err(bad_body("port: must be 1 to 65535"));
     }
+
     let weight = weight.unwrap_or(WEIGHT);
     if weight > SCALE {
         return Err(bad_body(format!("weight: must be an integer min=0 max={SCALE}")));
     }
+
     let scheme = scheme.unwrap_or_default();
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.');
     if scheme.len() > SCHEME_BYTES || !scheme.chars().all(plain) {
@@ -33,6 +35,7 @@ pub fn description(registration: api::InstanceSpec) -> HandlerResult<InstanceDes
             "scheme: must be at most {SCHEME_BYTES} bytes of letters, digits, +, - and ."
         )));
     }
+
     let mut texts: Vec<(&str, &String)> = Vec::new();
     texts.extend(version.iter().map(|text| ("version", text)));
     texts.extend(zone.iter().map(|text| ("zone", text)));
@@ -42,12 +45,14 @@ pub fn description(registration: api::InstanceSpec) -> HandlerResult<InstanceDes
     for (name, text) in texts {
         check_name(text).map_err(|detail| bad_body(format!("{name}: {detail}")))?;
     }
+
     let size = tags.iter().map(|tag| tag.len() + 1).sum::<usize>()
         + ports.keys().map(|name| name.len() + 3).sum::<usize>()
         + meta.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
     if size > limits::META_BYTES {
         return Err(too_large("metadata_bytes", limits::META_BYTES as u64, Some(size as u64)));
     }
+
     let text = |text: Option<String>| text.unwrap_or_default().into();
     Ok(InstanceDescription {
         address: address.into(),

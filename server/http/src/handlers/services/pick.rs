@@ -59,10 +59,12 @@ async fn pick(
         let detail = "is required with strategy=sticky, and not allowed with other strategies";
         return Err(bad_query("key", detail));
     }
+
     let exclude = call.part_names(&name, &exclude).into_iter().map(Into::into).collect();
     let pick_request = PickRequest { strategy, key: key.unwrap_or_default().into(), zone, count, exclude };
     let filter = filter.in_zone(None);
     let end = wait.map(|wait| call.received + wait.as_duration());
+
     call.await_freshness(&SERVICES.selection(&name)?, freshness).await?;
     let deferred = app::pick(&call.state, &name, &filter, pick_request, end).await?;
     Ok(Reply::deferred(deferred, move |(picked, revision): (PickResult, Revision)| {

@@ -34,12 +34,14 @@ fn group(service: &str, it: &InstanceInfo) -> PrometheusGroup {
         }
         labels.insert(name, value.to_owned());
     };
+
     label("service", service);
     label("instance", &it.id);
     label("status", it.status.as_str());
     label("zone", it.zone.as_deref().unwrap_or_default());
     label("version", it.version.as_deref().unwrap_or_default());
     label("tags", &tags(&it.tags));
+
     // Names that need no change come first, and so keep their labels.
     let mut meta: Vec<_> = it.meta.iter().collect();
     meta.sort_by_key(|(name, _)| name.contains(is_invalid_in_label));
@@ -49,6 +51,7 @@ fn group(service: &str, it: &InstanceInfo) -> PrometheusGroup {
     if let Some(scheme) = it.scheme.clone().filter(|scheme| scheme == "http" || scheme == "https") {
         labels.insert("__scheme__".to_owned(), scheme);
     }
+
     // A target becomes the host of a URL.
     let is_bare_ipv6 = it.port.is_none() && it.address.contains(':');
     let target = if is_bare_ipv6 { format!("[{}]", it.address) } else { it.authority() };

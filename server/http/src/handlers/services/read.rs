@@ -140,6 +140,7 @@ async fn show(
     if let Some(watch) = mode.watch {
         return watch::open(call, watch, service_scope(selection, name, filter)).await.map(Reply::from);
     }
+
     let params = ServiceReadParams { name, filter, for_prometheus: format.0 == "prometheus" };
     let Some(min) = min else {
         return match call.prepare_read(selection, mode.read).await? {
@@ -147,11 +148,13 @@ async fn show(
             None => service_response(&call.state, params).await,
         };
     };
+
     let wait = wait.ok_or_else(|| bad_query("min", "requires wait"))?;
     call.await_freshness(&selection, Freshness::default()).await?;
     let app = call.state.app.clone();
     let end = call.received + wait.as_duration();
     let deferred = app::wait(&app, &params.name, &params.filter, min, end).await?;
+
     let answer = move |(found, revision): (Option<()>, Revision)| async move {
         match found {
             Some(()) => service_response(&app, params).await,

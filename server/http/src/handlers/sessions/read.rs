@@ -44,6 +44,7 @@ async fn show(
         let scope = watch::HttpWatchScope::objects(selection, family, event);
         return watch::open(call, watch, scope).await.map(Reply::from);
     }
+
     if let Some(unchanged) = call.prepare_read(selection, mode.read).await? {
         return Ok(unchanged.into());
     }
@@ -81,6 +82,7 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
     let prefix = prefix.to_ascii_lowercase();
     let selection = Selection::Prefix(vec![ResourceType::SESSION.0]);
     let read_filter = call.auth.read_filter();
+
     if let Some(watch) = mode.watch {
         let start = prefix.clone();
         let auth = call.auth.clone();
@@ -97,6 +99,7 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
         let scope = watch::HttpWatchScope::objects(selection, all, event);
         return watch::open(call, watch, scope).await.map(Reply::from);
     }
+
     // Being woken by a long poll would reveal activity in other principals' sessions.
     if mode.read.poll.is_some() {
         call.require(|| Verb::Read.on(NameSet::all(ResourceType::SESSION))).await?;
@@ -109,6 +112,7 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
     if let Some(count) = filter.count(&call, &pagination).await? {
         return Ok(count.reply().widen(Listed::Full));
     }
+
     let names =
         |view: View<'_>, after: Option<&str>, limit| app::ids(view, &read_filter, &prefix, after, limit);
     if is_brief {
@@ -120,6 +124,7 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
         let items = snapshots.into_iter().zip(counts).map(brief).collect();
         return Ok(page.with_items(items).reply().widen(Listed::Brief));
     }
+
     let all = ObjectLister { names, read: SessionSnapshot::by_id, scanned_recipe: None };
     let mut page = filter.page(&call, pagination, all, body::size).await?;
     app::fill_in(&call.state, &mut page.items, page.revision).await?;

@@ -147,6 +147,7 @@ pub async fn make_claim<C: ClaimResponse>(
     let name = name.recorded(&call);
     let prepared = holds::prepare(&call, hold)?;
     let app = call.state.app.clone();
+
     if let Some(prepared) = prepared {
         let stream = app.hold(caller, prepared.hold, &wait_options, prepared.slot, claim).await?;
         let write_grant = |frames: &mut FrameBuffer, (grant, valid_for): (C::Grant, Span)| {
@@ -155,6 +156,7 @@ pub async fn make_claim<C: ClaimResponse>(
         };
         return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_grant).into());
     }
+
     let deferred = app.claim(caller, wait_options, claim).await?;
     Ok(Reply::deferred(deferred, move |done: AppReply<ClaimResult<C>>| {
         let AppReply { revision, replayed, outcome } = done;

@@ -99,6 +99,7 @@ impl ListFilter {
             pagination.at = Some(matches.revision);
             found = Some(matches);
         }
+
         let names = |view: View<'_>, after: Option<&str>, limit| match &found {
             Some(ScanResult { names, .. }) => {
                 let first = names.partition_point(|name| Some(name.as_str()) <= after);
@@ -108,6 +109,7 @@ impl ListFilter {
         };
         let lister = ObjectLister { names, read: &all.read, scanned_recipe: all.scanned_recipe };
         let mut page = pagination.page_sized(call, &lister, size).await?;
+
         if let Some(ScanResult { scanned, resume_after, .. }) = found {
             // A page that grew too large for all matches already has a cursor, which leads to the rest of them.
             let after_scan = pagination.next_cursor(page.revision, resume_after.map(String::into_bytes));

@@ -75,6 +75,7 @@ pub fn response<H: HoldTarget>(
     stream.set_client_probe(ClientPresence::holding(socket, stream.ttl().as_duration(), idle_timeout));
     let session = stream.session();
     stream.set_auth(auth);
+
     let frames = futures::stream::unfold(
         (stream, FrameBuffer::new(sse)),
         move |(mut stream, mut frames)| async move {

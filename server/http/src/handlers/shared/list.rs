@@ -112,10 +112,12 @@ impl Pagination {
         let mut left = self.limit;
         let mut bytes = 0;
         let mut reader = call.state.pinned_reader(self.pinned_revision());
+
         loop {
             let slice = many.read_batch(&mut reader, after.as_deref(), left).await;
             let ObjectBatch { items: some, mut more, revision, .. } =
                 slice.map_err(|error| self.history_error(error))?;
+
             left -= some.len();
             for (name, shown) in some {
                 if bytes > PAGE_BYTES {
@@ -126,6 +128,7 @@ impl Pagination {
                 items.extend(shown);
                 after = Some(name);
             }
+
             if !more || left == 0 || bytes > PAGE_BYTES {
                 let last = after.filter(|_| more).map(String::into_bytes);
                 let next_cursor = self.next_cursor(revision, last);

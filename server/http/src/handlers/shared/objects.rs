@@ -102,6 +102,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
         if let Some(watch) = mode.watch {
             return self.watch(call, watch, None, prefix).await.map(Reply::from);
         }
+
         let (filter, pagination) = ListFilter::new(self.resource.recipe, &prefix, filter, page)?;
         if let Some(unchanged) =
             pagination.prepare_read(&mut call, self.resource.selection_under(&prefix)?, mode.read).await?
@@ -111,12 +112,14 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
         if let Some(count) = filter.count(&call, &pagination).await? {
             return Ok(count.reply());
         }
+
         // The items have no type while they are read, so that this is compiled once and not for each resource type.
         let ObjectLister { names, read, scanned_recipe } = self.resource.lister(None, prefix, self.to_json);
         let read = move |view: View<'_>, name: &str| Some(Box::new(read(view, name)?) as Untyped);
         let all = ObjectLister { names: Box::new(names) as _, read: Box::new(read) as _, scanned_recipe };
         let size = |item: &Untyped| item.downcast_ref::<B>().map_or(0, json::size);
         let mut page = untyped_page(&filter, &call, pagination, all, size).await?;
+
         let mut items: Vec<B> =
             page.items.drain(..).filter_map(|item| Some(*item.downcast().ok()?)).collect();
         self.fill_in_validity(&call, &mut items).await;

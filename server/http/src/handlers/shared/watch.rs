@@ -195,17 +195,20 @@ pub async fn open(call: Call, watch: WatchParams, scope: HttpWatchScope) -> Hand
     let HttpWatchScope { keys, write_event, service, warning } = scope;
     // Frames of plain keys depend only on the selection, so all watchers can share them.
     let shares = matches!(keys.snapshot, watch::WatchSnapshotKind::Records);
+
     let (revision, mut stream) =
         call.state.watch_keys(&call.plain_caller(), keys, begin, params.freshness).await?;
     if let Some(service) = service {
         stream.track_service(service);
     }
+
     let sse = params.format.is_sse();
     let feed = WatchFeed::new(call.state.clone(), stream, &params, write_event, shares);
     let pieces =
         futures::stream::unfold(feed, |mut feed| async move { feed.next().await.map(|bytes| (bytes, feed)) });
     let first = warning.as_deref().map(|detail| Ok(frame::warning(sse, detail)));
     let mut reply = frame::interruptible(sse, revision, futures::stream::iter(first).chain(pieces));
+
     if let Some(Ok(warning)) = warning.map(http::HeaderValue::try_from) {
         reply.headers_mut().insert(respond::WARNING, warning);
     }

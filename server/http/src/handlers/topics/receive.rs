@@ -68,6 +68,7 @@ async fn receive(
     if raw && max > 1 {
         return Err(bad_query("max", "must be 1 with format=raw"));
     }
+
     let prepared = holds::prepare_deliveries(&call, lifetime.hold, raw, !acks.is_empty())?;
     let receive = Receive { from, attach: lifetime.attach, max, visibility, acks: receipts, ack };
     if let Some(PreparedHold { hold, client, slot }) = prepared {
@@ -79,6 +80,7 @@ async fn receive(
         };
         return Ok(holds::response(client, done.revision, done.outcome, delivered).into());
     }
+
     let deferred = app::receive(&call.state, caller, receive, wait.unwrap_or_default()).await?;
     Ok(Reply::deferred(deferred, move |done: AppReply<SubscriptionReceived>| {
         let response = if raw {

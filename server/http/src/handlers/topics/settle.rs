@@ -113,8 +113,10 @@ async fn settle(
         let detail = format!("receipts: must have at most {MAX_RECEIPTS} items actual={}", texts.len());
         return Err(bad_body(detail));
     }
+
     let receipts = receipts::parse_all(&texts)?;
     let done = app::settle(&call.state, caller, name, receipts, how).await?;
+
     let app::SubscriptionSettled { settled, visibility, visibility_left } = &done.outcome;
     let revision = done.revision.0;
     let items = wire::settled(texts, settled, visibility_left);
@@ -122,6 +124,7 @@ async fn settle(
         let body = wire::settled_many(items, *visibility, done.revision);
         return Ok(Reply::written(&done, &body));
     }
+
     let detail =
         format!("the deliveries were already settled or have been redelivered receipts={}", items.len());
     Err(Problem::from_code(ErrorCode::ReceiptStale, detail).with("items", items).at_revision(revision).into())

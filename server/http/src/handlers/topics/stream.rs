@@ -30,6 +30,7 @@ pub async fn open(
     let StreamParams { limit, freshness, .. } = params;
     let (revision, stream) =
         app::watch_messages(&call.state, &call.plain_caller(), subject.clone(), begin, freshness).await?;
+
     let feed = TopicFeed {
         state: call.state.clone(),
         after: stream.resume_position(),
@@ -72,6 +73,7 @@ impl TopicFeed {
                 self.end("bye", Some("limit"), self.after);
                 break;
             }
+
             match self.stream.next(self.heartbeat_due).await? {
                 WatchFrame::Changes(found) => self.changes(&found).await,
                 WatchFrame::Gap { from, to } => {
@@ -87,6 +89,7 @@ impl TopicFeed {
                 WatchFrame::Bye { why, after } => self.end("bye", Some(wire::bye_reason(why)), after),
             }
         }
+
         self.heartbeat_due = Instant::now() + self.heartbeat;
         self.state.metrics.frames_sent(1);
         Some(self.frames.take())
@@ -101,15 +104,18 @@ impl TopicFeed {
             let Some(last) = found.last() else { continue };
             let revision = last.position.revision;
             let after = app::position(&self.subject, last.position);
+
             let body = self.frames.begin("change", Some(Revision(after)));
             json::number_field(body, "revision", revision.0);
             json::number_field(body, "after", after);
             json::field(body, "events");
             messages(body, found).await;
             self.frames.end();
+
             self.state.metrics.events.inc_by(found.len() as u64);
             self.count(after);
         }
+
         // The stream may also have skipped revisions that do not concern this client.
         self.after = self.stream.resume_position();
     }

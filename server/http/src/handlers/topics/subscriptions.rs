@@ -110,6 +110,7 @@ async fn subscribe(
         .await?;
     let from = config.from.take();
     config.dead_letter = config.dead_letter.map(|dead| call.state.object_name(topic::NAME, &dead));
+
     let mut base = Settings::default();
     if merge.prepare(&call, &TOPICS.selection(&name.subject)?).await? {
         match app::read_subscription(&call.state, &name).await {
@@ -117,6 +118,7 @@ async fn subscribe(
             read => base = read?.0.subscription.settings,
         }
     }
+
     let settings = settings(config, base)?;
     let from = parse_position("from", from.as_deref().unwrap_or("new"), &name.subject).map_err(bad_body)?;
     let done = app::subscribe(&call.state, caller, name, settings, from).await?;
@@ -144,6 +146,7 @@ fn settings(config: api::SubscriptionConfig, base: Settings) -> HandlerResult<Se
             "filter: must be dot-separated parts, where * and > are wildcards for whole parts",
         ));
     }
+
     Ok(Settings {
         mode: match config.mode {
             None => base.mode,

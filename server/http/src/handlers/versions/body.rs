@@ -85,6 +85,7 @@ fn version(out: &mut Vec<u8>, version: &KeyVersion, with_value: bool) {
         json::field(out, "time");
         json::to_json(out, &instant(time));
     }
+
     let texts = [
         ("principal", version.author.as_ref().map(|author| &*author.0)),
         ("comment", version.comment.as_deref()),
@@ -96,6 +97,7 @@ fn version(out: &mut Vec<u8>, version: &KeyVersion, with_value: bool) {
             json::string(out, text);
         }
     }
+
     entry_field(out, "entry", &version.key, version.record.as_ref(), with_value);
 }
 

@@ -27,6 +27,7 @@ pub async fn send(
         return responder.send_reset(Reason::INTERNAL_ERROR);
     };
     drop(handler);
+
     // HTTP/2 forbids this header. The connection sends a GOAWAY instead.
     head.headers.remove(header::CONNECTION);
     if let Ok(date) = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now())) {
@@ -36,6 +37,7 @@ pub async fn send(
     if let Some(length) = body.size_hint().exact().filter(|_| !is_empty) {
         head.headers.entry(header::CONTENT_LENGTH).or_insert(length.into());
     }
+
     let Ok(mut stream) = responder.send_response(http::Response::from_parts(head, ()), is_empty) else {
         return responder.send_reset(Reason::INTERNAL_ERROR);
     };
@@ -57,6 +59,7 @@ async fn send_body(mut body: OutgoingBody, stream: &mut SendStream<Bytes>) -> Op
             Ok(data) => data,
             Err(frame) => return stream.send_trailers(frame.into_trailers().ok()?).ok(),
         };
+
         if !data.is_empty() {
             await_capacity(stream).await?;
         }

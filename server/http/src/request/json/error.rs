@@ -25,10 +25,12 @@ pub fn explain(
     if let Err(error) = serde_json::from_str::<IgnoredAny>(text) {
         return syntax_error(&error);
     }
+
     let path = error.path();
     let error = error.inner();
     let error_text = error.to_string();
     let error_text = error_text.rsplit_once(" at line ").map_or(&*error_text, |(error_text, _)| error_text);
+
     // The text is valid JSON, but `serde_json` reports a number in place of an enum string as a syntax error.
     let is_of_type = (error.is_syntax() && !error_text.contains("escape"))
         || TYPE_ERROR_PREFIXES.iter().any(|it| error_text.starts_with(it));

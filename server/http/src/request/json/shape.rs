@@ -18,6 +18,7 @@ pub fn check(json: &[u8]) -> HandlerResult<()> {
     let mut in_list = false;
     let mut in_value = false;
     let mut string = 0;
+
     for (at, byte) in json.iter().enumerate() {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -50,6 +51,7 @@ pub fn check(json: &[u8]) -> HandlerResult<()> {
             _ => {}
         }
     }
+
     if items > ITEMS { Err(too_large("body_items", ITEMS as u64, Some(items as u64))) } else { Ok(()) }
 }
 

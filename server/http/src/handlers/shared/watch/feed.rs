@@ -110,6 +110,7 @@ impl WatchFeed {
                     None => {}
                 }
             }
+
             let before = self.stream.position().map(|position| (position, self.progress));
             let traced = self.traced.take();
             let Some(bytes) = self.build_frames(known > 0).await else {
@@ -120,6 +121,7 @@ impl WatchFeed {
             if known > 0 && traced.is_some() && self.traced != traced {
                 return Some(Err(self.abort()));
             }
+
             if known >= bytes.len() {
                 known -= bytes.len();
             } else if bytes.len() <= SMALL {
@@ -146,6 +148,7 @@ impl WatchFeed {
         if is_rebuild {
             self.heartbeat_due = Instant::now() + REBUILD_QUIET;
         }
+
         while self.frames.is_empty() {
             if self.ended {
                 return None;
@@ -155,6 +158,7 @@ impl WatchFeed {
                 self.ended = true;
                 break;
             }
+
             let mut frame = self.stream.next(self.heartbeat_due).await;
             if let Some(WatchFrame::Changes(changes)) = &frame
                 && self.load_sessions(changes).await.is_err()
@@ -171,6 +175,7 @@ impl WatchFeed {
                 self.mark("progress", self.progress.after);
             }
         }
+
         self.heartbeat_due = Instant::now() + self.heartbeat;
         self.state.metrics.frames_sent(1);
         Some(self.frames.take())
@@ -224,6 +229,7 @@ impl WatchFeed {
             if self.progress.left == Some(0) {
                 return;
             }
+
             // The stream delivers a large change on its own, so its frame can be shared.
             let is_large = change.bytes() > SMALL;
             let is_traced = change.trace.is_some();
@@ -250,6 +256,7 @@ impl WatchFeed {
                     )
                 },
             );
+
             if is_written {
                 let shared =
                     || change.events.iter().filter(|event| self.stream.selection().matches(event)).count();
@@ -258,6 +265,7 @@ impl WatchFeed {
                 self.count(change.revision);
             }
         }
+
         // The stream may also have skipped revisions that do not concern this client.
         self.progress.after = Revision(self.stream.resume_position());
         self.attribution.forget_up_to(self.progress.after);
@@ -271,6 +279,7 @@ impl WatchFeed {
         self.write_cached(first.map(|first| (revision, CachedFrameKind::Snapshot(first))), |feed| {
             let body = feed.frames.begin("snapshot", (!more).then_some(revision));
             json::number_field(body, "revision", revision.0);
+
             if let Some(service) = feed.stream.service() {
                 if service.is_degraded() {
                     body.extend_from_slice(DEGRADED);
@@ -284,6 +293,7 @@ impl WatchFeed {
                     }
                 }
             }
+
             json::field(body, "items");
             match items {
                 SnapshotItems::Records(records) => json::list(body, records, |out, (key, record)| {
@@ -317,6 +327,7 @@ impl WatchFeed {
             self.frames.put_shared(made);
             return true;
         }
+
         let is_written = write(self);
         if let Some(what) = what.filter(|_| is_written && self.frames.len() > SMALL) {
             self.state.frame_cache.insert(what, self.frames.share());
