@@ -44,12 +44,14 @@ fn add_heading_anchors(events: &mut [Event<'_>]) {
         if !matches!(events[at], Event::Start(Tag::Heading { .. })) {
             continue;
         }
+
         let end = |event: &&Event<'_>| !matches!(event, Event::End(TagEnd::Heading(_)));
         let words = events[at..].iter().take_while(end).filter_map(|event| match event {
             Event::Text(text) | Event::Code(text) => Some(&**text),
             _ => None,
         });
         let name = anchor(&words.collect::<String>());
+
         let count = seen.entry(name.clone()).or_insert(0);
         let name = if *count == 0 { name } else { format!("{name}-{count}") };
         *count += 1;

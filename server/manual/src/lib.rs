@@ -100,6 +100,7 @@ fn navigation(index: &str) -> String {
     let mut nav = String::new();
     let mut label = String::new();
     let mut target = None;
+
     for event in Parser::new(index) {
         match event {
             Event::Start(Tag::Heading { .. }) => label.clear(),

@@ -29,6 +29,7 @@ impl ReferencePage {
         let mut index = String::from("<h2>API reference</h2>");
         let mut nav = String::new();
         let mut main = String::new();
+
         let info = &self.document["info"];
         let _ = write!(main, "<h1>{}</h1>", escaped(text(&info["title"])));
         main.push_str(&paragraphs(&info["description"]));
@@ -36,6 +37,7 @@ impl ReferencePage {
             "<p>This page is generated from <a href=\"/openapi.json\">/openapi.json</a>. In the examples, \
             <code>$C</code> is the address of a node, such as <code>http://127.0.0.1:7070</code>.</p>",
         );
+
         for tag in self.document["tags"].as_array().into_iter().flatten() {
             let name = text(&tag["name"]);
             let _ = write!(nav, "<b>{}</b>", escaped(name));
@@ -59,6 +61,7 @@ impl ReferencePage {
             }
             index.push_str("</ul>");
         }
+
         nav.push_str("<b>Types</b>");
         main.push_str("<h2>Types</h2>");
         for (name, schema) in self.document["components"]["schemas"].as_object().into_iter().flatten() {
@@ -81,10 +84,12 @@ impl ReferencePage {
             prose(text(&operation["summary"])),
             prose(text(&operation["description"])),
         );
+
         let params: Vec<&Value> =
             list(&operation["parameters"]).iter().map(|param| self.resolved(param)).collect();
         let _ = write!(out, "<pre><code>{}</code></pre>", escaped(&curl(method, path, operation, &params)));
         parameters(&params, out);
+
         // Any further content type is there for code generators.
         if let Some((kind, content)) = object(&operation["requestBody"]["content"]).next() {
             let must = if operation["requestBody"]["required"] == true { ", required" } else { "" };
@@ -94,6 +99,7 @@ impl ReferencePage {
             }
             let _ = write!(out, " {}</p>", prose(text(&operation["requestBody"]["description"])));
         }
+
         out.push_str("<h4>Responses</h4><table>");
         let mut problems = String::new();
         for (status, response) in object(&operation["responses"]) {
@@ -147,6 +153,7 @@ fn curl(method: &str, path: &str, operation: &Value, params: &[&Value]) -> Strin
     }
     query.extend(operation["x-needs"].as_str().map(str::to_owned));
     let query = if query.is_empty() { String::new() } else { format!("?{}", query.join("&")) };
+
     let method = match method {
         "get" => String::new(),
         "head" => " -I".to_owned(),
@@ -175,6 +182,7 @@ fn parameters(params: &[&Value], out: &mut String) {
     if params.is_empty() {
         return;
     }
+
     out.push_str("<h4>Parameters</h4><table>");
     // A header is shown in the row of its equivalent query parameter.
     let twin = |name: &str| {
@@ -189,6 +197,7 @@ fn parameters(params: &[&Value], out: &mut String) {
         let _ = write!(out, "<tr><td><code>{}</code>{place}{must}", escaped(name));
         let _ =
             write!(out, "<td>{}<td>{}", type_summary(&param["schema"]), prose(text(&param["description"])));
+
         if let Some(with) = param["x-with"].as_str() {
             let _ = write!(out, " <small>With <code>{}</code>.</small>", escaped(with));
         }
@@ -208,6 +217,7 @@ fn type_summary(schema: &Value) -> String {
     if let Some(value) = schema.get("const") {
         return format!("<code>{}</code>", escaped(value.as_str().unwrap_or(&value.to_string())));
     }
+
     let all = |schemas: &Value, between: &str| {
         list(schemas).iter().map(type_summary).collect::<Vec<_>>().join(between)
     };
@@ -220,6 +230,7 @@ fn type_summary(schema: &Value) -> String {
         let words = words.iter().map(|word| format!("<code>{}</code>", escaped(text(word))));
         return words.collect::<Vec<_>>().join(" ");
     }
+
     match &schema["type"] {
         Value::Array(kinds) => kinds.iter().map(text).collect::<Vec<_>>().join(" or "),
         Value::String(kind) if kind == "array" => format!("list of {}", type_summary(&schema["items"])),

@@ -26,6 +26,7 @@ pub fn page(words: &str) -> String {
     if found.is_empty() {
         main.push_str("<p>No section contains all of these words.</p>");
     }
+
     for Section { page, title, heading, text } in found {
         let at = if heading == title { String::new() } else { format!("#{}", anchor(heading)) };
         let excerpt: String = text.chars().take(EXCERPT_CHARS).collect();
@@ -46,6 +47,7 @@ fn search(words: &str) -> Vec<Section> {
     if words.is_empty() {
         return Vec::new();
     }
+
     let mut found: Vec<(usize, Section)> = PAGES
         .iter()
         .flat_map(|(page, text)| sections(page, text))
@@ -60,6 +62,7 @@ fn search(words: &str) -> Vec<Section> {
             counts.iter().all(|count| *count > 0).then(|| (counts.iter().sum(), section))
         })
         .collect();
+
     found.sort_by_key(|(count, _)| Reverse(*count));
     found.into_iter().take(MAX_RESULTS).map(|(_, section)| section).collect()
 }
@@ -77,6 +80,7 @@ fn sections(page: &'static str, text: &'static str) -> Vec<Section> {
         }
         at += line.len();
     }
+
     let ends = heads.iter().skip(1).copied().chain([text.len()]);
     let section = |(from, to): (usize, usize)| {
         let (heading, body) = text[from..to].split_once('\n').unwrap_or((&text[from..to], ""));
