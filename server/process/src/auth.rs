@@ -92,6 +92,7 @@ async fn poll_requests(app: App, node: Node) {
             }
             _ => (None, POLL_INTERVAL),
         };
+
         if let Some(warning) = warning.filter(|it| reminder.is_due(it)) {
             tracing::warn!(data = %app.config.data.display(), "{warning}");
         }
@@ -102,6 +103,7 @@ async fn poll_requests(app: App, node: Node) {
 /// Applies a request. An error means that it must be retried.
 async fn apply_request(app: &App, node: &Node, request: &AdminTokenRequest) -> Result<(), String> {
     node.read_barrier(app.deadline()).await.map_err(|why| why.to_string())?;
+
     // An initial member may start after clients have begun to use the cluster.
     let is_wanted = !request.is_bootstrap || app.revision().0 == 0;
     if is_wanted {
@@ -117,6 +119,7 @@ async fn apply_request(app: &App, node: &Node, request: &AdminTokenRequest) -> R
             Err(error) => return Err(error.detail.clone()),
         }
     }
+
     if request.is_bootstrap {
         // If another member's proposal won, this node may get its own rejection before it has applied the winning
         // entry.
@@ -127,6 +130,7 @@ async fn apply_request(app: &App, node: &Node, request: &AdminTokenRequest) -> R
             "the token `admin` was replaced, as requested by `coracle token rescue` in this data directory"
         );
     }
+
     app.auth.is_enabling.store(false, Ordering::Relaxed);
     if request.is_bootstrap {
         exposure::exposed_ports(app)
@@ -158,12 +162,14 @@ fn finish_bootstrap(app: &App, node: &Node, request: &AdminTokenRequest) {
             "the new cluster has authentication enabled: its admin token is in {file_name}"
         );
     }
+
     let is_ours = |file: &&Path| {
         read_token_file(file).is_ok_and(|it| it.map(|it| *admin::digest(&it)) == request.digest)
     };
     if let Some(file) = file.filter(|_| request.is_drawn).filter(is_ours) {
         drop(std::fs::remove_file(file));
     }
+
     let first = token_generator(node);
     if !app.is_auth_enabled() {
         tracing::warn!(

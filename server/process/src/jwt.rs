@@ -120,6 +120,7 @@ impl JwtIssuer {
             let loaded = self.source.load(known).await;
             let has_failed = loaded.is_err();
             self.keys.send_modify(|keys| keys.record(loaded, began, &self.source.location, &reminder));
+
             if has_failed {
                 sleep(backoff).await;
                 // Reading a file burdens no other system.
@@ -157,6 +158,7 @@ impl JwtIssuer {
     async fn verify_after_reload(&self, token: &Secret) -> Result<Result<JwtClaims, JwtRejection>, ApiError> {
         let is_current = self.await_reload().await;
         let verdict = self.verify_now(token);
+
         if matches!(verdict, Err(JwtRejection::UnknownKey { .. })) {
             let keys = self.keys.borrow();
             if is_current {

@@ -65,6 +65,7 @@ pub(crate) async fn run_with(
     let _written = logging::LogFlushGuard;
     let config = file_limit::raise_and_cap_connections(config);
     disable_huge_pages();
+
     let mut shutdown = pin!(shutdown);
     let mut signals = Signals::listen();
     let systemd = systemd(&config);
@@ -76,11 +77,13 @@ pub(crate) async fn run_with(
         never = systemd.starting() => match never {},
         server = Server::start(config) => server.inspect_err(|error| systemd.ended(error))?,
     };
+
     if cfg!(debug_assertions) {
         tracing::warn!("this build is unoptimized; for production and benchmarks, build with `--release`");
     }
     coracle_app::calendar::follow(&server.node);
     started(&server);
+
     let node = server.node.clone();
     tokio::select! {
         () = &mut shutdown => {}
@@ -115,6 +118,7 @@ pub(crate) async fn run_with(
             return Ok(());
         }
     }
+
     drop(node);
     systemd.stopping();
     server.stop_or_abort(signals.second_interrupt()).await;
@@ -159,9 +163,11 @@ impl Server {
         if config.auto_replace {
             removed::move_files_aside(&config.data).map_err(RunError::Rejoin)?;
         }
+
         let data_dir = DataDirState::inspect(&config);
         auth::resolve_peer_secret(&data_dir, &mut config).map_err(RunError::AuthBootstrap)?;
         auth::peer_port::check(&data_dir, &config).await.map_err(RunError::PeerAuth)?;
+
         let clients = CredentialFiles::read(PortKind::Clients, &config)?;
         let peers = CredentialFiles::read(PortKind::Peers, &config)?;
         let acceptor = Acceptor::new(clients.keyring.clone());
@@ -173,6 +179,7 @@ impl Server {
         let audit = audit
             .map(|path| audit::AuditFile::open(&path).map_err(|reason| RunError::Audit { path, reason }))
             .transpose()?;
+
         let own = data_dir.resolve_identity(&mut config).await;
         let mut listeners = ports::clients(&mut config, &acceptor).await?;
         let _peer_port = ports::choose_peer_port(&mut config)?;
@@ -182,6 +189,7 @@ impl Server {
         let client = advertised_addresses.client.unwrap_or_default();
         let member = Member::new(config.name.clone(), data_dir.peer_address(&config, peer), client.clone());
         let mut options = Options { keyring: peers.keyring.clone(), ..options(&config, member) };
+
         let is_new = matches!(data_dir, DataDirState::New);
         if is_new && config.waits_on_peer_port() {
             // The wait may be long. A client whose connection is refused tries the next node at once.
@@ -192,6 +200,7 @@ impl Server {
         if listeners.is_empty() {
             listeners = ports::clients(&mut config, &acceptor).await?;
         }
+
         let is_bootstrapping = is_new && matches!(options.start, StartMode::Bootstrap { .. });
         auth::write_bootstrap_request(&data_dir, &config, is_bootstrapping)
             .map_err(RunError::AuthBootstrap)?;
@@ -202,6 +211,7 @@ impl Server {
         if is_bootstrapping {
             warn_of_bootstrap(&config.data);
         }
+
         check_quota(&config, &node);
         let hosts = allowed_hosts(&config, &node, &client);
         tracing::info!(
@@ -212,11 +222,13 @@ impl Server {
         );
         tracing::info!("the web console is at {}/", client.trim_end_matches('/'));
         log_how_to_add_members(&config, &node, &client);
+
         config.max_unsent.get_or_insert_with(|| memory::default_max_unsent(memory::available()));
         let http_state = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd, ASSETS);
         if let Some(file) = audit {
             http_state.auth.audit.write_to(file);
         }
+
         let mut tasks = JoinSet::new();
         let reload = CredentialReloader::start(&http_state, [clients, peers], &mut tasks);
         auth::start(&http_state.app, &node, &mut tasks);
@@ -228,6 +240,7 @@ impl Server {
         tasks.spawn(schedule::fire_due_schedules(http_state.app.clone()));
         tokio::spawn(http_state.app.clone().discover_own_address());
         crate::backup::start(&http_state.app);
+
         let listening = coracle_http::listen(listeners, http_state.clone());
         for probes in &probes {
             probes.attach(http_state.clone());
@@ -276,6 +289,7 @@ impl Server {
         let grace = self.http_state.config.shutdown_grace.as_duration();
         let end = Instant::now() + delay + grace - (grace / 10).min(PROCESS_EXIT_RESERVE);
         tracing::info!("stopping");
+
         let in_order = async {
             if !delay.is_zero() {
                 self.http_state.mark_unready();
@@ -291,6 +305,7 @@ impl Server {
             )
             .await;
         };
+
         let end = tokio::select! {
             () = in_order => end,
             () = hurry => {
@@ -299,12 +314,14 @@ impl Server {
                 end.min(Instant::now() + NODE_CLOSE_RESERVE)
             }
         };
+
         self.tasks.shutdown().await;
         if let Some(dns) = self.dns {
             dns.close().await;
         }
         let app = self.http_state.app.clone();
         let _ = timeout_at(end, tokio::task::spawn_blocking(move || app.auth.audit.flush())).await;
+
         let (closed, ()) =
             tokio::join!(timeout_at(end, self.node.shutdown()), SpanExporter::finish(self.export, end));
         match closed {
@@ -355,9 +372,11 @@ fn options(config: &Config, member: Member) -> Options {
     let start =
         StartMode::Bootstrap { members: initial_members(config), token: config.cluster_token.clone() };
     let mut options = Options::new(config.data.clone(), member, config.peer_listen, start);
+
     options.is_advertised = config.advertise_peer.is_some();
     options.may_join = config.joins();
     options.bootstrap_quota = memory::default_quota(memory::available());
+
     options.settings_flags = PartialSettings {
         quota_bytes: config.is_given("quota").then_some(config.quota.0),
         history_age: config
@@ -369,6 +388,7 @@ fn options(config: &Config, member: Member) -> Options {
             .then(|| config.history_bytes.unwrap_or(ByteSize(u64::MAX)).0),
         history_memory: config.is_given("history_memory").then_some(config.history_memory.0),
     };
+
     options.checkpoint_bytes = config.checkpoint_bytes.0;
     options.checkpoint_interval = config.checkpoint_interval.as_duration();
     options.segment_bytes = config.segment_bytes.map(|bytes| bytes.0);
@@ -404,6 +424,7 @@ fn log_how_to_add_members(config: &Config, node: &Node, client: &str) {
     if node.members().len() > 1 || expects_peers {
         return;
     }
+
     if config.listen.ip().is_loopback() || config.peer_listen.ip().is_loopback() {
         tracing::info!(
             "single-node cluster, reachable only from this machine: to let other nodes join, set --listen and --peer-listen to an address of this machine"

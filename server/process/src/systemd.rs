@@ -99,6 +99,7 @@ impl Systemd {
                     (Ok(()), Some(missing)) => missing.clone(),
                     _ => status(node),
                 };
+
                 if (read.is_ok() && missing.is_none()) || self.is_bootstrapping {
                     is_ready = self.notify("READY=1\n", &now);
                 } else {

@@ -53,12 +53,14 @@ impl OtlpCollector {
             ConfigError::Contradiction(format!("cannot export to --otlp: {}", causes(error)))
         };
         let url = reqwest::Url::parse(url).map_err(|error| wrong(&error))?;
+
         let mut trust = Trust::read(&config.otlp_ca, Role::Server)?;
         if url.scheme() == "https" && config.otlp_ca.is_none() {
             trust = trust.and_the_system();
         }
         let mut tls = trust.client(None, rustls::DEFAULT_VERSIONS)?;
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+
         let mut headers = HeaderMap::new();
         for (name, value) in &config.otlp_headers.0.0 {
             let mut value = HeaderValue::from_bytes(value.as_bytes()).map_err(|error| wrong(&error))?;
@@ -66,6 +68,7 @@ impl OtlpCollector {
             headers.insert(HeaderName::try_from(name).map_err(|error| wrong(&error))?, value);
         }
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
+
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .user_agent(concat!("coracle/", env!("CARGO_PKG_VERSION")))
@@ -94,6 +97,7 @@ impl OtlpCollector {
             is_retryable: true,
             retry_after: None,
         };
+
         let mut response = self.http.post(self.url.clone()).body(request).send().await.map_err(broken)?;
         let status = response.status();
         if !status.is_success() {
@@ -104,6 +108,7 @@ impl OtlpCollector {
                 retry_after: retry_after.and_then(|seconds| seconds.to_str().ok()?.parse().ok()),
             });
         }
+
         let mut body = Vec::new();
         // The spans have been accepted, even if reading the rest of the response fails.
         while body.len() < MAX_RESPONSE_BYTES
@@ -171,6 +176,7 @@ impl ExportTask {
                 () = self.queue.filled() => false,
                 () = sleep(FLUSH_INTERVAL) => false,
             };
+
             // Spans that arrive in the meantime wait for the next round, so that they are batched.
             for _ in 0..self.queue.waiting() {
                 let Some(batch) = self.queue.take() else { break };
@@ -196,12 +202,14 @@ impl ExportTask {
                 }
                 Err(failure) => failure,
             };
+
             let goes_on = failure.is_retryable && self.stopped.has_changed().is_ok();
             let Some(pause) = pauses.next().filter(|_| goes_on) else { break (batch.spans, failure.reason) };
             tracing::debug!(reason = failure.reason, "retrying the export of spans");
             let pause = Duration::from_secs(failure.retry_after.unwrap_or(pause).min(MAX_RETRY_SECONDS));
             let _ = tokio::time::timeout(pause, self.stopped.changed()).await;
         };
+
         self.queue.count(batch.spans - dropped, dropped);
         if dropped == 0 { Ok(()) } else { Err(reason) }
     }

@@ -84,6 +84,7 @@ pub fn request_admin_token(data: &Path, token: &Secret) -> Result<(), String> {
         }
         found => found.map_err(failed)?,
     };
+
     // A node makes its own files private. So this one uses another user's files through their group, as on a
     // Kubernetes volume after a change of the user ID, and its user is unknown.
     let is_shared = identity.mode() & 0o020 != 0;
@@ -91,6 +92,7 @@ pub fn request_admin_token(data: &Path, token: &Secret) -> Result<(), String> {
         return Err(failed(io::ErrorKind::PermissionDenied.into()));
     }
     NodeIdentity::read(data)?;
+
     let request =
         AdminTokenRequest { is_bootstrap: false, digest: Some(*admin::digest(token)), is_drawn: false };
     let access = |file: &File| match (is_shared, geteuid().is_root()) {

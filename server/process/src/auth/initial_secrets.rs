@@ -33,6 +33,7 @@ pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Resu
         if !(may_bootstrap || (is_restored && !config.peer_allow_plain)) {
             return Ok(());
         }
+
         let has_peers = matches!(data_dir, DataDirState::Initialized(it) if it.members.len() > 1);
         if has_peers || config.initial_cluster.0.len() > 1 {
             return Err(format!(
@@ -40,6 +41,7 @@ pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Resu
                 file.display()
             ));
         }
+
         let secret = coracle_tls::Secret::draw().map_err(|error| error.0)?;
         create_data_dir(config, &file, "peer.secret")?;
         write_private(&file, &secret, None).map_err(|error| {
@@ -47,6 +49,7 @@ pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Resu
         })?;
         tracing::info!("generated a peer secret: each node that joins needs a copy of {}", file.display());
     }
+
     config.peer_secret_file = Some(file);
     Ok(())
 }
@@ -65,17 +68,20 @@ pub fn write_bootstrap_request(
         }
         return Ok(());
     };
+
     if config.hold_level {
         return Err(
             "--admin-token-file cannot be combined with --hold-level for a new cluster: remove --hold-level"
                 .to_owned(),
         );
     }
+
     let given = read_token_file(file)?;
     let generated = (given.is_none() && token_generator(config) == config.name).then(admin::generate_token);
     let digest = given.as_ref().or(generated.as_ref()).map(|token| *admin::digest(token));
     let before = AdminTokenRequest::read(data).ok().flatten();
     let is_drawn = generated.is_some() || before.is_some_and(|it| it.is_drawn && it.digest == digest);
+
     create_data_dir(config, file, "admin.token")?;
     AdminTokenRequest { is_bootstrap: true, digest, is_drawn }
         .write(data, None)

@@ -35,6 +35,7 @@ pub async fn copy_checked<E: Display>(
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     let mut tee = Tee { chunks: receiver, chunk: Bytes::new(), out, write_error: None };
     let path = name.to_owned();
+
     let check = move || {
         runtime::shorten_pauses();
         let found = diagnosis::scan(&mut tee, &path, |_, key, value| {
@@ -49,6 +50,7 @@ pub async fn copy_checked<E: Display>(
         Ok(contents)
     };
     let checked = runtime::run_blocking(move || runtime::in_background("save", check));
+
     let fed = async move {
         let mut chunks = std::pin::pin!(chunks);
         while let Some(chunk) = chunks.next().await {
@@ -59,6 +61,7 @@ pub async fn copy_checked<E: Display>(
         }
         Ok::<_, Error>(())
     };
+
     let (checked, fed) = tokio::join!(checked, fed);
     fed?;
     checked.map_err(Error::file("start a thread", name))?

@@ -71,6 +71,7 @@ pub(super) fn scan(
         .take((BBOLT.1 + BBOLT.0.len()) as u64)
         .read_to_end(&mut start)
         .map_err(Error::file("read", name))?;
+
     if start.is_empty() {
         return Err(InvalidBackup::NotABackup("it is empty").into());
     }
@@ -84,6 +85,7 @@ pub(super) fn scan(
         )
         .into());
     }
+
     snapshot::verify_and_summarize(start.as_slice().chain(bytes), name, each).map_err(|error| match error {
         checkpoint::Error::Io { source, .. } => Error::file("read", name)(source),
         other => diagnose(other).into(),

@@ -61,6 +61,7 @@ impl Lineage {
                 |it: &BackupState| it.incarnation == incarnation && it.position() <= until.position();
             (0..backups.len()).rev().filter(|index| matches(&backups[*index])).collect()
         };
+
         let mut lineage = Self::default();
         let mut oldest = state;
         // First those of this incarnation, then those from before the cluster had one.

@@ -39,11 +39,13 @@ async fn run(app: &App, directory: &BackupDirectory) {
     let every = app.config.snapshot_every.as_duration();
     let cluster = cluster::status(app).cluster;
     let started = Instant::now();
+
     // The metric is set even if no leader is ever elected.
     newest(app, &directory.backups(cluster).await, every);
     while app.leader().is_none() && started.elapsed() < RETRY_DELAY.min(every) {
         sleep(Duration::from_millis(200)).await;
     }
+
     let mut last_saved = None;
     let mut has_warned = false;
     loop {
@@ -56,6 +58,7 @@ async fn run(app: &App, directory: &BackupDirectory) {
             tracing::warn!("{foreign}");
             has_warned = true;
         }
+
         if let Some(newest) = newest(app, &backups, every) {
             let is_ours = last_saved.as_ref() == Some(&newest.path);
             let due = if is_ours { every } else { every + TAKEOVER_DELAY.min(every / 2) };
@@ -65,6 +68,7 @@ async fn run(app: &App, directory: &BackupDirectory) {
                 continue;
             }
         }
+
         let began = Instant::now();
         match save(app, directory, &backups).await {
             Ok(Some((file, bytes))) => {

@@ -63,6 +63,7 @@ impl DataDirState {
             }
             _ => alone,
         };
+
         let may_have_joined = config.joins() && !config.initial_cluster.0.is_empty();
         if may_have_joined || !matches!(self, Self::Initialized(identity) if identity.is_initial_member) {
             addresses::default_listen_addresses(config, own);
@@ -97,6 +98,7 @@ impl DataDirState {
                 } else if config.initial_cluster.0.len() == 1 {
                     joining.look_for_cluster().await;
                 }
+
                 tokio::select! {
                     directories = empty.wait_to_bootstrap(), if config.waits_on_peer_port() => options.initial_directories = directories?,
                     admitted = joining.join() => (options.member.name, options.start) = admitted.map_err(RunError::Join)?,

@@ -110,12 +110,14 @@ impl JoiningNode<'_> {
                     }
                 }
             }
+
             if causes.is_empty() {
                 causes.push("--join points to the joining node itself: give the URL of an existing member, with an address of that member's machine".to_owned());
             }
             if !may_succeed {
                 return Err(causes.join("; "));
             }
+
             // DNS servers rotate their answers.
             causes.sort();
             causes.dedup();
@@ -177,6 +179,7 @@ impl JoiningNode<'_> {
         let body = |add: &JoinRequestBody| {
             serde_json::to_vec(add).map(Bytes::from).map_err(|e| JoinFailure::Permanent(e.to_string()))
         };
+
         let response = match client.request(&Method::POST, "/v1/members", &body(&add)?).await {
             // Earlier versions reject the `key` field.
             Err(JoinFailure::Permanent(cause)) if cause.contains("unknown field `key`") => {
@@ -192,6 +195,7 @@ impl JoiningNode<'_> {
         let id = parse_member_id(&response.id)?;
         let cluster = u128::from_str_radix(&response.cluster_id, 16)
             .map_err(|_| format!("not a cluster id: {:?}", response.cluster_id))?;
+
         let mut members = Vec::new();
         for member in response.members {
             members.push((
@@ -199,6 +203,7 @@ impl JoiningNode<'_> {
                 Member::new(member.name, member.peer, member.client_url),
             ));
         }
+
         // A node that was admitted by an earlier attempt keeps the name that it got then.
         let known = members.iter().find(|(other, _)| *other == id).map(|(_, own)| own.name.clone());
         if known.is_none() {

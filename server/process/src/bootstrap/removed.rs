@@ -18,10 +18,12 @@ pub fn move_files_aside(data: &Path) -> io::Result<()> {
     if !mark.exists() {
         return Ok(());
     }
+
     if aside.join(REJOIN).exists() {
         fs::remove_dir_all(&aside)?;
     }
     fs::create_dir_all(&aside)?;
+
     for entry in fs::read_dir(data)? {
         let name = entry?.file_name();
         let Some(whole) = name.to_str().map(|name| name.trim_end_matches(".new")) else { continue };
@@ -34,6 +36,7 @@ pub fn move_files_aside(data: &Path) -> io::Result<()> {
         }
     }
     fs::File::open(data)?.sync_all()?;
+
     // Until the data has gone, a start without `--auto-replace` must find that it was rejected.
     if data.join(REJECTED).exists() {
         fs::rename(data.join(REJECTED), aside.join(REJECTED))?;

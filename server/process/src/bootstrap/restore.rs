@@ -50,6 +50,7 @@ pub async fn restore(
     // Report an invalid file with the same messages as `verify`, before anything is created.
     let contents = backup::check(file).map_err(|error| format!("{error} file={}", file.display()))?;
     backup::check_memory(&contents)?;
+
     // The node announces its real address when it starts. Any address can replace loopback, and `0.0.0.0` cannot be
     // dialed.
     let mut peer = config.peer_listen;
@@ -57,6 +58,7 @@ pub async fn restore(
         peer.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     let own = Member::new(config.name.clone(), peer.to_string(), "");
+
     let initial_members = data_dir::initial_members(config);
     let token = config.cluster_token.clone();
     let restore_options =
@@ -80,6 +82,7 @@ pub async fn recover(
             from.display()
         ));
     }
+
     let marker = from.join(REPLACED);
     if marker.exists() && options.replacement != Replacement::Trial {
         return Err(format!(
@@ -87,6 +90,7 @@ pub async fn recover(
             marker.display()
         ));
     }
+
     let source = if without_log { RestoreSource::Checkpoint(from) } else { RestoreSource::Directory(from) };
     create_cluster(source, data, RestoreOptions::default(), options).await
 }
@@ -102,6 +106,7 @@ async fn create_cluster(
     advance.sort();
     let mut counters = CounterAdvance { advance, ..CounterAdvance::default() };
     let restore_options = RestoreOptions { epoch: epoch.map(Epoch), replacement, ..restore_options };
+
     let made = restore_cluster(source, data, restore_options, || Box::new(Recipes), &mut counters).await;
     let cluster = made.map_err(|error| error.to_string())?;
     let CounterAdvance { advanced, rolled_back: set_back, is_auth_enabled: is_closed, .. } = counters;

@@ -83,6 +83,7 @@ impl KeySource {
         if !response.status().is_success() {
             return Err(format!("the server returned {}", response.status()).into());
         }
+
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await? {
             body.extend_from_slice(&chunk);
@@ -90,6 +91,7 @@ impl KeySource {
                 return Err("the response is larger than 1 MiB".into());
             }
         }
+
         let source = self.clone();
         let keys = known.replaced_by(KeySet::parse(&body)?);
         Ok(spawn_blocking(move || {
@@ -104,6 +106,7 @@ impl KeySource {
         let url = reqwest::Url::parse(url)?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+
         let trust = Trust::read(&self.ca, Role::Server)?;
         let trust = match url.scheme() {
             "https" if self.ca.is_none() => trust.and_the_system(),
@@ -113,6 +116,7 @@ impl KeySource {
         };
         let mut tls = trust.client(None, rustls::DEFAULT_VERSIONS)?;
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .user_agent(concat!("coracle/", env!("CARGO_PKG_VERSION")))
@@ -121,6 +125,7 @@ impl KeySource {
             .no_proxy();
         // Kubernetes responds with 406 to `application/json` alone.
         let request = client.build()?.get(url).header(header::ACCEPT, "application/jwk-set+json, */*");
+
         let Some(file) = &self.token_file else { return Ok(request) };
         let token = File::open(file).and_then(Secret::read_token).map_err(|error| {
             format!("cannot read --jwt-keys-token-file: {error} path={}", Secret::path_for_message(file))

@@ -70,6 +70,7 @@ impl PortKind {
                 (credentials, tls.and_then(|tls| tls.own_certificate_error()))
             }
         };
+
         let [own, authorities, (list, _)] = self.settings(config);
         let status = CertificateStatus {
             unusable_cas: unusable_cas(authorities.1),
@@ -183,6 +184,7 @@ impl CertificateStatus {
                     .for_each(|words| tracing::warn!("{words}"));
             }
         }
+
         self.last_warned = Some(now);
         for term in self.validity_periods() {
             if let Some(warning) = warning(&term.valid, now) {

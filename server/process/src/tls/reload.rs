@@ -81,6 +81,7 @@ impl CredentialFiles {
         if stamps(&self.files) != self.seen {
             return;
         }
+
         let now = UnixTime::now().as_secs();
         // If the current credentials are already invalid, accept invalid new ones too: the other files may be urgently
         // needed.
@@ -89,6 +90,7 @@ impl CredentialFiles {
                 (Some(problem), None) => Err(TlsError(problem)),
                 _ => Ok((credentials, status)),
             });
+
         match read {
             Ok((credentials, status)) => {
                 self.keyring.replace(credentials);
@@ -125,12 +127,14 @@ impl CredentialFiles {
             tracing::info!(file = %file.display(), "the credentials for {} will not be reloaded, because this is not a regular file", self.port.name());
         });
         let is_fixed = is_fixed.is_some();
+
         loop {
             self.status.warn_if_due(UnixTime::now().as_secs());
             let is_forced = tokio::time::timeout(POLL_INTERVAL, trigger.notified()).await.is_ok();
             if is_fixed {
                 continue;
             }
+
             let http_state = http_state.clone();
             let reloaded = tokio::task::spawn_blocking(move || {
                 self.poll_files(&http_state, is_forced);

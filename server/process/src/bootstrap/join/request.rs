@@ -110,6 +110,7 @@ impl<'a> JoinClient<'a> {
                 response => response.map_err(classify),
             };
         }
+
         let mut first = None;
         for connector in
             tls::connectors(self.config).map_err(|error| JoinFailure::Permanent(error.to_string()))?
@@ -139,6 +140,7 @@ impl<'a> JoinClient<'a> {
                 self.config.peer_listen
             )));
         }
+
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -150,6 +152,7 @@ impl<'a> JoinClient<'a> {
             .fold(request, |it, token| it.header(header::AUTHORIZATION, token))
             .body(Full::new(body.clone()))
             .map_err(|error| JoinFailure::Permanent(error.to_string()))?;
+
         let stream = handshake(connector, &self.url, tcp).await?;
         let late = |_| JoinFailure::Temporary(format!("timed out waiting for a response from {address}"));
         let time_limit = if method == Method::GET {
@@ -215,6 +218,7 @@ async fn exchange(stream: Stream, request: Request<Full<Bytes>>) -> Result<(u16,
             JoinFailure::Temporary(error.to_string())
         }
     };
+
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
     let connection = tokio::spawn(connection);
@@ -226,6 +230,7 @@ async fn exchange(stream: Stream, request: Request<Full<Bytes>>) -> Result<(u16,
         }
         Err(error) => return Err(failed(error)),
     };
+
     let status = response.status().as_u16();
     let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
     connection.abort();

@@ -18,6 +18,7 @@ pub async fn join(config: &Config, own: Member, keyring: &Keyring) -> Result<Sta
     let key = MemberKey::read_or_generate(&config.data).map_err(|error| error.to_string())?.public();
     let own = Member { key: Some(key), ..own };
     let reminder = LogReminder::default();
+
     loop {
         let mut causes = Vec::new();
         for peer in &config.join_peer {
@@ -41,6 +42,7 @@ pub async fn join(config: &Config, own: Member, keyring: &Keyring) -> Result<Sta
                 }
             }
         }
+
         let advice = "If no member has data, bootstrap the cluster instead: with etcd's flags, set --initial-cluster-state=new";
         warn_and_pause(&format!("{}. {advice}", causes.join("; ")), &reminder).await;
     }
