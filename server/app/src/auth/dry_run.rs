@@ -312,7 +312,7 @@ impl FindingsTable {
 
         let entry = self.entries.entry(client.clone()).or_default();
         entry.request = request;
-        entry.count = entry.count + 1;
+        entry.count += 1;
         entry.last_seen = now;
 
         let is_new =

@@ -12,17 +12,18 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::process::{Child, Command};
 
 use super::{FORM, index};
-use crate::support::client::{Client, Frames, PATIENCE, RawResponse};
+use crate::support::client::{Client, Frames, RawResponse};
 use crate::support::server::start;
 
 const BEGIN: u64 = 10;
 
 #[tokio::test]
 async fn responses_match_those_recorded_from_etcd() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata/v2");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v2");
     let files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
     assert!(!files.is_empty());
     for file in files {
@@ -110,10 +111,8 @@ async fn etcd(program: &str, data: &Path) -> (Child, SocketAddr) {
     command.args(flags.split(' ')).current_dir(data).stderr(Stdio::null()).kill_on_drop(true);
     let child = command.spawn().unwrap();
     let listens = async {
-        while tokio::net::TcpStream::connect(address).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        wait::until("etcd listens", async || tokio::net::TcpStream::connect(address).await).await;
     };
-    tokio::time::timeout(PATIENCE, listens).await.expect("etcd listens");
+    tokio::time::timeout(TIMEOUT, listens).await.expect("etcd listens");
     (child, address)
 }
