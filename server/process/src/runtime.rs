@@ -37,8 +37,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 /// half works. This value gives 18% more puts per second on one node.
 const MAX_IO_EVENTS_PER_TICK: usize = 16;
 
-/// Builds the runtime, by default with half of the cores. One thread is fastest on small machines, because nothing
-/// moves between threads and the log and the checkpoint have their own anyway (docs/reference/performance.md).
+/// Builds the runtime, by default with half of the cores, up to 8. A small machine gets one thread: no task then pays
+/// for moving between threads, and the log and the checkpoint have their own threads anyway.
 fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut builder = match if threads > 0 { threads } else { (cores / 2).clamp(1, 8) } {
