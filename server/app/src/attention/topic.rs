@@ -56,6 +56,22 @@ pub(crate) async fn assess(
         tokio::task::yield_now().await;
     }
 
+    let lags = count_lags(reader, name, at, subscriptions, slices).await?;
+    let is_notable = lags.has_found_lag();
+    let lagging = lags.finish().filter_map(|(name, it, lag)| Some((lag.oldest?, name, it)));
+    let oldest = lagging.min_by_key(|(since, _, it)| (*since, it.in_flight));
+    let lag = oldest.and_then(|(since, name, it)| lag(rules, subject, &name, &it, since));
+    Ok(Assessment { problems: [full, large, lag, dead].into_iter().flatten().collect(), is_notable })
+}
+
+/// Counts the lags of a topic's subscriptions, until the oldest message that one of them lacks is found.
+async fn count_lags(
+    reader: &mut PinnedReader,
+    name: &str,
+    at: Revision,
+    subscriptions: Vec<PendingLag>,
+    slices: &mut usize,
+) -> Result<LagCounter, HistoryError> {
     let mut has_more = !subscriptions.is_empty();
     let mut lags = LagCounter::of(name, at, subscriptions);
     while has_more && !lags.has_found_oldest() {
@@ -64,12 +80,7 @@ pub(crate) async fn assess(
         *slices += 1;
         tokio::task::yield_now().await;
     }
-
-    let is_notable = lags.has_found_lag();
-    let lagging = lags.finish().filter_map(|(name, it, lag)| Some((lag.oldest?, name, it)));
-    let oldest = lagging.min_by_key(|(since, _, it)| (*since, it.in_flight));
-    let lag = oldest.and_then(|(since, name, it)| lag(rules, subject, &name, &it, since));
-    Ok(Assessment { problems: [full, large, lag, dead].into_iter().flatten().collect(), is_notable })
+    Ok(lags)
 }
 
 /// A topic is full if it has no room for another message of its average size.

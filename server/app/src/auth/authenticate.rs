@@ -202,23 +202,7 @@ impl App {
         }
 
         let jwt = if is_auth_enabled { jwt.transpose()? } else { jwt.and_then(Result::ok) };
-        let found = match credentials {
-            RequestCredentials::Password(user, password)
-                if is_auth_enabled || self.principal_exists(&Principal::user(user)) =>
-            {
-                match self.verify_current_password(client, user, password).await {
-                    Ok(password) => {
-                        Some((Principal::user(user), Some(CredentialId::Password(password.salt))))
-                    }
-                    Err(error) if is_auth_enabled && error.code != ErrorCode::Unauthenticated => {
-                        return Err(error);
-                    }
-                    Err(_) => None,
-                }
-            }
-            _ => self.node.read(|store| lookup_principal(store.policy(), client, credentials)),
-        };
-
+        let found = self.find_principal(client, credentials, is_auth_enabled).await?;
         let auth = self.node.read(|store| {
             let known = found.and_then(|(who, basis)| AuthContext::authenticated(store, who, basis));
             let auth = known.or(jwt).or_else(|| (!is_auth_enabled).then(|| client.anonymous_context()))?;
@@ -235,6 +219,30 @@ impl App {
                 caught_up.and(Err(authentication_error(client, credentials)))
             }
             None => Err(authentication_error(client, credentials)),
+        }
+    }
+
+    /// The principal that a password, an access token or a client certificate identifies. Wrong credentials are not an
+    /// error, and while authentication is disabled, neither is a password that cannot be checked.
+    async fn find_principal(
+        &self,
+        client: &ClientIdentity,
+        credentials: &RequestCredentials,
+        is_auth_enabled: bool,
+    ) -> Result<Option<(Principal, Option<CredentialId>)>, ApiError> {
+        match credentials {
+            RequestCredentials::Password(user, password)
+                if is_auth_enabled || self.principal_exists(&Principal::user(user)) =>
+            {
+                match self.verify_current_password(client, user, password).await {
+                    Ok(password) => {
+                        Ok(Some((Principal::user(user), Some(CredentialId::Password(password.salt)))))
+                    }
+                    Err(error) if is_auth_enabled && error.code != ErrorCode::Unauthenticated => Err(error),
+                    Err(_) => Ok(None),
+                }
+            }
+            _ => Ok(self.node.read(|store| lookup_principal(store.policy(), client, credentials))),
         }
     }
 

@@ -114,6 +114,23 @@ impl PasswordCache {
         }
         Some(is_right)
     }
+
+    /// Like [`Self::verify_cached`], but rejects a throttled client. The limit for its whole address does not apply to
+    /// a password that is known to be correct.
+    fn check_before_queueing(
+        &mut self,
+        source: AttemptSource,
+        who: &Principal,
+        stored: Option<PasswordHash>,
+        given: &Secret,
+    ) -> Result<Option<bool>, ApiError> {
+        self.check_throttle(source)?;
+        let recalled = self.verify_cached(source, who, stored, given);
+        if recalled != Some(true) {
+            self.check_throttle((source.0, None))?;
+        }
+        Ok(recalled)
+    }
 }
 
 impl PasswordVerifier {
@@ -194,28 +211,15 @@ impl App {
         let source = source(client, user);
         let stored = self.password_of(&who);
 
-        let all = (source.0, None);
-        let recalled = {
-            let mut memory = passwords.cache();
-            memory.check_throttle(source)?;
-            let recalled = memory.verify_cached(source, &who, stored, given);
-            if recalled == Some(true) {
-                return stored.ok_or_else(wrong_password);
-            }
-            memory.check_throttle(all)?;
-            recalled
-        };
-
-        let _waiting = QueuedCheck(&passwords.waiting);
-        if passwords.waiting.fetch_add(1, Ordering::Relaxed) >= MAX_QUEUED {
-            self.count_rejection(ErrorCode::Overloaded);
-            return Err(ApiError::new(
-                ErrorCode::Overloaded,
-                "too many password checks are queued on this node; retry later, or use an access token",
-            ));
+        let recalled = passwords.cache().check_before_queueing(source, &who, stored, given)?;
+        if recalled == Some(true) {
+            return stored.ok_or_else(wrong_password);
         }
+
+        let _waiting = self.queue_password_check()?;
         let permit = passwords.hasher.clone().acquire_owned().await.ok();
 
+        let all = (source.0, None);
         let before = {
             let mut memory = passwords.cache();
             if recalled.is_none() {
@@ -246,6 +250,20 @@ impl App {
         memory.failures.remove(&all);
         memory.failures.extend(before.map(|before| (all, before)));
         Ok(stored)
+    }
+
+    /// Counts a request as waiting for the hasher until the result is dropped, unless too many are waiting.
+    fn queue_password_check(&self) -> Result<QueuedCheck<'_>, ApiError> {
+        let waiting = &self.auth.passwords.waiting;
+        let queued = QueuedCheck(waiting);
+        if waiting.fetch_add(1, Ordering::Relaxed) >= MAX_QUEUED {
+            self.count_rejection(ErrorCode::Overloaded);
+            return Err(ApiError::new(
+                ErrorCode::Overloaded,
+                "too many password checks are queued on this node; retry later, or use an access token",
+            ));
+        }
+        Ok(queued)
     }
 
     /// The hash to store when a user's password is set. An unchanged password keeps its hash, and so its logins.

@@ -2,7 +2,7 @@
 
 use coracle_api::{Effect, Span};
 use coracle_recipes::ClaimState;
-use coracle_store::{Cause, InjectedBug, Revision, Store, session};
+use coracle_store::{Cause, InjectedBug, Revision, SessionId, Store, session};
 
 use super::request::ClaimRequest;
 use super::{
@@ -207,16 +207,7 @@ impl<C: Claim> ClaimWaiter<C> {
         let mut wait_position = self.claim_watch.claim.wait_position(&place);
         if self.keep {
             let waited = self.request.caller.received.elapsed();
-            let valid_for = match &mut self.wait_loop.renewal {
-                Some(renewal) => {
-                    if renewal.is_due() {
-                        renewal.renew(&self.app).await;
-                    }
-                    renewal.valid_for().into()
-                }
-                None if wait_position.session == NO_SESSION => Span::ZERO,
-                None => self.app.remaining_ttl(wait_position.session).await,
-            };
+            let valid_for = self.kept_position_ttl(wait_position.session).await;
             self.app.fill_in_blocker_ttls(&mut wait_position.blockers).await;
             return Ok(self.succeed(
                 revision,
@@ -240,6 +231,20 @@ impl<C: Claim> ClaimWaiter<C> {
             closed_until: wait_position.closed_until,
         };
         Err(self.app.conflict_error(&self.claim_watch.claim, conflict, revision).await)
+    }
+
+    /// How long a kept position lasts without a renewal. A private session is renewed first, if that is due.
+    async fn kept_position_ttl(&mut self, session: SessionId) -> Span {
+        match &mut self.wait_loop.renewal {
+            Some(renewal) => {
+                if renewal.is_due() {
+                    renewal.renew(&self.app).await;
+                }
+                renewal.valid_for().into()
+            }
+            None if session == NO_SESSION => Span::ZERO,
+            None => self.app.remaining_ttl(session).await,
+        }
     }
 
     /// Whether the session expired or was closed. A private session also ends by leaving the wait queue, which does not

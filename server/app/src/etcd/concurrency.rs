@@ -13,8 +13,8 @@ use coracle_raft::runtime;
 use coracle_store::ClaimStep::{Abandon, Request, Withdraw};
 use coracle_store::command::Comparison;
 use coracle_store::etcd::{
-    EtcdCompare, EtcdCompareTarget, EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdPut, EtcdTxn, RangeQuery,
-    SortField,
+    EtcdCompare, EtcdCompareTarget, EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdPut, EtcdTxn, EtcdTxnResult,
+    RangeQuery, SortField,
 };
 use coracle_store::{
     Action, ClaimCommand, ClaimId, ClaimedResource, Key, Millis, Operation, Outcome, Record, Requester,
@@ -101,10 +101,8 @@ pub async fn wait(
         Some(lease) => lease,
         None => lease::grant(app, caller.clone(), None, TTL).await?.0,
     };
-    // Format the lease ID as Go does, with a sign.
-    let sign = if lease.0.cast_signed() < 0 { "-" } else { "" };
-    let ending = format!("/{sign}{:x}", lease.0.cast_signed().unsigned_abs());
-    let key = Key::new(ResourceType::KV, name).extended(&[ending.as_bytes()]);
+    let key = key_for_lease(name, lease);
+
     let own = Requester { claim: ClaimId::UNNAMED, request: Some(runtime::random()) };
     let resource = ClaimedResource::key(Some(lease), key.clone());
     let delete = EtcdTxn::single(EtcdOp::Delete(EtcdKeyRange::One(key.clone()), false));
@@ -119,16 +117,9 @@ pub async fn wait(
     let AppReply { outcome, revision: request_revision, .. } =
         AppReply::of(reply).inspect_err(|_| undo_guard.disarm())?;
     let Outcome::Etcd(done) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
-    let created = match done.results.first() {
-        Some((_, EtcdOpResult::Range(found))) => {
-            found.items.first().map_or(request_revision, |(_, it)| it.create_revision)
-        }
-        _ => request_revision,
-    };
-    let no_older = EtcdCompareTarget::Created(created.0.cast_signed() - 1);
-    let compares =
-        vec![EtcdCompare { keys: wait_queue_keys(name), comparison: Comparison::Greater, target: no_older }];
-    let unless_first = EtcdTxn { compares, then: Vec::new(), otherwise: delete.then };
+
+    let created = existing_create_revision(&done).unwrap_or(request_revision);
+    let unless_first = unless_first_txn(name, created, delete.then);
     undo_guard.arm(undo(vec![(Withdraw, unless_first), abandon]));
 
     let place = WaiterKey { key, created, lease: Some(lease) };
@@ -137,6 +128,7 @@ pub async fn wait(
         wait_until_first(app, name, &place).await
     }
     .await;
+
     if came.is_ok() || app.is_draining() {
         undo_guard.disarm();
     } else if !app.can_serve() {
@@ -147,6 +139,14 @@ pub async fn wait(
         key: place,
         requested_at: request_revision,
     })
+}
+
+/// The key under which a lease holds or waits.
+fn key_for_lease(name: &[u8], lease: SessionId) -> Key {
+    // Format the lease ID as Go does, with a sign.
+    let sign = if lease.0.cast_signed() < 0 { "-" } else { "" };
+    let ending = format!("/{sign}{:x}", lease.0.cast_signed().unsigned_abs());
+    Key::new(ResourceType::KV, name).extended(&[ending.as_bytes()])
 }
 
 /// A transaction that creates the key, or else reads it and updates its value.
@@ -163,6 +163,22 @@ fn enqueue_txn(key: &Key, value: Option<Value>, lease: SessionId) -> EtcdTxn {
     let range_op = EtcdOp::Range(RangeQuery { without_values: true, ..RangeQuery::all(keys) });
     entry.otherwise = [range_op].into_iter().chain(renew.map(EtcdOp::Nested)).collect();
     entry
+}
+
+/// The create revision of the key, if [`enqueue_txn`] found that it already existed.
+fn existing_create_revision(done: &EtcdTxnResult) -> Option<Revision> {
+    match done.results.first() {
+        Some((_, EtcdOpResult::Range(found))) => found.items.first().map(|(_, it)| it.create_revision),
+        _ => None,
+    }
+}
+
+/// A transaction that applies `steps` unless the key that was created at `created` is first in its wait queue.
+fn unless_first_txn(name: &[u8], created: Revision, steps: Vec<EtcdOp>) -> EtcdTxn {
+    let no_older = EtcdCompareTarget::Created(created.0.cast_signed() - 1);
+    let compares =
+        vec![EtcdCompare { keys: wait_queue_keys(name), comparison: Comparison::Greater, target: no_older }];
+    EtcdTxn { compares, then: Vec::new(), otherwise: steps }
 }
 
 async fn wait_until_first(app: &App, name: &[u8], place: &WaiterKey) -> Result<Revision, ApiError> {

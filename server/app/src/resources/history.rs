@@ -2,6 +2,7 @@
 
 pub mod attribution;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use coracle_api::ErrorCode;
@@ -129,8 +130,8 @@ async fn fill(
 ) -> Result<(), HistoryError> {
     let selections = query.filter.selections();
     let mut examined = 0;
-    let mut bytes = 0;
     let mut read_bytes = 0;
+    let mut collector = EventCollector { app, query, before, bytes: 0 };
 
     while let Some(EventPosition { revision: newest, .. }) = page.next
         && examined < MAX_EXAMINED
@@ -157,19 +158,45 @@ async fn fill(
         read_bytes +=
             slice.changes.iter().filter(|it| it.revision <= tail_start).map(|it| it.bytes()).sum::<usize>();
 
-        let events =
-            slice.changes.iter().flat_map(|it| (0..it.events.len()).rev().map(move |index| (it, index)));
+        if collector.add(page, &slice.changes, &permissions).await?.is_break() {
+            return Ok(());
+        }
+        page.next = slice.older.map(EventPosition::after_all);
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+/// Picks the events of one page from the changes that are read for it.
+struct EventCollector<'a> {
+    app: &'a App,
+    query: &'a HistoryQuery,
+    before: EventPosition,
+    /// The size of the keys and reasons of the events so far.
+    bytes: usize,
+}
+
+impl EventCollector<'_> {
+    /// Adds the matching events of `changes` to the page, newest first. Breaks at the first one that does not fit.
+    async fn add(
+        &mut self,
+        page: &mut HistoryPage,
+        changes: &[Arc<Change>],
+        permissions: &ReadFilter,
+    ) -> Result<ControlFlow<()>, HistoryError> {
+        let events = changes.iter().flat_map(|it| (0..it.events.len()).rev().map(move |index| (it, index)));
         for (count, (change, index)) in (1..).zip(events) {
             let position = EventPosition { revision: change.revision, index };
             let event = &change.events[index];
-            if position < before && query.matches(change, event) && permissions.allows_event(event) {
+            if position < self.before && self.query.matches(change, event) && permissions.allows_event(event)
+            {
                 page.next = Some(EventPosition { index: index + 1, ..position });
-                page.attribution.load(app, change, index).await?;
-                if query.author.is_none() || page.attribution.author(change, index).is_some() {
-                    if page.events.len() == query.limit || bytes > PAGE_BYTES {
-                        return Ok(());
+                page.attribution.load(self.app, change, index).await?;
+                if self.query.author.is_none() || page.attribution.author(change, index).is_some() {
+                    if page.events.len() == self.query.limit || self.bytes > PAGE_BYTES {
+                        return Ok(ControlFlow::Break(()));
                     }
-                    bytes += event.key.as_bytes().len()
+                    self.bytes += event.key.as_bytes().len()
                         + change.explanation(index).map_or(0, |it| it.reason.len());
                     page.events.push((change.clone(), index));
                 }
@@ -178,11 +205,8 @@ async fn fill(
                 tokio::task::yield_now().await;
             }
         }
-
-        page.next = slice.older.map(EventPosition::after_all);
-        tokio::task::yield_now().await;
+        Ok(ControlFlow::Continue(()))
     }
-    Ok(())
 }
 
 impl EventPosition {

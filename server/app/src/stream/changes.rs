@@ -155,17 +155,12 @@ impl ChangesStream {
     async fn next_live(&mut self) -> Result<ChangesFrame, EvictionReason> {
         let mut heartbeat_due = Instant::now() + self.request.heartbeat;
         loop {
-            if self.paused_until > Instant::now() {
-                let end = self.paused_until.min(heartbeat_due);
-                let woken = self.app.wait_for_wakeup(std::future::pending::<()>(), Some(end)).await;
-                self.unless_evicted(woken, end).await?;
-                if end < self.paused_until {
-                    if !self.app.is_lagging() {
-                        return Ok(ChangesFrame::Progress(self.after));
-                    }
-                    heartbeat_due = Instant::now() + PROGRESS_RETRY;
-                    continue;
+            if !self.wait_out_pause(heartbeat_due).await? {
+                if !self.app.is_lagging() {
+                    return Ok(ChangesFrame::Progress(self.after));
                 }
+                heartbeat_due = Instant::now() + PROGRESS_RETRY;
+                continue;
             }
 
             if self.is_caught_up {
@@ -205,6 +200,18 @@ impl ChangesStream {
                 Some(true) | None => heartbeat_due = Instant::now() + PROGRESS_RETRY,
             }
         }
+    }
+
+    /// Waits until the pause between two frames is over, or until a heartbeat is due. Returns whether the pause is over.
+    async fn wait_out_pause(&mut self, heartbeat_due: Instant) -> Result<bool, EvictionReason> {
+        if self.paused_until <= Instant::now() {
+            return Ok(true);
+        }
+
+        let end = self.paused_until.min(heartbeat_due);
+        let woken = self.app.wait_for_wakeup(std::future::pending::<()>(), Some(end)).await;
+        self.unless_evicted(woken, end).await?;
+        Ok(end >= self.paused_until)
     }
 
     /// Advances as far as the watch shows that nothing has changed. Returns whether that is the current revision, or

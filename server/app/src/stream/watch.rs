@@ -142,23 +142,21 @@ impl<S: WatchSource> WatchStream<S> {
         tokio::task::yield_now().await;
 
         if let WatchStage::New(revision) = self.stage {
-            self.stage = WatchStage::Live;
-            return Some(WatchFrame::Synced { revision, after: self.source.resume_position() });
+            return Some(self.synced(revision));
         }
 
         while self.stage != WatchStage::Ended {
             let read_up_to = match self.source.read_next(&self.app, self.stage == WatchStage::Live).await {
                 SourceStep::Frame(frame) => return Some(frame),
                 SourceStep::Scanned(revision) if Instant::now() >= quiet && !self.app.is_lagging() => {
-                    return Some(WatchFrame::Progress { revision, after: self.source.resume_position() });
+                    return Some(self.progress(revision));
                 }
                 SourceStep::More | SourceStep::Scanned(_) => {
                     tokio::task::yield_now().await;
                     continue;
                 }
                 SourceStep::End(revision) if self.stage == WatchStage::CatchingUp => {
-                    self.stage = WatchStage::Live;
-                    return Some(WatchFrame::Synced { revision, after: self.source.resume_position() });
+                    return Some(self.synced(revision));
                 }
                 SourceStep::End(revision) => revision,
                 SourceStep::Lost(after) => {
@@ -179,10 +177,7 @@ impl<S: WatchSource> WatchStream<S> {
                     match Box::pin(first_change(&self.app.node, &mut self.watch, self.app.deadline())).await {
                         Ok((None, revision)) => {
                             self.source.skip_to(revision);
-                            return Some(WatchFrame::Progress {
-                                revision,
-                                after: self.source.resume_position(),
-                            });
+                            return Some(self.progress(revision));
                         }
                         Ok((Some(first), _)) => self.skip_before(first, read_up_to),
                         Err(_) => {}
@@ -200,6 +195,16 @@ impl<S: WatchSource> WatchStream<S> {
         if S::SCANS_HISTORY && self.watch.imprecise_up_to() <= read_up_to {
             self.source.skip_to(Revision(first.0.saturating_sub(1)));
         }
+    }
+
+    /// Makes the stream live, and returns the frame that reports this.
+    fn synced(&mut self, revision: Revision) -> WatchFrame<S::Items, S::Changes> {
+        self.stage = WatchStage::Live;
+        WatchFrame::Synced { revision, after: self.source.resume_position() }
+    }
+
+    fn progress(&self, revision: Revision) -> WatchFrame<S::Items, S::Changes> {
+        WatchFrame::Progress { revision, after: self.source.resume_position() }
     }
 
     fn bye(&mut self, why: EvictionReason) -> WatchFrame<S::Items, S::Changes> {

@@ -5,7 +5,9 @@ use coracle_recipes::barrier::{
     self, BarrierPassage, BreakReason, Enter, Kind, Operation, Outcome, Rejection,
 };
 use coracle_recipes::{self as recipes, ClaimState};
-use coracle_store::{Attach, Cause, Event, FeatureLevel, Revision, Selection, SessionId, Store, Timestamp};
+use coracle_store::{
+    Attach, Cause, Event, FeatureLevel, Key, Revision, Selection, SessionId, Store, Timestamp,
+};
 
 use super::missing;
 use crate::claim::{Claim, ClaimStatusOf, ClaimedResources, NO_SESSION, WaitPosition, claiming_session};
@@ -291,31 +293,20 @@ pub async fn leave(
         match (app.release_claim(caller, resource, Operation::Leave(claim)).await, requested_generation) {
             // The party has already left, and is checking again whether the others have.
             (Err(error), Some(generation)) if error.code == ErrorCode::ClaimEnded => {
-                app.read_barrier(app.deadline()).await?;
-                let now = app.node.read(|store| barrier::read(store.view(), &name));
-                let inside = now.filter(|it| it.generation == generation).map_or(0, |it| it.inside);
-                if inside > 0 && app.node.read(|store| store.get(&barrier::exit_key(&name, &id)).is_none()) {
-                    return Err(error);
-                }
-                AppReply {
-                    revision: app.revision(),
-                    replayed: false,
-                    outcome: Outcome::Left { generation, inside },
-                }
+                repeated_leave(app, &name, &id, generation).await?.ok_or(error)?
             }
             (done, _) => done?.map(|outcome| outcome.unwrap_or(Outcome::Withdrawn)),
         };
 
-    let left = |generation, inside| BarrierLeft { generation, inside, all_left: inside == 0 };
     let generation = match done.outcome {
         Outcome::Withdrawn if is_strict => return Err(not_inside().at_revision(done.revision)),
-        Outcome::Withdrawn => return Ok(Deferred::Ready(done.map(|_| left(None, 0)))),
+        Outcome::Withdrawn => return Ok(Deferred::Ready(done.map(|_| all_left(None)))),
         Outcome::Left { generation, inside: 0 } => {
             if is_strict {
                 app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
                 app.node.read(|store| check_all_left(store, &name, generation, done.revision))?;
             }
-            return Ok(Deferred::Ready(done.map(|_| left(Some(generation), 0))));
+            return Ok(Deferred::Ready(done.map(|_| all_left(Some(generation)))));
         }
         Outcome::Left { generation, .. } => generation,
         other => return Err(ApiError::unexpected_outcome(&other)),
@@ -323,42 +314,88 @@ pub async fn leave(
 
     // The party has left, however the wait for the others ends.
     app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
-    let app = app.clone();
-    let replayed = done.replayed;
-    let way_out = barrier::exit_key(&name, &id);
-    let selection = Selection::Key(way_out.clone());
-    let watched = way_out.clone();
+    let exit_key = barrier::exit_key(&name, &id);
+    let selection = Selection::Key(exit_key.clone());
+    let watched = exit_key.clone();
     let read_fn = move |store: &Store| store.get(&watched).is_none().then_some(());
     let waited = app.wait_until(selection, end, read_fn).await.with_unknown_effect();
 
+    let app = app.clone();
+    let replayed = done.replayed;
+    let party = DepartedParty { barrier: name, exit_key, session, generation, is_strict };
     waited.and_then(move |(_, revision)| {
-        let (now, is_gone) =
-            app.node.read(|store| (barrier::read(store.view(), &name), store.get(&way_out).is_none()));
-        let outcome = match now.filter(|it| it.generation == generation) {
-            None => {
-                app.node.read(|store| {
-                    let removal = store.key_history(&way_out).find(|(_, _, event)| event.record.is_none());
-                    match removal {
-                        Some((at, _, event)) if event.cause == Cause::Broken => {
-                            Err(not_all_left(generation, BreakReason::Deleted).at_revision(at))
-                        }
-                        _ if is_strict => {
-                            check_all_left(store, &name, generation, removal.map_or(revision, |(at, ..)| at))
-                        }
-                        _ => Ok(()),
-                    }
-                })?;
-                left(Some(generation), 0)
-            }
-            Some(_) if is_gone && session.is_some() => {
-                // The party did leave, but its session has ended since, or it has entered again.
-                let ended = app.grant_ended_error(session.unwrap_or(NO_SESSION));
-                return Err(ended.at_revision(revision).with_unknown_effect());
-            }
-            Some(it) => BarrierLeft { generation: Some(generation), inside: it.inside, all_left: false },
-        };
-        Ok(AppReply { revision, replayed, outcome })
+        Ok(AppReply { revision, replayed, outcome: party.outcome(&app, revision)? })
     })
+}
+
+fn all_left(generation: Option<u64>) -> BarrierLeft {
+    BarrierLeft { generation, inside: 0, all_left: true }
+}
+
+/// The reply to a party that has already left `generation`. `None` if others are still inside and nothing records that
+/// this party has left.
+async fn repeated_leave(
+    app: &App,
+    name: &str,
+    id: &str,
+    generation: u64,
+) -> Result<Option<AppReply<Outcome>>, ApiError> {
+    app.read_barrier(app.deadline()).await?;
+    let now = app.node.read(|store| barrier::read(store.view(), name));
+    let inside = now.filter(|it| it.generation == generation).map_or(0, |it| it.inside);
+    if inside > 0 && app.node.read(|store| store.get(&barrier::exit_key(name, id)).is_none()) {
+        return Ok(None);
+    }
+
+    let outcome = Outcome::Left { generation, inside };
+    Ok(Some(AppReply { revision: app.revision(), replayed: false, outcome }))
+}
+
+/// A party that has left a double barrier, and waits for the others to leave.
+struct DepartedParty {
+    barrier: Box<str>,
+    exit_key: Key,
+    session: Option<SessionId>,
+    generation: u64,
+    is_strict: bool,
+}
+
+impl DepartedParty {
+    /// The result of a wait that ended at `revision`.
+    fn outcome(&self, app: &App, revision: Revision) -> Result<BarrierLeft, ApiError> {
+        let (now, is_gone) = app
+            .node
+            .read(|store| (barrier::read(store.view(), &self.barrier), store.get(&self.exit_key).is_none()));
+
+        match now.filter(|it| it.generation == self.generation) {
+            None => {
+                app.node.read(|store| self.check_generation_end(store, revision))?;
+                Ok(all_left(Some(self.generation)))
+            }
+            Some(_) if is_gone && self.session.is_some() => {
+                // The party did leave, but its session has ended since, or it has entered again.
+                let ended = app.grant_ended_error(self.session.unwrap_or(NO_SESSION));
+                Err(ended.at_revision(revision).with_unknown_effect())
+            }
+            Some(it) => {
+                Ok(BarrierLeft { generation: Some(self.generation), inside: it.inside, all_left: false })
+            }
+        }
+    }
+
+    /// Checks that the generation did not end by the barrier's deletion or, if strict, by the removal of a party.
+    fn check_generation_end(&self, store: &Store, revision: Revision) -> Result<(), ApiError> {
+        let removal = store.key_history(&self.exit_key).find(|(_, _, event)| event.record.is_none());
+        match removal {
+            Some((at, _, event)) if event.cause == Cause::Broken => {
+                Err(not_all_left(self.generation, BreakReason::Deleted).at_revision(at))
+            }
+            _ if self.is_strict => {
+                check_all_left(store, &self.barrier, self.generation, removal.map_or(revision, |(at, ..)| at))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Checks that no party was removed from a generation that ended by `revision`. The barrier may have been deleted since.

@@ -60,56 +60,82 @@ pub async fn list(
 ) -> Result<VersionPage, ApiError> {
     let revision = app.revision();
     let newest = start.0.0.min(revision);
-    // The best `limit + 1` versions so far.
-    let mut found = BTreeMap::new();
-    // The key to continue with, and the newest of its versions that has not been examined.
-    let mut resume = Some((scope.first().clone(), newest));
+    let resume = Some((scope.first().clone(), newest));
+    let mut search = VersionSearch { scope, start, limit, newest, found: BTreeMap::new(), resume };
 
     loop {
         let policy = read(app, |versions| {
             let (prefix, policy) = versions.policy_of(scope)?;
-            let mut work = 0;
-            'keys: while let Some((from, upto)) = resume.take()
-                && let Some(key) = versions.next_key(scope, &from)
-            {
-                for version in versions.up_to(&key, if key == from { upto } else { newest }) {
-                    if work >= SLICE {
-                        resume = Some((key.clone(), version.revision));
-                        break 'keys;
-                    }
-                    work += weight(version.record.as_ref());
-                    let position = (Reverse(version.revision), key.clone());
-                    if found.len() > limit && found.last_key_value().is_some_and(|(last, _)| *last < position)
-                    {
-                        break;
-                    }
-                    if position >= start
-                        && found.insert(position, version).is_none()
-                        && found.len() > limit + 1
-                    {
-                        found.pop_last();
-                    }
-                }
-                resume = Some((key.extended(&[&[0]]), newest));
-                work += 1;
-                if work >= SLICE {
-                    break;
-                }
-            }
-
-            if let Scope::Key(key) = scope {
-                let current = versions.unrecorded(key).filter(|it| it.revision <= newest);
-                found.extend(current.map(|it| ((Reverse(it.revision), key.clone()), it)));
-            }
+            search.examine_slice(versions);
+            search.add_unrecorded(versions);
             Ok((prefix.clone(), policy.clone()))
         })?;
 
-        if resume.is_none() {
+        if search.resume.is_none() {
+            let mut found = search.found;
             let next =
                 (found.len() > limit).then(|| found.pop_last()).flatten().map(|(position, _)| position);
             return Ok(VersionPage { versions: found.into_values().collect(), next, policy, revision });
         }
         tokio::task::yield_now().await;
+    }
+}
+
+/// The search for one page of versions, which continues across reads of the state.
+struct VersionSearch<'a> {
+    scope: &'a Scope,
+    start: VersionPosition,
+    limit: usize,
+    /// Later versions are not listed.
+    newest: Revision,
+    /// The best `limit + 1` versions so far.
+    found: BTreeMap<VersionPosition, KeyVersion>,
+    /// The key to continue with, and the newest of its versions that has not been examined.
+    resume: Option<(Key, Revision)>,
+}
+
+impl VersionSearch<'_> {
+    /// Examines about [`SLICE`] versions from `resume` on, which is `None` afterwards if no key is left.
+    fn examine_slice(&mut self, versions: Versions<'_>) {
+        let mut work = 0;
+        while let Some((from, upto)) = self.resume.take()
+            && let Some(key) = versions.next_key(self.scope, &from)
+        {
+            for version in versions.up_to(&key, if key == from { upto } else { self.newest }) {
+                if work >= SLICE {
+                    self.resume = Some((key.clone(), version.revision));
+                    return;
+                }
+                work += weight(version.record.as_ref());
+
+                let position = (Reverse(version.revision), key.clone());
+                if self.found.len() > self.limit
+                    && self.found.last_key_value().is_some_and(|(last, _)| *last < position)
+                {
+                    break;
+                }
+                if position >= self.start
+                    && self.found.insert(position, version).is_none()
+                    && self.found.len() > self.limit + 1
+                {
+                    self.found.pop_last();
+                }
+            }
+
+            self.resume = Some((key.extended(&[&[0]]), self.newest));
+            work += 1;
+            if work >= SLICE {
+                return;
+            }
+        }
+    }
+
+    /// Adds the current value of a single key, if it is not among its recorded versions.
+    fn add_unrecorded(&mut self, versions: Versions<'_>) {
+        if let Scope::Key(key) = self.scope {
+            let current = versions.unrecorded(key).filter(|it| it.revision <= self.newest);
+            self.found.extend(current.map(|it| ((Reverse(it.revision), key.clone()), it)));
+        }
     }
 }
 
