@@ -133,17 +133,25 @@ impl IncomingCall {
         let slot = slot.filter(|_| needs_slot);
         let call = EtcdCall { client, encoding, audit_detail: guard.audit_detail.clone(), slot };
         let served = run(method, call, &guard.request, input, is_queued).await;
+        finish_guarded(&mut guard, method, served)
+    }
+}
 
-        let has_no_token = guard.request.auth.is_anonymous() && method.access != MethodAccess::NoAuth;
-        match auth::finish(&mut guard, served).map_err(|status| reword_missing_token(status, has_no_token))? {
-            CallResponse::Stream(responses) => {
-                let to_status = |response: Result<_, ApiError>| {
-                    response.unwrap_or_else(|error| Err(auth::revoked_status(&error)))
-                };
-                Ok(CallResponse::Stream(guard.request.clone().stream(responses).map(to_status).boxed()))
-            }
-            one @ CallResponse::Unary(_) => Ok(one),
+/// Applies the final checks to a call's result. A stream ends with an error once the caller loses access.
+fn finish_guarded(
+    guard: &mut ResponseGuard<EtcdEndpoint>,
+    method: &EtcdMethod,
+    served: GrpcResult<CallResponse>,
+) -> GrpcResult<CallResponse> {
+    let has_no_token = guard.request.auth.is_anonymous() && method.access != MethodAccess::NoAuth;
+    match auth::finish(guard, served).map_err(|status| reword_missing_token(status, has_no_token))? {
+        CallResponse::Stream(responses) => {
+            let to_status = |response: Result<_, ApiError>| {
+                response.unwrap_or_else(|error| Err(auth::revoked_status(&error)))
+            };
+            Ok(CallResponse::Stream(guard.request.clone().stream(responses).map(to_status).boxed()))
         }
+        one @ CallResponse::Unary(_) => Ok(one),
     }
 }
 

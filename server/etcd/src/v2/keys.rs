@@ -6,10 +6,10 @@ use bytes::Bytes;
 use coracle_api::ErrorCode;
 use coracle_app::auth::UsageKind;
 use coracle_app::auth::audit::{Audit, PendingAudit};
-use coracle_app::cluster;
-use coracle_app::etcd_v2::{self, V2ReadResult, V2RequestError, V2Waiter};
+use coracle_app::etcd_v2::{self, V2ReadRequest, V2ReadResult, V2RequestError, V2WaitRequest, V2Waiter};
 use coracle_app::request::objects::aside;
-use coracle_recipes::etcd_v2::{Action, DeleteScope, TreeOperation};
+use coracle_app::{App, Caller, cluster};
+use coracle_recipes::etcd_v2::{Action, DeleteScope, Operation, TreeOperation};
 use coracle_store::auth::{self, RequiredPermission};
 use futures::{Stream, StreamExt, future, stream};
 use http::request::Parts;
@@ -33,70 +33,89 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
     let form = options(head, &read_body(app, body).await?)?;
     let caller = client.auth.caller(Instant::now(), app.deadline());
 
-    let (mut response, index) = match parse(&head.method, &head.uri.path()[KEYS.len()..], &form)? {
-        KeysRequest::Change(operation, is_terse) => {
-            let creates = matches!(
-                operation.verb,
-                TreeOperation::Set(_) | TreeOperation::Create(_) | TreeOperation::Append(_)
-            );
-            client
-                .require(|| RequiredPermission {
-                    verb: auth::Verb::Write,
-                    ..redact::read_permission(&operation.path)
-                })
-                .await?;
+    match parse(&head.method, &head.uri.path()[KEYS.len()..], &form)? {
+        KeysRequest::Change(operation, is_terse) => change(client, caller, operation, is_terse).await,
+        KeysRequest::Read(request) => read(client, &caller, request).await,
+        KeysRequest::Wait(request) => wait(client, &caller, request).await,
+    }
+}
 
-            let redactor = PathRedactor::new(client, &operation.path);
-            let is_audited = matches!(operation.verb, TreeOperation::Delete(DeleteScope::Tree))
-                && Audit::InFile.applies(app);
-            let audit = is_audited.then(|| {
-                PendingAudit::start(client, format!("delete directory={:?}", operation.path.as_str()))
-            });
-            let changed = etcd_v2::change(app, caller, operation).await;
-            if let Some(audit) = audit {
-                audit.finish(match &changed {
-                    Ok(_) => Ok(app.revision()),
-                    Err(V2RequestError::Api(error)) => Err(error.code),
-                    Err(V2RequestError::Rejected(_)) => Err(ErrorCode::InvalidArgument),
-                });
-            }
+/// Applies a write. With `is_terse`, the response omits the nodes.
+async fn change(
+    client: &EtcdCaller,
+    caller: Caller,
+    operation: Operation,
+    is_terse: bool,
+) -> Result<Response, Error> {
+    let app = &client.app;
+    let creates =
+        matches!(operation.verb, TreeOperation::Set(_) | TreeOperation::Create(_) | TreeOperation::Append(_));
+    client
+        .require(|| RequiredPermission {
+            verb: auth::Verb::Write,
+            ..redact::read_permission(&operation.path)
+        })
+        .await?;
 
-            let event = changed.map_err(|error| redactor.redact_error(error, creates))?;
-            let is_new = matches!(event.action, Action::Set | Action::Create) && event.previous.is_none();
-            let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-            (response::json(status, &V2Response::event(&event, is_terse)), event.index)
-        }
-        KeysRequest::Read(read) => {
-            client.require(|| redact::read_permission(&read.path)).await?;
-            let redactor = PathRedactor::new(client, &read.path);
-            let V2ReadResult { tree, index, is_large } = etcd_v2::read(app, &caller, read)
-                .await
-                .map_err(|error| redactor.redact_error(error, false))?;
-            let app = app.clone();
-            let serialize = move || {
-                let now = LazyCell::new(|| etcd_v2::now(&app));
-                response::large_json(&app, &V2Response::tree(&tree, &|| *now))
-            };
-            (if is_large { aside(serialize).await } else { serialize() }, index)
-        }
-        KeysRequest::Wait(wait) => {
-            let (most, counted) =
-                if wait.is_stream { (usize::MAX, UsageKind::Stream) } else { (1, UsageKind::Wait) };
-            client.require(|| redact::read_permission(&wait.path)).await?;
-            client.auth.count_usage(app, counted)?;
-            let redactor = PathRedactor::new(client, &wait.path);
-            let waiter = etcd_v2::wait(app, &caller, wait).await?;
-            let index = waiter.index;
-            (streaming_response(JSON, event_lines(client, waiter, redactor).take(most)), index)
-        }
+    let redactor = PathRedactor::new(client, &operation.path);
+    let is_audited =
+        matches!(operation.verb, TreeOperation::Delete(DeleteScope::Tree)) && Audit::InFile.applies(app);
+    let audit = is_audited
+        .then(|| PendingAudit::start(client, format!("delete directory={:?}", operation.path.as_str())));
+    let changed = etcd_v2::change(app, caller, operation).await;
+    if let Some(audit) = audit {
+        audit.finish(match &changed {
+            Ok(_) => Ok(app.revision()),
+            Err(V2RequestError::Api(error)) => Err(error.code),
+            Err(V2RequestError::Rejected(_)) => Err(ErrorCode::InvalidArgument),
+        });
+    }
+
+    let event = changed.map_err(|error| redactor.redact_error(error, creates))?;
+    let is_new = matches!(event.action, Action::Set | Action::Create) && event.previous.is_none();
+    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+    let response = response::json(status, &V2Response::event(&event, is_terse));
+    Ok(with_index_headers(app, response, event.index))
+}
+
+async fn read(client: &EtcdCaller, caller: &Caller, request: V2ReadRequest) -> Result<Response, Error> {
+    let app = &client.app;
+    client.require(|| redact::read_permission(&request.path)).await?;
+    let redactor = PathRedactor::new(client, &request.path);
+    let V2ReadResult { tree, index, is_large } =
+        etcd_v2::read(app, caller, request).await.map_err(|error| redactor.redact_error(error, false))?;
+
+    let app = app.clone();
+    let serialize = move || {
+        let now = LazyCell::new(|| etcd_v2::now(&app));
+        response::large_json(&app, &V2Response::tree(&tree, &|| *now))
     };
+    let response = if is_large { aside(serialize).await } else { serialize() };
+    Ok(with_index_headers(&client.app, response, index))
+}
 
+async fn wait(client: &EtcdCaller, caller: &Caller, request: V2WaitRequest) -> Result<Response, Error> {
+    let app = &client.app;
+    let (most, counted) =
+        if request.is_stream { (usize::MAX, UsageKind::Stream) } else { (1, UsageKind::Wait) };
+    client.require(|| redact::read_permission(&request.path)).await?;
+    client.auth.count_usage(app, counted)?;
+
+    let redactor = PathRedactor::new(client, &request.path);
+    let waiter = etcd_v2::wait(app, caller, request).await?;
+    let index = waiter.index;
+    let response = streaming_response(JSON, event_lines(client, waiter, redactor).take(most));
+    Ok(with_index_headers(app, response, index))
+}
+
+/// Adds the v2 store's `index`, and the Raft index and term.
+fn with_index_headers(app: &App, mut response: Response, index: u64) -> Response {
     let status = cluster::status(app);
     let headers = response.headers_mut();
     headers.insert(response::INDEX_HEADER, index.into());
     headers.insert("x-raft-index", status.committed.into());
     headers.insert("x-raft-term", status.term.into());
-    Ok(response)
+    response
 }
 
 fn options(head: &Parts, body: &[u8]) -> Result<FormOptions, Error> {
