@@ -6,6 +6,7 @@
 
 mod address_syntax;
 mod client_port;
+mod contradictions;
 pub mod dns;
 pub mod etcd;
 mod file;
@@ -407,73 +408,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Contradiction`].
     pub fn check(&self) -> Result<(), ConfigError> {
-        jwt::check(self).map_err(|wrong| ConfigError::Contradiction(wrong.to_owned()))?;
-
-        let all_or_none = |files: &[bool]| files.iter().all(|f| *f) || !files.iter().any(|f| *f);
-        let initial_members = &self.initial_cluster.0;
-        // An existing data directory records the node's name.
-        let knows_itself = !self.is_given("name") && self.data.join("IDENTITY").exists();
-        let wrong = if !all_or_none(&[self.tls_cert.is_some(), self.tls_key.is_some()]) {
-            "tls_cert and tls_key must be set together".to_owned()
-        } else if self.tls_client_auth != ClientAuth::None
-            && (self.tls_client_ca.is_none() || self.tls_cert.is_none())
-        {
-            "tls_client_auth needs tls_client_ca, tls_cert and tls_key".to_owned()
-        } else if !all_or_none(&[
-            self.peer_tls_cert.is_some(),
-            self.peer_tls_key.is_some(),
-            self.peer_tls_ca.is_some(),
-        ]) {
-            "peer_tls_cert, peer_tls_key and peer_tls_ca must be set together".to_owned()
-        } else if self.tls_client_crl.is_some() && self.tls_client_auth == ClientAuth::None {
-            "tls_client_crl needs tls_client_auth: without it, clients are not asked for certificates"
-                .to_owned()
-        } else if self.peer_tls_crl.is_some() && self.peer_tls_ca.is_none() {
-            "peer_tls_crl needs peer_tls_cert, peer_tls_key and peer_tls_ca".to_owned()
-        } else if self.auto_replace && self.join.is_empty() {
-            "--auto-replace requires --join, with the URLs of the other members".to_owned()
-        } else if let Some(url) =
-            self.join.iter().find(|url| !matches!(url.split_once("://"), None | Some(("http" | "https", _))))
-        {
-            format!("join takes URLs that begin with http:// or https:// url={url}")
-        } else if !self.join_peer.is_empty() && (!self.join.is_empty() || !initial_members.is_empty()) {
-            "join_peer cannot be combined with join or initial_cluster".to_owned()
-        } else if let Some((name, address)) = self.overlapping_port() {
-            format!(
-                "{name} needs its own port: another setting uses this one, and listen already serves all protocols and metrics address={address}"
-            )
-        } else if self.tls_cert.is_none() && self.etcd_listen.iter().any(|port| port.is_tls == Some(true)) {
-            "an https URL in etcd_listen needs tls_cert and tls_key".to_owned()
-        } else if self.tls_cert.is_none() && self.metrics_listen.iter().any(|port| port.is_tls == Some(true))
-        {
-            "an https URL in metrics_listen needs tls_cert and tls_key".to_owned()
-        } else if self.etcd_max_request.0 > etcd::MAX_REQUEST_BYTES {
-            format!("etcd_max_request exceeds its limit limit={}", etcd::MAX_REQUEST_BYTES)
-        } else if self.etcd_max_txn_ops as u64 > etcd::MAX_TXN_OPS {
-            format!("etcd_max_txn_ops exceeds its limit limit={}", etcd::MAX_TXN_OPS)
-        } else if let Some(folder) = self.console_dir.as_ref().filter(|it| !it.join("index.html").is_file()) {
-            format!("console_dir must be a directory that contains index.html path={}", folder.display())
-        } else if self.learner && !self.joins() {
-            "--learner requires --join: the initial members of a cluster are always voters".to_owned()
-        } else if self.learner && self.is_initial_member() {
-            "--learner cannot be set for a node in --initial-cluster: initial members are always voters"
-                .to_owned()
-        } else if self.waits_on_peer_port() && !self.is_given("name") && !knows_itself {
-            "--name is required with --auto-replace, and with both --initial-cluster and --join".to_owned()
-        } else if !initial_members.is_empty() && !knows_itself && !self.is_initial_member() && !self.joins() {
-            format!("initial_cluster does not list this node name={}", self.name)
-        } else if self.max_value.0 > coracle_store::limits::VALUE_BYTES as u64 {
-            format!(
-                "max_value exceeds its limit limit={} actual={}",
-                coracle_store::limits::VALUE_BYTES,
-                self.max_value.0
-            )
-        } else if self.name.is_empty() || self.name.len() > 64 {
-            "name must be 1 to 64 bytes long".to_owned()
-        } else {
-            return timing::check(self).and_then(|()| dns::check(self)).map_err(ConfigError::Contradiction);
-        };
-        Err(ConfigError::Contradiction(wrong))
+        contradictions::check(self).map_err(ConfigError::Contradiction)
     }
 }
 

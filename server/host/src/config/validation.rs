@@ -71,6 +71,17 @@ pub fn warnings(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut warn = |is_so: bool, message: &str| warnings.extend(is_so.then(|| message.to_owned()));
 
+    warn_of_access(config, &mut warn);
+    warn_of_backups(config, &mut warn);
+    warn_of_wildcard_addresses(config, &mut warn);
+    warn_of_limits(config, &mut warn);
+    warn_of_trace_export(config, &mut warn);
+
+    warnings.extend(filter::warnings(&config.log_level));
+    warnings
+}
+
+fn warn_of_access(config: &Config, warn: &mut impl FnMut(bool, &str)) {
     warn(
         config.is_given("cluster_token") && config.initial_cluster.0.len() < 2,
         "--cluster-token does nothing unless --initial-cluster lists several members, and it is not a password",
@@ -86,6 +97,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
             && config.peer_tls_cert.is_none(),
         "--peer-allow-plain without --peer-secret-file or --peer-tls-cert turns peer authentication off, and does nothing after this start",
     );
+
     warn(
         config.is_given("trusted_proxy_header") && config.trusted_proxy.is_empty(),
         "--trusted-proxy-header does nothing without --trusted-proxy",
@@ -98,7 +110,9 @@ pub fn warnings(config: &Config) -> Vec<String> {
         config.cluster_token.is_empty(),
         "--cluster-token is empty, which is not the same as the default token",
     );
+}
 
+fn warn_of_backups(config: &Config, warn: &mut impl FnMut(bool, &str)) {
     warn(
         config.snapshot_dir.is_none()
             && (config.is_given("snapshot_every") || config.is_given("snapshot_keep")),
@@ -108,7 +122,9 @@ pub fn warnings(config: &Config) -> Vec<String> {
         config.snapshot_dir.as_ref().is_some_and(|dir| dir.starts_with(&config.data)),
         "--snapshot-dir is inside --data: if the data directory is lost, the backups are lost with it",
     );
+}
 
+fn warn_of_wildcard_addresses(config: &Config, warn: &mut impl FnMut(bool, &str)) {
     for (flag, advertised) in [("url", &config.advertise_url), ("peer", &config.advertise_peer)] {
         let address =
             advertised.as_deref().and_then(|advertised| advertised.rsplit("://").next()).unwrap_or_default();
@@ -127,7 +143,9 @@ pub fn warnings(config: &Config) -> Vec<String> {
             .any(|member| member.peer.starts_with("0.0.0.0:") || member.peer.starts_with("[::]:")),
         "other machines cannot reach a member at 0.0.0.0 or [::]: use its machine's name or address in --initial-cluster",
     );
+}
 
+fn warn_of_limits(config: &Config, warn: &mut impl FnMut(bool, &str)) {
     warn(
         config.quota.0 <= 8192,
         "--quota is too small to be useful: a number without a unit is bytes, so write a unit, as in 2GiB",
@@ -146,7 +164,9 @@ pub fn warnings(config: &Config) -> Vec<String> {
     ] {
         warn(is_zero, &format!("--{flag} 0 means none, not unlimited; for no limit, use --{flag} unlimited"));
     }
+}
 
+fn warn_of_trace_export(config: &Config, warn: &mut impl FnMut(bool, &str)) {
     for name in ["sample", "headers", "resource", "ca"] {
         let is_idle = config.otlp.is_none() && config.is_given(&format!("otlp_{name}"));
         warn(is_idle, &format!("--otlp-{name} does nothing without --otlp"));
@@ -155,7 +175,4 @@ pub fn warnings(config: &Config) -> Vec<String> {
         config.otlp.as_ref().is_some_and(|url| url.contains(":4317/")),
         "port 4317 is usually a collector's gRPC port, but --otlp uses HTTP, which is usually on port 4318",
     );
-
-    warnings.extend(filter::warnings(&config.log_level));
-    warnings
 }

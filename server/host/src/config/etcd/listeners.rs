@@ -246,22 +246,7 @@ pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<
     }
 
     if port.is_tls {
-        require(
-            out,
-            "an https URL in --listen-peer-urls",
-            &["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"],
-        )?;
-        for flag in ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"] {
-            out.copy(flag);
-        }
-
-        if !out.input.is_true("peer-skip-client-san-verification") {
-            out.set("peer-skip-client-san-verification", "true");
-            let gates = out.input.get("feature-gates").unwrap_or_default();
-            if gates.contains("SetMemberLocalAddr=true") || out.input.is_true("set-member-localaddr") {
-                out.warn("SetMemberLocalAddr is not supported, so peers reject this node unless its certificate names the source address of its route to them: add that address, or set --peer-skip-client-san-verification on all members".to_owned());
-            }
-        }
+        peer_tls(out)?;
     } else if out.input.get("peer-cert-file").is_some() || out.input.is_true("peer-client-cert-auth") {
         out.warn(format!(
             "the peer port has neither TLS nor certificates, because its URL begins with http url={port}"
@@ -275,6 +260,26 @@ pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<
         return Err(format!("--initial-cluster must list this member's --name name={name}"));
     }
     first_start(out, name, &members)
+}
+
+fn peer_tls(out: &mut Translation) -> Result<(), String> {
+    require(
+        out,
+        "an https URL in --listen-peer-urls",
+        &["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"],
+    )?;
+    for flag in ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"] {
+        out.copy(flag);
+    }
+
+    if !out.input.is_true("peer-skip-client-san-verification") {
+        out.set("peer-skip-client-san-verification", "true");
+        let gates = out.input.get("feature-gates").unwrap_or_default();
+        if gates.contains("SetMemberLocalAddr=true") || out.input.is_true("set-member-localaddr") {
+            out.warn("SetMemberLocalAddr is not supported, so peers reject this node unless its certificate names the source address of its route to them: add that address, or set --peer-skip-client-san-verification on all members".to_owned());
+        }
+    }
+    Ok(())
 }
 
 /// One URL for each name in `--initial-cluster`. Every member chooses the same one.
