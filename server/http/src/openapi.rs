@@ -182,10 +182,19 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
 }
 
 fn responses(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String, Value>) -> Value {
+    let mut responses = plain_responses(endpoint, schemas);
+    add_stream_response(&mut responses, endpoint, schemas);
+    add_problem_responses(&mut responses, endpoint, shared);
+    json!(responses)
+}
+
+/// The responses that are neither streams nor problems, by status.
+fn plain_responses(endpoint: &Endpoint, schemas: &mut Schemas) -> BTreeMap<String, Value> {
     let mut responses: BTreeMap<String, Value> = BTreeMap::new();
     let statuses = endpoint.operation.statuses.unwrap_or(&[200]).iter();
     let replies = statuses.filter_map(|status| Some((*status, Content::Json(endpoint.operation.reply?))));
     let all: Vec<_> = replies.chain(endpoint.operation.other_responses.iter().copied()).collect();
+
     for (status, content) in &all {
         let response =
             responses.entry(status.to_string()).or_insert_with(|| success_response(*status, endpoint));
@@ -217,7 +226,10 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
             content["schema"] = json!({ "anyOf": [content["schema"].take(), stored] });
         }
     }
+    responses
+}
 
+fn add_stream_response(responses: &mut BTreeMap<String, Value>, endpoint: &Endpoint, schemas: &mut Schemas) {
     if let Some((frames, when)) = endpoint.operation.stream {
         let schema = schemas.response(frames);
         let response = responses.entry("200".to_owned()).or_insert_with(|| success_response(200, endpoint));
@@ -227,11 +239,19 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
             response["content"][kind] = content;
         }
     }
+}
 
+/// Adds a response for each status of the endpoint's errors. Their definitions go to `shared`.
+fn add_problem_responses(
+    responses: &mut BTreeMap<String, Value>,
+    endpoint: &Endpoint,
+    shared: &mut BTreeMap<String, Value>,
+) {
     let mut problems: BTreeMap<u16, Vec<ErrorCode>> = BTreeMap::new();
     for code in problems::of_endpoint(endpoint) {
         problems.entry(code.status()).or_default().push(code);
     }
+
     for (status, codes) in problems {
         let problem = problems::response(&codes);
         // A failed health check uses the same status as these errors.
@@ -243,7 +263,6 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
         responses.insert(status.to_string(), json!({ "$ref": format!("#/components/responses/{name}") }));
         shared.insert(name, problem);
     }
-    json!(responses)
 }
 
 /// Builds a successful response, without its content.

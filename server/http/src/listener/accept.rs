@@ -5,9 +5,10 @@
 //! stopped reading.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use coracle_app::auth::ClientIdentity;
@@ -91,13 +92,7 @@ async fn accept(
     loop {
         // Rotate the polling order, so that a busy port does not starve the others.
         listeners.rotate_left(1);
-        let next = poll_fn(|context| {
-            listeners
-                .iter()
-                .map(|(port, acceptor)| port.poll_accept(context).map(|accepted| (accepted, acceptor)))
-                .find(Poll::is_ready)
-                .unwrap_or(Poll::Pending)
-        });
+        let next = poll_fn(|context| poll_accept_any(&listeners, context));
         let (accepted, acceptor) = tokio::select! {
             biased;
             () = stop.cancelled() => return,
@@ -115,9 +110,7 @@ async fn accept(
             Ok((tcp, _)) => {
                 state.metrics.connections.inc();
                 #[cfg(target_os = "linux")]
-                if let Err(error) = socket2::SockRef::from(&tcp).set_tcp_notsent_lowat(KERNEL_UNSENT_BYTES) {
-                    tracing::debug!(%error, "failed to limit the unsent bytes of a connection (TCP_NOTSENT_LOWAT)");
-                }
+                limit_unsent_bytes(&tcp);
                 let connection = ClientConnection {
                     acceptor: acceptor.clone(),
                     service: service.clone(),
@@ -133,6 +126,25 @@ async fn accept(
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
+    }
+}
+
+/// Accepts a connection from the first port that has one, and returns it with that port's acceptor.
+fn poll_accept_any<'a>(
+    listeners: &'a [(TcpListener, Acceptor)],
+    context: &mut Context<'_>,
+) -> Poll<(std::io::Result<(TcpStream, SocketAddr)>, &'a Acceptor)> {
+    listeners
+        .iter()
+        .map(|(port, acceptor)| port.poll_accept(context).map(|accepted| (accepted, acceptor)))
+        .find(Poll::is_ready)
+        .unwrap_or(Poll::Pending)
+}
+
+#[cfg(target_os = "linux")]
+fn limit_unsent_bytes(tcp: &TcpStream) {
+    if let Err(error) = socket2::SockRef::from(tcp).set_tcp_notsent_lowat(KERNEL_UNSENT_BYTES) {
+        tracing::debug!(%error, "failed to limit the unsent bytes of a connection (TCP_NOTSENT_LOWAT)");
     }
 }
 
@@ -169,12 +181,7 @@ impl ClientConnection {
             },
         };
 
-        let from = stream.tcp().peer_addr().ok().map(|address| address.ip().to_canonical());
-        // etcd takes a user name only from the common name.
-        let names = if self.state.config.is_from_etcd() { Vec::new() } else { stream.alternative_names() };
-        let common = stream.common_name();
-        let identity =
-            Arc::new(ClientIdentity::new(from, &names, common.as_deref(), self.state.config.tls_client_cn));
+        let identity = Arc::new(self.identity(&stream));
         let reached = stream.tcp().local_addr().ok().map(|address| address.ip().to_canonical());
         let secure = self.acceptor.is_tls();
         let revoked = OptionFuture::from(self.acceptor.revocation(&stream));
@@ -196,18 +203,32 @@ impl ClientConnection {
         if command != ConnectionCommand::Close
             && let Some(socket) = Arc::into_inner(socket)
         {
-            let within = self.state.config.body_timeout.as_duration();
             // Boxed, so that this one-time step does not enlarge the future of every connection.
-            let silence = if multiplexed { within } else { close::SILENCE };
-            let linger =
-                Box::pin(async move { close::linger(socket.into_stream().tcp(), silence, within).await });
-            if multiplexed {
-                // An HTTP/2 client sends window updates while it reads, and closes when it has read everything. So a
-                // node that stops waits for it, within its grace period.
-                linger.await;
-            } else {
-                self.stop.run_until_cancelled(linger).await;
-            }
+            Box::pin(self.linger(socket, multiplexed)).await;
+        }
+    }
+
+    /// The client's address and the names in its certificate.
+    fn identity(&self, stream: &Stream) -> ClientIdentity {
+        let from = stream.tcp().peer_addr().ok().map(|address| address.ip().to_canonical());
+        // etcd takes a user name only from the common name.
+        let names = if self.state.config.is_from_etcd() { Vec::new() } else { stream.alternative_names() };
+        let common = stream.common_name();
+        ClientIdentity::new(from, &names, common.as_deref(), self.state.config.tls_client_cn)
+    }
+
+    /// Gives the client time to read the last response before the connection is closed.
+    async fn linger(&self, socket: ClientSocket, multiplexed: bool) {
+        let within = self.state.config.body_timeout.as_duration();
+        let silence = if multiplexed { within } else { close::SILENCE };
+        let linger = async move { close::linger(socket.into_stream().tcp(), silence, within).await };
+
+        if multiplexed {
+            // An HTTP/2 client sends window updates while it reads, and closes when it has read everything. So a node
+            // that stops waits for it, within its grace period.
+            linger.await;
+        } else {
+            self.stop.run_until_cancelled(linger).await;
         }
     }
 

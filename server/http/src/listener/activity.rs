@@ -317,25 +317,9 @@ impl InFlightRequest {
                     .headers_mut()
                     .entry(header::CONTENT_LENGTH)
                     .or_insert(HeaderValue::from(bytes.len()));
-                let frames = futures::stream::empty();
-                let rest = Some(state.body_budget.keep(bytes, 0));
-                OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
-                    frames,
-                    rest,
-                    state,
-                    open: None,
-                }))
+                budgeted_body(state.body_budget.keep(bytes, 0), state)
             }
-            OutgoingBody::Packed(json) => {
-                let frames = futures::stream::empty();
-                let rest = Some(state.body_budget.keep_packed(json, 0));
-                OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
-                    frames,
-                    rest,
-                    state,
-                    open: None,
-                }))
-            }
+            OutgoingBody::Packed(json) => budgeted_body(state.body_budget.keep_packed(json, 0), state),
             small => small,
         };
 
@@ -349,6 +333,12 @@ impl Drop for InFlightRequest {
         self.0.last.store(self.0.now(), Ordering::Relaxed);
         self.0.open.fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+/// A body that sends a complete response from the body budget in pieces. Its request is no longer in progress.
+fn budgeted_body(response: PendingResponse, state: HttpState) -> OutgoingBody {
+    let body = TrackedBody { frames: futures::stream::empty(), rest: Some(response), state, open: None };
+    OutgoingBody::Streamed(axum::body::Body::from_stream(body))
 }
 
 /// A response body that sends large frames in pieces, and keeps its request in progress until dropped.

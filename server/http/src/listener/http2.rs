@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use h2::server::Builder;
+use h2::server::{Builder, Connection};
 use h2::{Ping, PingPong};
 use tokio::time::{Instant, Sleep};
 
@@ -72,15 +72,7 @@ where
     F: Future<Output = Result<OutgoingResponse, ClientGone>> + Send + 'static,
 {
     let turn = Arc::<Http2PollIo>::default();
-    let io = ConnectionIo::new(link.clone(), activity.clone(), Some(turn.clone()));
-    let mut handshake = Box::pin(builder(body_timeout).handshake::<_, Bytes>(io));
-    let mut connection = std::future::poll_fn(|context| {
-        let polled = handshake.as_mut().poll(context).map_err(std::io::Error::other);
-        let _ = turn.cork.poll_send(context, link, activity)?;
-        polled
-    })
-    .await?;
-    drop(handshake);
+    let mut connection = handshake(link, activity, &turn, body_timeout).await?;
     activity.head_received();
 
     let timer = pin!(tokio::time::sleep(PING_AFTER));
@@ -121,6 +113,23 @@ where
         }
         let _ = turn.cork.poll_send(context, link, activity)?;
         Poll::Pending
+    })
+    .await
+}
+
+/// Exchanges the connection preface and settings with the client.
+async fn handshake(
+    link: &Arc<ClientSocket>,
+    activity: &Arc<ConnectionActivity>,
+    turn: &Arc<Http2PollIo>,
+    body_timeout: Duration,
+) -> std::io::Result<Connection<ConnectionIo, Bytes>> {
+    let io = ConnectionIo::new(link.clone(), activity.clone(), Some(turn.clone()));
+    let mut handshake = Box::pin(builder(body_timeout).handshake::<_, Bytes>(io));
+    std::future::poll_fn(|context| {
+        let polled = handshake.as_mut().poll(context).map_err(std::io::Error::other);
+        let _ = turn.cork.poll_send(context, link, activity)?;
+        polled
     })
     .await
 }

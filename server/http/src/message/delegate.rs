@@ -35,7 +35,7 @@ pub struct DelegatedRequest {
     pub handle: Box<dyn FnOnce(App, Arc<ClientIdentity>, IncomingRequest) -> DelegatedFuture + Send>,
 }
 
-type DelegatedFuture = BoxFuture<'static, http::Response<DelegatedBody>>;
+pub(crate) type DelegatedFuture = BoxFuture<'static, http::Response<DelegatedBody>>;
 
 /// Enables TCP keepalive while a streaming body is open. The stream may be silent indefinitely, and without probes a
 /// dead client would look the same.

@@ -183,7 +183,12 @@ pub(super) fn problem_response(
     json::to_json(&mut body, &problem);
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = (status, Body::from(body)).into_response();
-    let headers = response.headers_mut();
+    add_problem_headers(state, &problem, response.headers_mut());
+    response
+}
+
+/// Adds the headers that describe a problem, and that tell the client how to retry.
+fn add_problem_headers(state: &HttpState, problem: &Problem, headers: &mut HeaderMap) {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
     headers.insert(REVISION, respond::number(problem.revision.unwrap_or_default()));
 
@@ -211,5 +216,4 @@ pub(super) fn problem_response(
     {
         headers.insert(header::ALLOW, allowed);
     }
-    response
 }

@@ -11,7 +11,7 @@ use http::{HeaderValue, Version, header};
 use http_body::Body as _;
 use tower::Service;
 
-use crate::message::delegate::{self, DelegatedRequest};
+use crate::message::delegate::{self, DelegatedFuture, DelegatedRequest};
 use crate::message::incoming::UnreadBody;
 use crate::message::request_id::RequestId;
 use crate::message::{self, IncomingRequest, OutgoingBody, OutgoingResponse};
@@ -90,25 +90,12 @@ async fn delegated(
         record.is_grpc = delegation.is_grpc;
     }
 
-    // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
-    let answer =
-        match if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, &client, false) } {
-            Ok(()) => Ok((delegation.handle)(state.app.clone(), client.identity.clone(), request)),
-            Err(error) => {
-                let rejection = (error.0.error_code() == ErrorCode::HostNotAllowed)
-                    .then(|| (delegation.reject_host)(&request, &error.0.detail));
-                drop(request);
-                rejection.map(|it| std::future::ready(it).boxed()).ok_or(error)
-            }
-        };
-
+    let DelegatedRequest { route, is_grpc, waits, .. } = delegation;
+    let answer = start_delegated(state, delegation, request, &client);
     let handled = Box::pin(async move { Ok(answer?.await.map(OutgoingBody::Delegated)) });
     let answer = run_handler(state, &id, record.as_deref(), handled);
-    let answer = if is_alone && delegation.waits {
-        while_connected(client.socket.clone(), answer).await?
-    } else {
-        answer.await
-    };
+    let answer =
+        if is_alone && waits { while_connected(client.socket.clone(), answer).await? } else { answer.await };
     let mut response = answer.unwrap_or_else(|HttpError(problem)| {
         message::outgoing(problem_response(state, *problem, &id, record.as_deref_mut()))
     });
@@ -119,7 +106,7 @@ async fn delegated(
         if is_alone {
             delegate::keepalive_while_streaming(body, &client.socket, state);
         }
-        if !delegation.is_grpc {
+        if !is_grpc {
             response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
         }
     }
@@ -136,15 +123,33 @@ async fn delegated(
 
     let status = response.extensions().get().copied().unwrap_or(response.status());
     let mut took = started.elapsed();
-    if delegation.waits {
+    if waits {
         state.metrics.waits.observe(took.as_secs_f64());
         took = Duration::ZERO;
     }
-    state.metrics.record_response(delegation.route, &method, status, took);
+    state.metrics.record_response(route, &method, status, took);
     if let Some(record) = &mut record {
         record.status = Some(status);
         record.grpc_status =
             response.headers().get("grpc-status").and_then(|it| it.to_str().ok()?.parse().ok());
     }
     Ok(response)
+}
+
+/// Hands a request to its handler, unless its host or origin is rejected.
+fn start_delegated(
+    state: &HttpState,
+    delegation: DelegatedRequest,
+    request: IncomingRequest,
+    client: &ClientInfo,
+) -> Result<DelegatedFuture, HttpError> {
+    // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
+    let checked = if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, client, false) };
+    match checked {
+        Ok(()) => Ok((delegation.handle)(state.app.clone(), client.identity.clone(), request)),
+        Err(error) if error.0.error_code() == ErrorCode::HostNotAllowed => {
+            Ok(std::future::ready((delegation.reject_host)(&request, &error.0.detail)).boxed())
+        }
+        Err(error) => Err(error),
+    }
 }

@@ -74,20 +74,16 @@ impl SpanRecorder {
         let nanos =
             |at: Instant| u64::try_from((began + (at - record.started)).as_nanos()).unwrap_or(u64::MAX);
 
-        let method = METHODS.into_iter().find(|known| *known == record.method.as_str());
-        let route = Some(record.route).filter(|route| route.starts_with('/'));
-        let rpc = route.filter(|_| record.is_grpc).and_then(|route| route[1..].split_once('/'));
-        let name = match rpc {
-            Some((service, method)) => format!("{service}/{method}"),
-            None => [method.unwrap_or("HTTP")].into_iter().chain(route).collect::<Vec<_>>().join(" "),
-        };
-
+        let operation = SpanOperation::of(record);
+        let name = operation.name();
         let id = record.id.to_string();
         let status = record.status;
         let failure = status.as_ref().filter(|status| status.is_server_error());
         let grpc_status = status.filter(|_| record.is_grpc).map(|_| record.grpc_status.unwrap_or(0));
         let sent = status.map(|status| if record.is_grpc { 200 } else { status.as_u16() });
         let error = failure.map(|status| grpc_status.unwrap_or(status.as_u16().into()).to_string());
+
+        let SpanOperation { method, route, rpc } = operation;
         let attributes = [
             ("rpc.system", record.is_grpc.then_some(AttributeValue::Text("grpc"))),
             ("rpc.service", rpc.map(|(service, _)| AttributeValue::Text(service))),
@@ -125,26 +121,62 @@ impl SpanRecorder {
         };
         let mut bytes = Vec::with_capacity(1024);
         call.write(&mut bytes);
-
-        let mut whole = call.id;
-        for stretch in &times.intervals {
-            let id = span_id();
-            let child = OtlpSpan {
-                id,
-                parent: Some(if stretch.stage.is_substage() { whole } else { call.id }),
-                name: &stage_attribute(stretch.stage)[STAGE_PREFIX.len()..],
-                start: nanos(stretch.from),
-                end: nanos(stretch.to),
-                attributes: &[],
-                is_server: false,
-                has_failed: false,
-                ..call
-            };
-            child.write(&mut bytes);
-            whole = if stretch.stage.is_substage() { whole } else { id };
-        }
-
+        write_stage_spans(&call, times, nanos, &mut bytes);
         self.queue.put(SpanBatch { bytes, spans: 1 + times.intervals.len() as u64 });
+    }
+}
+
+/// What a request called, in terms that a client cannot choose freely.
+struct SpanOperation {
+    /// `None` for a method that is not standard.
+    method: Option<&'static str>,
+    route: Option<&'static str>,
+    /// The gRPC service and method.
+    rpc: Option<(&'static str, &'static str)>,
+}
+
+impl SpanOperation {
+    fn of(record: &RequestRecord) -> Self {
+        let method = METHODS.into_iter().find(|known| *known == record.method.as_str());
+        let route = Some(record.route).filter(|route| route.starts_with('/'));
+        let rpc = route.filter(|_| record.is_grpc).and_then(|route| route[1..].split_once('/'));
+        Self { method, route, rpc }
+    }
+
+    /// The name of the server span.
+    fn name(&self) -> String {
+        match self.rpc {
+            Some((service, method)) => format!("{service}/{method}"),
+            None => {
+                [self.method.unwrap_or("HTTP")].into_iter().chain(self.route).collect::<Vec<_>>().join(" ")
+            }
+        }
+    }
+}
+
+/// Writes a child span of `call` for each stage. A substage is a child of the stage before it.
+fn write_stage_spans(
+    call: &OtlpSpan<'_>,
+    times: &StageTimes,
+    nanos: impl Fn(Instant) -> u64,
+    bytes: &mut Vec<u8>,
+) {
+    let mut whole = call.id;
+    for stretch in &times.intervals {
+        let id = span_id();
+        let child = OtlpSpan {
+            id,
+            parent: Some(if stretch.stage.is_substage() { whole } else { call.id }),
+            name: &stage_attribute(stretch.stage)[STAGE_PREFIX.len()..],
+            start: nanos(stretch.from),
+            end: nanos(stretch.to),
+            attributes: &[],
+            is_server: false,
+            has_failed: false,
+            ..*call
+        };
+        child.write(bytes);
+        whole = if stretch.stage.is_substage() { whole } else { id };
     }
 }
 

@@ -84,52 +84,16 @@ pub fn parameters(Endpoint { path, operation, .. }: &Endpoint) -> Vec<Value> {
 }
 
 fn parameter(param: &Param, location: &str) -> Value {
-    let mut description = param.description.to_owned();
-    let (schema, example) = match param.kind {
-        Kind::Text(min, max) => {
-            let mut schema = json!({ "type": "string" });
-            if min > 0 {
-                schema["minLength"] = min.into();
-            }
-            if max < usize::MAX {
-                schema["maxLength"] = max.into();
-            }
-            (schema, "x")
+    let description = match param.kind {
+        Kind::Duration(min, max) if max < Span::MAX => {
+            format!("{} Range: {min} to {max}.", param.description)
         }
-        Kind::Name => (
-            json!({ "type": "string", "minLength": 1, "maxLength": 512, "pattern": "^[^\\x00-\\x1f\\x7f-\\x9f]*$" }),
-            "x",
-        ),
-        Kind::Flag => (json!({ "type": "boolean" }), "true"),
-        Kind::Number(min, max) => {
-            let schema = json!({ "type": "integer", "minimum": min, "maximum": max });
-            (schema, if min == 0 { "0" } else { "1" })
-        }
-        Kind::Duration(min, max) => {
-            if max < Span::MAX {
-                description = format!("{description} Range: {min} to {max}.");
-            }
-            (
-                json!({ "type": "string", "pattern": schema::DURATION }),
-                if max.is_zero() { "0s" } else { "2s" },
-            )
-        }
-        Kind::Word(words) => {
-            (json!({ "type": "string", "enum": words }), words.first().copied().unwrap_or_default())
-        }
-        Kind::Integer(min, max) => {
-            (json!({ "type": "integer", "format": "int64", "minimum": min, "maximum": max }), "1")
-        }
-        Kind::ResourceTypes => {
-            let one = watch::resource_types().collect::<Vec<_>>().join("|");
-            (json!({ "type": "string", "pattern": format!("^({one})(,({one}))*$") }), "kv")
-        }
-        Kind::Session => (json!({ "type": "string", "pattern": schema::SESSION }), "7587d8aa00000001"),
-        Kind::Pattern(pattern) => (json!({ "type": "string", "pattern": pattern }), "1"),
+        _ => param.description.to_owned(),
     };
-
+    let (schema, example) = schema_and_example(param.kind);
     let schema = if param.repeats { json!({ "type": "array", "items": schema }) } else { schema };
     let example = if param.example.is_empty() { example } else { param.example };
+
     let mut rendered = json!({
         "name": param.name,
         "in": location,
@@ -153,6 +117,47 @@ fn parameter(param: &Param, location: &str) -> Value {
     }
     set_unless_empty(&mut rendered, "x-with", param.requires);
     rendered
+}
+
+/// The schema of one value of this kind, and the example for a parameter that has none of its own.
+fn schema_and_example(kind: Kind) -> (Value, &'static str) {
+    match kind {
+        Kind::Text(min, max) => {
+            let mut schema = json!({ "type": "string" });
+            if min > 0 {
+                schema["minLength"] = min.into();
+            }
+            if max < usize::MAX {
+                schema["maxLength"] = max.into();
+            }
+            (schema, "x")
+        }
+        Kind::Name => (
+            json!({ "type": "string", "minLength": 1, "maxLength": 512, "pattern": "^[^\\x00-\\x1f\\x7f-\\x9f]*$" }),
+            "x",
+        ),
+        Kind::Flag => (json!({ "type": "boolean" }), "true"),
+        Kind::Number(min, max) => {
+            let schema = json!({ "type": "integer", "minimum": min, "maximum": max });
+            (schema, if min == 0 { "0" } else { "1" })
+        }
+        Kind::Duration(_, max) => (
+            json!({ "type": "string", "pattern": schema::DURATION }),
+            if max.is_zero() { "0s" } else { "2s" },
+        ),
+        Kind::Word(words) => {
+            (json!({ "type": "string", "enum": words }), words.first().copied().unwrap_or_default())
+        }
+        Kind::Integer(min, max) => {
+            (json!({ "type": "integer", "format": "int64", "minimum": min, "maximum": max }), "1")
+        }
+        Kind::ResourceTypes => {
+            let one = watch::resource_types().collect::<Vec<_>>().join("|");
+            (json!({ "type": "string", "pattern": format!("^({one})(,({one}))*$") }), "kv")
+        }
+        Kind::Session => (json!({ "type": "string", "pattern": schema::SESSION }), "7587d8aa00000001"),
+        Kind::Pattern(pattern) => (json!({ "type": "string", "pattern": pattern }), "1"),
+    }
 }
 
 /// Replaces parameters that occur more than once with references, and returns their definitions by name.

@@ -100,21 +100,8 @@ pub fn listed(
             break;
         }
         match row {
-            KeyListRow::Key(key, record) => {
-                comma(&mut items);
-                json::entry(&mut items, key, record, !keys_only);
-                if keys_only {
-                    items.pop();
-                    json::number_field(&mut items, "size", record.value.len() as u64);
-                    items.push(b'}');
-                }
-            }
-            KeyListRow::Folder(name) => {
-                comma(&mut folders);
-                folders.push(b'{');
-                json::bytes_field(&mut folders, "prefix", name);
-                folders.push(b'}');
-            }
+            KeyListRow::Key(key, record) => append_key(&mut items, key, record, keys_only),
+            KeyListRow::Folder(name) => append_folder(&mut folders, name),
         }
         last = Some(row.name());
     }
@@ -138,6 +125,24 @@ pub fn listed(
     json::number_field(&mut out, "revision", revision.0);
     out.push(b'}');
     Reply::hand_written(revision, out)
+}
+
+/// Appends an entry to a list. With `keys_only`, it has the size of its value instead of the value.
+fn append_key(items: &mut Vec<u8>, key: &Key, record: &Record, keys_only: bool) {
+    comma(items);
+    json::entry(items, key, record, !keys_only);
+    if keys_only {
+        items.pop();
+        json::number_field(items, "size", record.value.len() as u64);
+        items.push(b'}');
+    }
+}
+
+fn append_folder(folders: &mut Vec<u8>, name: &[u8]) {
+    comma(folders);
+    folders.push(b'{');
+    json::bytes_field(folders, "prefix", name);
+    folders.push(b'}');
 }
 
 /// Builds a page of a key's versions, newest last. If the page grows too large, the oldest versions are left for the

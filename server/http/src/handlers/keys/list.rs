@@ -1,7 +1,7 @@
 //! Handlers that list, count and delete ranges of keys, and list the versions of one key.
 
 use coracle_app::request::text_filter::TextFilter;
-use coracle_app::resources::kv::{self as app, KeyListQuery, KeySelector};
+use coracle_app::resources::kv::{self as app, KeyListPage, KeyListQuery, KeySelector};
 use coracle_store::{Key, Order, Selection, limits};
 
 use super::{ANY_EXACT, WITH_KEY, WITHOUT_KEY, body, read, write};
@@ -120,18 +120,8 @@ async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) 
     if delimiter.as_ref().is_some_and(Vec::is_empty) {
         return Err(bad_query("delimiter", "must not be empty"));
     }
-    let direction: &[u8] = if order == Order::Ascending { b"asc" } else { b"desc" };
-    let end = keys.end_name();
-    let mut parts = vec![
-        keys.start(),
-        end.as_deref().unwrap_or(b"\xff\xff"),
-        direction,
-        delimiter.as_deref().unwrap_or_default(),
-    ];
-    let counts = [u8::from(count_only)];
-    parts.extend(contains.iter().flat_map(|text| [text.as_bytes(), &counts]));
-
-    let pagination = Pagination::new(page, &parts)?;
+    let view = ListView { order, delimiter: delimiter.as_deref(), contains: contains.as_ref(), count_only };
+    let pagination = view.pagination(page, &keys)?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, keys.selection(), mode.read).await? {
         return Ok(unchanged.into());
     }
@@ -143,38 +133,78 @@ async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) 
         return Ok(body::counted(count).widen(Listed::List));
     }
 
-    let mut after = None;
-    if let Some(mark) = pagination.after() {
-        let name = app::resolve_cursor_name(&call.state, mark, pagination.pinned_revision()).await;
-        let name = name.map_err(|error| pagination.history_error(error))?;
-        after = Some(name.ok_or_else(|| bad_query("cursor", "the cursor does not belong to this list"))?);
-    }
-
-    let list = KeyListQuery {
-        keys: &keys,
-        order,
-        // A count is of keys, not of folders.
-        delimiter: delimiter.as_deref().filter(|_| !count_only),
-        contains: contains.as_ref(),
-        after: after.as_deref(),
-        limit: if count_only { usize::MAX } else { pagination.limit },
-        at: pagination.pinned_revision(),
-    };
+    let after = cursor_position(&call, &pagination).await?;
+    let list = view.query(&keys, &pagination, after.as_deref());
     let listed = app::list(&call.state, &list).await.map_err(|error| pagination.history_error(error))?;
 
     if count_only {
-        let resume_after = listed.last_examined().filter(|_| listed.more).map(app::cursor_name);
-        let count = ListCount {
-            count: listed.rows.len() as u64,
-            scanned: listed.scanned,
-            next_cursor: pagination.next_cursor(listed.revision, resume_after),
-            revision: listed.revision,
-        };
-        return Ok(body::counted(count).widen(Listed::List));
+        return Ok(body::counted(count_of_page(&pagination, &listed)).widen(Listed::List));
     }
-
     let scanned = contains.is_some().then_some(listed.scanned);
     Ok(body::listed(&pagination, &listed, keys_only, scanned).widen(Listed::List))
+}
+
+/// How a range of keys is sorted, grouped and filtered.
+struct ListView<'a> {
+    order: Order,
+    delimiter: Option<&'a [u8]>,
+    contains: Option<&'a TextFilter>,
+    count_only: bool,
+}
+
+impl<'a> ListView<'a> {
+    /// The pagination of this view of `keys`, which rejects the cursors of other lists.
+    fn pagination(&self, page: PageParams, keys: &KeySelector) -> HandlerResult<Pagination> {
+        let direction: &[u8] = if self.order == Order::Ascending { b"asc" } else { b"desc" };
+        let end = keys.end_name();
+        let mut parts = vec![
+            keys.start(),
+            end.as_deref().unwrap_or(b"\xff\xff"),
+            direction,
+            self.delimiter.unwrap_or_default(),
+        ];
+        let counts = [u8::from(self.count_only)];
+        parts.extend(self.contains.iter().flat_map(|text| [text.as_bytes(), &counts]));
+        Pagination::new(page, &parts)
+    }
+
+    /// The query for the page that follows the name `after`.
+    fn query(
+        &self,
+        keys: &'a KeySelector,
+        pagination: &Pagination,
+        after: Option<&'a [u8]>,
+    ) -> KeyListQuery<'a> {
+        KeyListQuery {
+            keys,
+            order: self.order,
+            // A count is of keys, not of folders.
+            delimiter: self.delimiter.filter(|_| !self.count_only),
+            contains: self.contains,
+            after,
+            limit: if self.count_only { usize::MAX } else { pagination.limit },
+            at: pagination.pinned_revision(),
+        }
+    }
+}
+
+/// The full name of the key or folder after which the request's cursor continues, if it has a cursor.
+async fn cursor_position(call: &Context, pagination: &Pagination) -> HandlerResult<Option<Vec<u8>>> {
+    let Some(mark) = pagination.after() else { return Ok(None) };
+    let name = app::resolve_cursor_name(&call.state, mark, pagination.pinned_revision()).await;
+    let name = name.map_err(|error| pagination.history_error(error))?;
+    name.map(Some).ok_or_else(|| bad_query("cursor", "the cursor does not belong to this list"))
+}
+
+/// The number of keys on a filtered page, with a cursor if the count is partial.
+fn count_of_page(pagination: &Pagination, listed: &KeyListPage) -> ListCount {
+    let resume_after = listed.last_examined().filter(|_| listed.more).map(app::cursor_name);
+    ListCount {
+        count: listed.rows.len() as u64,
+        scanned: listed.scanned,
+        next_cursor: pagination.next_cursor(listed.revision, resume_after),
+        revision: listed.revision,
+    }
 }
 
 params! { struct DeleteRangeParams {

@@ -109,11 +109,7 @@ fn barrier(barrier: &barrier::BarrierQueueConfig) -> wire::Barrier {
 pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> HandlerResult<Config> {
     let plain = queue::default_config(name);
     if let Some(dead_letter) = &mut wanted.dead_letter {
-        *dead_letter = names::object_in(app, queue::NAME, dead_letter)
-            .map_err(|detail| bad_body(format!("dead_letter: {detail}")))?;
-        if *dead_letter == name {
-            return Err(bad_body("dead_letter: must be a different queue"));
-        }
+        *dead_letter = dead_letter_name(app, name, dead_letter)?;
     }
 
     let duration = |field, given, least| checked_duration(field, given, least..=MAX_DURATION.0);
@@ -153,14 +149,31 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
         paused: wanted.paused,
         implied: None,
         flow: None,
-        barrier: match (wanted.kind, wanted.barrier) {
-            (wire::QueueKind::Barrier, requested) => {
-                Some(barrier_from_json(app, requested.unwrap_or_default())?)
-            }
-            (_, None) => None,
-            (_, Some(_)) => return Err(bad_body("barrier: requires kind=barrier")),
-        },
+        barrier: barrier_of_kind(app, wanted.kind, wanted.barrier)?,
     })
+}
+
+/// Validates and normalizes the name of the dead-letter queue of the queue `name`.
+fn dead_letter_name(app: Option<&App>, name: &str, given: &str) -> HandlerResult<String> {
+    let dead_letter = names::object_in(app, queue::NAME, given)
+        .map_err(|detail| bad_body(format!("dead_letter: {detail}")))?;
+    if dead_letter == name {
+        return Err(bad_body("dead_letter: must be a different queue"));
+    }
+    Ok(dead_letter)
+}
+
+/// The barrier settings, which a barrier queue always has and other kinds must not have.
+fn barrier_of_kind(
+    app: Option<&App>,
+    kind: wire::QueueKind,
+    wanted: Option<wire::Barrier>,
+) -> HandlerResult<Option<barrier::BarrierQueueConfig>> {
+    match (kind, wanted) {
+        (wire::QueueKind::Barrier, wanted) => barrier_from_json(app, wanted.unwrap_or_default()).map(Some),
+        (_, None) => Ok(None),
+        (_, Some(_)) => Err(bad_body("barrier: requires kind=barrier")),
+    }
 }
 
 fn barrier_from_json(app: Option<&App>, wanted: wire::Barrier) -> HandlerResult<barrier::BarrierQueueConfig> {

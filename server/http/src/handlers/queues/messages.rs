@@ -118,15 +118,7 @@ async fn messages(
     }
 
     let filter = MessageFilter { id: id.as_deref().map(parse_id).transpose()?, group, contains };
-    let number = generation.map(u64::to_be_bytes).unwrap_or_default();
-    let id = filter.id.map(|id| id.to_string()).unwrap_or_default();
-    let mut list: Vec<&[u8]> = vec![b"messages", name.as_bytes(), word.as_bytes(), &number];
-    if !filter.is_empty() {
-        let group = filter.group.as_deref().unwrap_or_default();
-        let contains = filter.contains.as_ref().map_or(&[][..], TextFilter::as_bytes);
-        list.extend([id.as_bytes(), group.as_bytes(), contains]);
-    }
-    let pagination = Pagination::new(page, &list)?;
+    let pagination = paginate(page, &name, word, generation, &filter)?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection, mode.read).await? {
         return Ok(unchanged.into());
     }
@@ -137,6 +129,25 @@ async fn messages(
         search(&call, &pagination, &wanted, &filter, preview).await?
     };
     Ok(page.reply())
+}
+
+/// The pagination of one list of messages, which rejects the cursors of other lists.
+fn paginate(
+    page: PageParams,
+    name: &str,
+    state: &str,
+    generation: Option<u64>,
+    filter: &MessageFilter,
+) -> HandlerResult<Pagination> {
+    let number = generation.map(u64::to_be_bytes).unwrap_or_default();
+    let id = filter.id.map(|id| id.to_string()).unwrap_or_default();
+    let mut list: Vec<&[u8]> = vec![b"messages", name.as_bytes(), state.as_bytes(), &number];
+    if !filter.is_empty() {
+        let group = filter.group.as_deref().unwrap_or_default();
+        let contains = filter.contains.as_ref().map_or(&[][..], TextFilter::as_bytes);
+        list.extend([id.as_bytes(), group.as_bytes(), contains]);
+    }
+    Pagination::new(page, &list)
 }
 
 /// Parses the value of an `id` query parameter.

@@ -8,8 +8,9 @@ use http::{HeaderName, HeaderValue};
 
 use super::{body, duration_from, receipt};
 use crate::handlers::prelude::*;
+use crate::handlers::shared::claims;
+use crate::handlers::shared::holds::{self, PreparedHold};
 use crate::handlers::shared::messages::{ACK, META};
-use crate::handlers::shared::{claims, holds};
 use crate::response::frame::FrameBuffer;
 
 pub fn routes() -> Routes {
@@ -60,24 +61,10 @@ async fn receive(
     QueryParams(params): QueryParams<ReceiveParams>,
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::queue::ReceivedBatch> {
-    let ReceiveParams {
-        max,
-        visibility,
-        ack: at_most_once,
-        after,
-        acks,
-        owner,
-        wait,
-        keep,
-        format,
-        lifetime,
-    } = params;
+    let ReceiveParams { max, visibility, ack, after, acks, owner, wait, keep, format, lifetime } = params;
 
     if app::is_broadcast(&call.state, &call.plain_caller(), &name, after.is_some()).await? {
-        if format.is_raw() {
-            return Err(bad_query("format", "must be one of json"));
-        }
-        call.query.accept_only(&["after", "wait", "format", "values"])?;
+        check_broadcast_params(&mut call, format)?;
         return Box::pin(generation(call, &name, after.unwrap_or(0), wait.unwrap_or_default())).await;
     }
     if after.is_some() {
@@ -91,27 +78,20 @@ async fn receive(
     if keep && !matches!(lifetime.attach, Attach::Session(_)) {
         return Err(bad_query("keep", "requires session, which keeps the position between two requests"));
     }
-    let acks: Result<Vec<_>, _> = acks.iter().map(|text| receipt::parse_receipt(text)).collect();
-    let acks = acks.map_err(|detail| bad_query("acks", detail))?;
+    let acks = parse_acks(&acks)?;
     let owner = Some(owner).filter(|owner| !owner.is_empty());
 
     let prepared = holds::prepare_deliveries(&call, lifetime.hold, is_raw, !acks.is_empty())?;
     let bound = lifetime.is_given();
     let Lifetime { attach, private, .. } = lifetime;
-    let terms = QueueReceiveOptions { max: max.into(), visibility, bound, at_most_once, node: None };
+    let terms = QueueReceiveOptions { max: max.into(), visibility, bound, at_most_once: ack, node: None };
     let queue = name.as_str().into();
 
     if let Some(prepared) = prepared
         && let Attach::Private(open) = &attach
     {
         let wanted = ConsumeRequest { queue, terms, open: open.clone(), wait, owner };
-        let stream =
-            Box::pin(app::consume(&call.state, caller, prepared.hold, prepared.slot, wanted)).await?;
-        let session = stream.outcome.session();
-        let write_frames = move |frames: &mut FrameBuffer, received: QueueReceived| {
-            holds::write_delivered(frames, session, &body::deliveries(&received), None);
-        };
-        return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames).into());
+        return Box::pin(consume(&call, caller, prepared, wanted)).await;
     }
 
     let wait_options = WaitOptions { attach, private, wait, keep };
@@ -123,15 +103,51 @@ async fn receive(
         }
         deferred => deferred?,
     };
+    Ok(Reply::deferred(deferred, move |done| received_response(&done, is_raw, ack, &acks)))
+}
 
-    Ok(Reply::deferred(deferred, move |done| {
-        let response = if is_raw {
-            Reply::from(raw(&done, at_most_once)).replayed(done.replayed)
-        } else {
-            Reply::written(&done, &body::received(&done, at_most_once, &acks))
-        };
-        response.waited(done.outcome.waited)
-    }))
+/// Rejects the parameters that do not apply to a queue with `delivery=broadcast`.
+fn check_broadcast_params(call: &mut Context, format: Format) -> HandlerResult<()> {
+    if format.is_raw() {
+        return Err(bad_query("format", "must be one of json"));
+    }
+    call.query.accept_only(&["after", "wait", "format", "values"])
+}
+
+fn parse_acks(texts: &[String]) -> HandlerResult<Vec<Receipt>> {
+    texts
+        .iter()
+        .map(|text| receipt::parse_receipt(text).map_err(|detail| bad_query("acks", detail)))
+        .collect()
+}
+
+/// Opens a stream that delivers messages for as long as the client holds it.
+async fn consume(
+    call: &Context,
+    caller: Caller,
+    prepared: PreparedHold,
+    wanted: ConsumeRequest,
+) -> ApiResult<api::queue::ReceivedBatch> {
+    let stream = app::consume(&call.state, caller, prepared.hold, prepared.slot, wanted).await?;
+    let session = stream.outcome.session();
+    let write_frames = move |frames: &mut FrameBuffer, received: QueueReceived| {
+        holds::write_delivered(frames, session, &body::deliveries(&received), None);
+    };
+    Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames).into())
+}
+
+fn received_response(
+    done: &AppReply<QueueReceived>,
+    is_raw: bool,
+    at_most_once: bool,
+    acks: &[Receipt],
+) -> Reply<api::queue::ReceivedBatch> {
+    let response = if is_raw {
+        Reply::from(raw(done, at_most_once)).replayed(done.replayed)
+    } else {
+        Reply::written(done, &body::received(done, at_most_once, acks))
+    };
+    response.waited(done.outcome.waited)
 }
 
 /// Returns the newest broadcast generation after `after`, or waits for the next one.

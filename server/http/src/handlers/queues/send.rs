@@ -17,7 +17,7 @@ use super::bounds::{check_size, checked_duration};
 use super::{duration_from, receipt};
 use crate::handlers::keys::escape_key;
 use crate::handlers::prelude::*;
-use crate::handlers::shared::holds;
+use crate::handlers::shared::holds::{self, PreparedHold};
 use crate::handlers::shared::messages::{Batch, META, Messages, is_single};
 use crate::request::headers::header_text;
 use crate::request::lifetime::{TTL_MAX, TTL_MIN};
@@ -146,19 +146,8 @@ async fn send(
     let wanted = params.options.request(&name, vec![message], attach)?;
 
     if let Some(prepared) = prepared {
-        let AppReply { revision, replayed, outcome } =
-            Box::pin(app::hold_item(&call.state, caller, prepared.hold, prepared.slot, wanted)).await?;
-        return Ok(match outcome {
-            HoldItemResult::Held(stream) => {
-                holds::response(prepared.client, revision, *stream, |frames, item| released(frames, &item))
-                    .into()
-            }
-            HoldItemResult::NotHeld(outcome) => {
-                sent_response(&name, &AppReply { revision, replayed, outcome }).widen(SentOneOrMany::One)
-            }
-        });
+        return Box::pin(send_held(&call, caller, &name, prepared, wanted)).await;
     }
-
     if let Some(wait) = wait {
         // Check the wait limit first, because the item would stay in the queue if this failed after the send.
         call.auth.count_usage(&call.state, UsageKind::Wait)?;
@@ -167,9 +156,28 @@ async fn send(
             Reply::deferred(deferred, move |done| awaited_response(&name, &done)).widen(SentOneOrMany::One)
         );
     }
-
     Ok(sent_response(&name, &app::send_one(&call.state, caller, private, wanted).await?)
         .widen(SentOneOrMany::One))
+}
+
+/// Sends an item, and opens the stream that reports its release if the queue holds it.
+async fn send_held(
+    call: &Context,
+    caller: Caller,
+    name: &str,
+    prepared: PreparedHold,
+    wanted: Send,
+) -> ApiResult<SentOneOrMany> {
+    let AppReply { revision, replayed, outcome } =
+        app::hold_item(&call.state, caller, prepared.hold, prepared.slot, wanted).await?;
+    Ok(match outcome {
+        HoldItemResult::Held(stream) => {
+            holds::response(prepared.client, revision, *stream, |frames, item| released(frames, &item)).into()
+        }
+        HoldItemResult::NotHeld(outcome) => {
+            sent_response(name, &AppReply { revision, replayed, outcome }).widen(SentOneOrMany::One)
+        }
+    })
 }
 
 async fn send_batch(

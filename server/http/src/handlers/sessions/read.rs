@@ -1,5 +1,6 @@
 //! Handlers that read, list and watch sessions.
 
+use coracle_app::auth::ReadFilter;
 use coracle_app::request::objects::{self, ObjectLister};
 use coracle_app::request::scan::SESSIONS;
 use coracle_app::request::text_filter::TextFilter;
@@ -84,19 +85,7 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
     let read_filter = call.auth.read_filter();
 
     if let Some(watch) = mode.watch {
-        let start = prefix.clone();
-        let auth = call.auth.clone();
-        let names = move |view: View<'_>, after: Option<&str>, limit| {
-            app::ids(view, &read_filter, &start, after, limit)
-        };
-        let event: watch::EventWriter = Box::new(move |out, event| {
-            let id = session::id_of(&event.key);
-            id.is_some_and(|id| id.to_string().starts_with(&prefix))
-                && auth.read_filter().allows_event(event)
-                && frame::any_event(out, event)
-        });
-        let all = ObjectLister { names, read: snapshot_renderer(&call), scanned_recipe: None };
-        let scope = watch::HttpWatchScope::objects(selection, all, event);
+        let scope = list_scope(&call, selection, prefix, read_filter);
         return watch::open(call, watch, scope).await.map(Reply::from);
     }
 
@@ -130,6 +119,28 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
     app::fill_in(&call.state, &mut page.items, page.revision).await?;
     let sessions = std::mem::take(&mut page.items).into_iter().map(body::session).collect();
     Ok(page.with_items(sessions).reply().widen(Listed::Full))
+}
+
+/// What a watch of the sessions whose IDs start with `prefix` reports to this caller.
+fn list_scope(
+    call: &Context,
+    selection: Selection,
+    prefix: String,
+    read_filter: ReadFilter,
+) -> watch::HttpWatchScope {
+    let start = prefix.clone();
+    let auth = call.auth.clone();
+    let names =
+        move |view: View<'_>, after: Option<&str>, limit| app::ids(view, &read_filter, &start, after, limit);
+    let event: watch::EventWriter = Box::new(move |out, event| {
+        let id = session::id_of(&event.key);
+        id.is_some_and(|id| id.to_string().starts_with(&prefix))
+            && auth.read_filter().allows_event(event)
+            && frame::any_event(out, event)
+    });
+
+    let all = ObjectLister { names, read: snapshot_renderer(call), scanned_recipe: None };
+    watch::HttpWatchScope::objects(selection, all, event)
 }
 
 /// Returns the function that renders a session in a watch snapshot, which is sent a few sessions at a time.

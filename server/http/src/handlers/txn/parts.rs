@@ -70,16 +70,11 @@ fn operation(app: &App, step: api::TxnStep) -> HandlerResult<Operation> {
         api::Operation::WithHeaders { operation, headers } => (*operation, headers),
         operation => (operation, BTreeMap::new()),
     };
+
     Ok(match operation {
         api::Operation::WithHeaders { .. } => return Err(bad_body("headers: must not be repeated")),
         api::Operation::AckSubscription { topic, subscription, receipt } => {
-            let subject = object_name(app, topic::NAME, &topic)?;
-            let name = names::part(app, topic::NAME, (&subject, &subscription));
-            let name = name.map_err(|detail| bad_body(format!("subscription: {detail}")))?;
-            let receipt = topics::receipts::parse_receipt(&receipt)
-                .map_err(|_| bad_body("receipt: must be a receipt from a subscription delivery"))?;
-            let name = topic::SubscriptionName { subject, name: name.into() };
-            recipes::Operation::Topic(topic::Operation::Ack(name, receipt)).encode()
+            ack_subscription(app, &topic, &subscription, &receipt)?.encode()
         }
         api::Operation::Get { key } => Operation::Get(key_of(&key)?),
         api::Operation::Put { key, value, session, keep_session } => {
@@ -116,35 +111,8 @@ fn operation(app: &App, step: api::TxnStep) -> HandlerResult<Operation> {
             check_counter_bounds([Some(delta), min, max])?;
             counter::add(&counter, delta, min, max).encode()
         }
-        api::Operation::Send { queue: name, message } => {
-            let name = object_name(app, queue::NAME, &name)?;
-            let (content_type, value) = stored_value(&message.value, app.config.max_value.0)?;
-            let message = queue::Message {
-                value,
-                content_type,
-                priority: message.priority.unwrap_or(0),
-                group: message.group.map(Into::into),
-                delay: millis(message.delay.unwrap_or_default()),
-                ttl: message.ttl.map(millis),
-                dedup_id: message.dedup_id.map(Into::into),
-                headers: queues::send::check_headers(headers)?,
-                item: None,
-            };
-            let send = queue::Send {
-                queue: name,
-                messages: vec![message],
-                attach: Attach::None,
-                generation: None,
-                replaces: None,
-            };
-            recipes::Operation::Queue(queue::Operation::Send(send)).encode()
-        }
-        api::Operation::Ack { queue: name, receipt } => {
-            let name = object_name(app, queue::NAME, &name)?;
-            let receipts = vec![queues::receipt::parse_receipt(&receipt).map_err(bad_body)?];
-            let receipts = queue::Receipts { queue: name, receipts, all: true };
-            recipes::Operation::Queue(queue::Operation::Ack(receipts)).encode()
-        }
+        api::Operation::Send { queue, message } => send(app, &queue, message, headers)?.encode(),
+        api::Operation::Ack { queue, receipt } => ack(app, &queue, &receipt)?.encode(),
         api::Operation::Publish { topic: name, value, message_key, ttl } => {
             let name = object_name(app, topic::NAME, &name)?;
             let (content_type, body) = stored_value(&value, app.config.max_value.0)?;
@@ -154,6 +122,58 @@ fn operation(app: &App, step: api::TxnStep) -> HandlerResult<Operation> {
             recipes::Operation::Topic(topic::Operation::Publish(publish)).encode()
         }
     })
+}
+
+fn send(
+    app: &App,
+    name: &str,
+    message: api::Outgoing,
+    headers: BTreeMap<String, String>,
+) -> HandlerResult<recipes::Operation> {
+    let name = object_name(app, queue::NAME, name)?;
+    let (content_type, value) = stored_value(&message.value, app.config.max_value.0)?;
+    let message = queue::Message {
+        value,
+        content_type,
+        priority: message.priority.unwrap_or(0),
+        group: message.group.map(Into::into),
+        delay: millis(message.delay.unwrap_or_default()),
+        ttl: message.ttl.map(millis),
+        dedup_id: message.dedup_id.map(Into::into),
+        headers: queues::send::check_headers(headers)?,
+        item: None,
+    };
+
+    let send = queue::Send {
+        queue: name,
+        messages: vec![message],
+        attach: Attach::None,
+        generation: None,
+        replaces: None,
+    };
+    Ok(recipes::Operation::Queue(queue::Operation::Send(send)))
+}
+
+fn ack(app: &App, name: &str, receipt: &str) -> HandlerResult<recipes::Operation> {
+    let name = object_name(app, queue::NAME, name)?;
+    let receipts = vec![queues::receipt::parse_receipt(receipt).map_err(bad_body)?];
+    let receipts = queue::Receipts { queue: name, receipts, all: true };
+    Ok(recipes::Operation::Queue(queue::Operation::Ack(receipts)))
+}
+
+fn ack_subscription(
+    app: &App,
+    topic: &str,
+    subscription: &str,
+    receipt: &str,
+) -> HandlerResult<recipes::Operation> {
+    let subject = object_name(app, topic::NAME, topic)?;
+    let name = names::part(app, topic::NAME, (&subject, subscription));
+    let name = name.map_err(|detail| bad_body(format!("subscription: {detail}")))?;
+    let receipt = topics::receipts::parse_receipt(receipt)
+        .map_err(|_| bad_body("receipt: must be a receipt from a subscription delivery"))?;
+    let name = topic::SubscriptionName { subject, name: name.into() };
+    Ok(recipes::Operation::Topic(topic::Operation::Ack(name, receipt)))
 }
 
 fn attach(session: Option<api::SessionId>, keep_session: bool) -> HandlerResult<Attach> {
