@@ -89,20 +89,15 @@ impl ReferencePage {
             list(&operation["parameters"]).iter().map(|param| self.resolved(param)).collect();
         let _ = write!(out, "<pre><code>{}</code></pre>", escaped(&curl(method, path, operation, &params)));
         parameters(&params, out);
+        request_body(&operation["requestBody"], out);
+        self.responses(&operation["responses"], out);
+    }
 
-        // Any further content type is there for code generators.
-        if let Some((kind, content)) = object(&operation["requestBody"]["content"]).next() {
-            let must = if operation["requestBody"]["required"] == true { ", required" } else { "" };
-            let _ = write!(out, "<h4>Body</h4><p><code>{}</code>{must} ", escaped(kind));
-            if content["schema"].as_object().is_some_and(|schema| !schema.is_empty()) {
-                let _ = write!(out, "{}", type_summary(&content["schema"]));
-            }
-            let _ = write!(out, " {}</p>", prose(text(&operation["requestBody"]["description"])));
-        }
-
+    /// Writes the table of successful responses, followed by the error codes.
+    fn responses(&self, responses: &Value, out: &mut String) {
         out.push_str("<h4>Responses</h4><table>");
         let mut problems = String::new();
-        for (status, response) in object(&operation["responses"]) {
+        for (status, response) in object(responses) {
             let response = self.resolved(response);
             for (kind, content) in object(&response["content"]) {
                 if kind == "application/problem+json" {
@@ -115,6 +110,7 @@ impl ReferencePage {
                     }
                     continue;
                 }
+
                 let what = type_summary(&content["schema"]);
                 let when = text(&content["x-with"]);
                 let when = if when.is_empty() {
@@ -207,6 +203,18 @@ fn parameters(params: &[&Value], out: &mut String) {
         }
     }
     out.push_str("</table>");
+}
+
+fn request_body(body: &Value, out: &mut String) {
+    // Any further content type is there for code generators.
+    if let Some((kind, content)) = object(&body["content"]).next() {
+        let must = if body["required"] == true { ", required" } else { "" };
+        let _ = write!(out, "<h4>Body</h4><p><code>{}</code>{must} ", escaped(kind));
+        if content["schema"].as_object().is_some_and(|schema| !schema.is_empty()) {
+            let _ = write!(out, "{}", type_summary(&content["schema"]));
+        }
+        let _ = write!(out, " {}</p>", prose(text(&body["description"])));
+    }
 }
 
 /// Summarizes a schema's type in a few words, with links to named types.
