@@ -1,8 +1,9 @@
 //! The lifecycle of a server: startup, serving, draining and shutdown.
 
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_api::{ByteSize, Span};
@@ -11,7 +12,7 @@ use coracle_app::cluster::summary::samples;
 use coracle_app::resources::schedule;
 use coracle_dns::DnsListener;
 use coracle_host::addresses::AdvertisedAddresses;
-use coracle_host::audit;
+use coracle_host::audit::AuditFile;
 use coracle_host::config::Config;
 use coracle_host::{file_limit, logging, memory};
 use coracle_http::{AllowedHosts, Assets, ClientListener, DelegatedRequest, HttpState, ProbeListener};
@@ -20,12 +21,13 @@ use coracle_raft::transport::tls::Acceptor;
 use coracle_raft::types::Member;
 use coracle_recipes::Recipes;
 use coracle_store::Millis;
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::auth;
 use crate::bootstrap::data_dir::{DataDirState, initial_members, reject_etcd_data, warn_of_bootstrap};
-use crate::bootstrap::removed;
+use crate::bootstrap::{file_modes, removed};
 use crate::error::RunError;
 use crate::jwt::JwtIssuer;
 use crate::ports;
@@ -91,37 +93,55 @@ pub(crate) async fn run_with(
         never = systemd.running(&node) => match never {},
         reason = node.stopped() => {
             systemd.ended(&reason);
-            tracing::error!(%reason, "the node stopped by itself");
-            let rejoins = server.http_state.config.auto_replace;
-            let data = server.http_state.config.data.clone();
-            server.drain_after_stop().await;
-            let is_removed = node.rejection() == Some(RejectionKind::Removed);
-            let is_replaced = rejoins && node.rejection() == Some(RejectionKind::Outdated);
-            if !is_removed && !is_replaced {
-                return Err(RunError::Stopped(reason));
-            }
-            if rejoins {
-                node.confirm_replaceable().await.map_err(|reason| RunError::Stopped(reason.into()))?;
-                removed::mark(&data).map_err(RunError::Rejoin)?;
-                if is_replaced {
-                    return Err(RunError::Stopped(REPLACES_ITSELF.into()));
-                }
-                if !node.has_had_leader() {
-                    return Err(RunError::Stopped(REJOINS.into()));
-                }
-                drop(timeout_at(Instant::now() + NODE_CLOSE_RESERVE, node.shutdown()).await);
-                // Kubernetes and Compose restart a node whatever its exit code, which would undo the removal.
-                tracing::warn!("{REJOINS}; it is idle until it is stopped");
+            let stop_requested = async {
                 tokio::select! { () = shutdown => {}, () = signals.stop(|| {}) => {} }
-            }
-            // Removal was intentional, so exit successfully: a supervisor must not restart this node.
-            return Ok(());
+            };
+            return finish_after_node_stopped(server, reason, stop_requested).await;
         }
     }
 
     drop(node);
     systemd.stopping();
     server.stop_or_abort(signals.second_interrupt()).await;
+    Ok(())
+}
+
+/// Drains a server whose node has stopped by itself, and decides how the process exits. With `--auto-replace`, it marks
+/// a removed or outdated member to join as a new one. A removed one may then idle until `stop_requested` resolves.
+async fn finish_after_node_stopped(
+    server: Server,
+    reason: Arc<str>,
+    stop_requested: impl Future<Output = ()>,
+) -> Result<(), RunError> {
+    tracing::error!(%reason, "the node stopped by itself");
+    let node = server.node.clone();
+    let rejoins = server.http_state.config.auto_replace;
+    let data = server.http_state.config.data.clone();
+    server.drain_after_stop().await;
+
+    let is_removed = node.rejection() == Some(RejectionKind::Removed);
+    let is_replaced = rejoins && node.rejection() == Some(RejectionKind::Outdated);
+    if !is_removed && !is_replaced {
+        return Err(RunError::Stopped(reason));
+    }
+
+    if rejoins {
+        node.confirm_replaceable().await.map_err(|reason| RunError::Stopped(reason.into()))?;
+        removed::mark(&data).map_err(RunError::Rejoin)?;
+        if is_replaced {
+            return Err(RunError::Stopped(REPLACES_ITSELF.into()));
+        }
+        if !node.has_had_leader() {
+            return Err(RunError::Stopped(REJOINS.into()));
+        }
+
+        drop(timeout_at(Instant::now() + NODE_CLOSE_RESERVE, node.shutdown()).await);
+        // Kubernetes and Compose restart a node whatever its exit code, which would undo the removal.
+        tracing::warn!("{REJOINS}; it is idle until it is stopped");
+        stop_requested.await;
+    }
+
+    // Removal was intentional, so exit successfully: a supervisor must not restart this node.
     Ok(())
 }
 
@@ -159,87 +179,38 @@ impl Server {
     /// See [`RunError`]; nothing is left running.
     pub async fn start(mut config: Config) -> Result<Self, RunError> {
         config.check()?;
-        reject_etcd_data(&config.data)?;
-        if config.auto_replace {
-            removed::move_files_aside(&config.data).map_err(RunError::Rejoin)?;
-        }
+        let data_dir = prepare_data_dir(&mut config).await?;
 
-        let data_dir = DataDirState::inspect(&config);
-        auth::resolve_peer_secret(&data_dir, &mut config).map_err(RunError::AuthBootstrap)?;
-        auth::peer_port::check(&data_dir, &config).await.map_err(RunError::PeerAuth)?;
-
-        let clients = CredentialFiles::read(PortKind::Clients, &config)?;
-        let peers = CredentialFiles::read(PortKind::Peers, &config)?;
-        let acceptor = Acceptor::new(clients.keyring.clone());
+        let client_credentials = CredentialFiles::read(PortKind::Clients, &config)?;
+        let peer_credentials = CredentialFiles::read(PortKind::Peers, &config)?;
+        let acceptor = Acceptor::new(client_credentials.keyring.clone());
         let probes = ports::probes(&config, &acceptor).await?;
         let mut dns = ports::dns(&config).await?;
+
         let collector = OtlpCollector::from_config(&config)?;
         let issuer = JwtIssuer::from_config(&config).await.map_err(RunError::JwtKeys)?;
-        let audit = config.audit_log.clone();
-        let audit = audit
-            .map(|path| audit::AuditFile::open(&path).map_err(|reason| RunError::Audit { path, reason }))
-            .transpose()?;
+        let audit_file = open_audit_file(&config)?;
 
-        let own = data_dir.resolve_identity(&mut config).await;
+        let own_ip = data_dir.resolve_identity(&mut config).await;
         let mut listeners = ports::clients(&mut config, &acceptor).await?;
         let _peer_port = ports::choose_peer_port(&mut config)?;
         let address = config.listen;
-        let advertised_addresses = AdvertisedAddresses::new(&config, Some(own));
-        let peer = advertised_addresses.peer.unwrap_or_default();
-        let client = advertised_addresses.client.unwrap_or_default();
-        let member = Member::new(config.name.clone(), data_dir.peer_address(&config, peer), client.clone());
-        let mut options = Options { keyring: peers.keyring.clone(), ..options(&config, member) };
 
-        let is_new = matches!(data_dir, DataDirState::New);
-        if is_new && config.waits_on_peer_port() {
-            // The wait may be long. A client whose connection is refused tries the next node at once.
-            listeners.clear();
-        }
-        data_dir.bootstrap_or_join(&config, &mut options).await?;
-        config.name.clone_from(&options.member.name);
-        if listeners.is_empty() {
-            listeners = ports::clients(&mut config, &acceptor).await?;
-        }
-
-        let is_bootstrapping = is_new && matches!(options.start, StartMode::Bootstrap { .. });
-        auth::write_bootstrap_request(&data_dir, &config, is_bootstrapping)
-            .map_err(RunError::AuthBootstrap)?;
-        let node = Node::start(options, || Box::new(Recipes)).await?;
-        if let Some(warning) = crate::bootstrap::file_modes::restrict_to_owner(&config.data) {
-            tracing::warn!("{warning}");
-        }
-        if is_bootstrapping {
-            warn_of_bootstrap(&config.data);
-        }
+        let member = advertised_member(&data_dir, &config, own_ip);
+        let client_url = member.client.clone();
+        let mut options = Options { keyring: peer_credentials.keyring.clone(), ..options(&config, member) };
+        enter_cluster(&data_dir, &mut config, &mut options, &mut listeners, &acceptor).await?;
+        let node = start_node(&data_dir, &config, options).await?;
 
         check_quota(&config, &node);
-        let hosts = allowed_hosts(&config, &node, &client);
-        tracing::info!(
-            name = config.name, id = node.id(), listen = %address, peers = %config.peer_listen,
-            data = %config.data.display(), tls = acceptor.is_tls(), connections = config.max_connections,
-            heartbeat_interval = ?node.timing().heartbeat_interval,
-            election_timeout = ?node.timing().election_timeout, "serving"
-        );
-        tracing::info!("the web console is at {}/", client.trim_end_matches('/'));
-        log_how_to_add_members(&config, &node, &client);
-
-        config.max_unsent.get_or_insert_with(|| memory::default_max_unsent(memory::available()));
-        let http_state = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd, ASSETS);
-        if let Some(file) = audit {
-            http_state.auth.audit.write_to(file);
-        }
+        let hosts = allowed_hosts(&config, &node, &client_url);
+        log_serving(&config, &node, &acceptor, &client_url);
+        let http_state = build_http_state(config, &node, hosts, audit_file);
 
         let mut tasks = JoinSet::new();
-        let reload = CredentialReloader::start(&http_state, [clients, peers], &mut tasks);
-        auth::start(&http_state.app, &node, &mut tasks);
-        issuer.inspect(|issuer| issuer.start(&http_state.app, &mut tasks));
-        let sampled = http_state.clone();
-        tasks.spawn(samples::record_periodically(http_state.app.clone(), move || {
-            sampled.metrics.response_totals()
-        }));
-        tasks.spawn(schedule::fire_due_schedules(http_state.app.clone()));
-        tokio::spawn(http_state.app.clone().discover_own_address());
-        crate::backup::start(&http_state.app);
+        let credentials = [client_credentials, peer_credentials];
+        let reload = CredentialReloader::start(&http_state, credentials, &mut tasks);
+        start_background_tasks(&http_state, &node, issuer.as_ref(), &mut tasks);
 
         let listening = coracle_http::listen(listeners, http_state.clone());
         for probes in &probes {
@@ -249,6 +220,7 @@ impl Server {
             dns.attach(&http_state.app);
         }
         let export = collector.map(|collector| collector.export(&http_state));
+
         Ok(Self { node, http_state, address, listening, export, reload, tasks, _probes: probes, dns })
     }
 
@@ -341,6 +313,109 @@ impl Server {
     }
 }
 
+/// Finds out what the data directory holds, after moving a removed member's files aside, and settles how peers
+/// authenticate.
+async fn prepare_data_dir(config: &mut Config) -> Result<DataDirState, RunError> {
+    reject_etcd_data(&config.data)?;
+    if config.auto_replace {
+        removed::move_files_aside(&config.data).map_err(RunError::Rejoin)?;
+    }
+
+    let data_dir = DataDirState::inspect(config);
+    auth::resolve_peer_secret(&data_dir, config).map_err(RunError::AuthBootstrap)?;
+    auth::peer_port::check(&data_dir, config).await.map_err(RunError::PeerAuth)?;
+    Ok(data_dir)
+}
+
+/// Opens the file of `--audit-log`.
+fn open_audit_file(config: &Config) -> Result<Option<AuditFile>, RunError> {
+    let Some(path) = config.audit_log.clone() else { return Ok(None) };
+    AuditFile::open(&path).map(Some).map_err(|reason| RunError::Audit { path, reason })
+}
+
+/// This node's name, and the addresses at which peers and clients reach it.
+fn advertised_member(data_dir: &DataDirState, config: &Config, own_ip: IpAddr) -> Member {
+    let advertised = AdvertisedAddresses::new(config, Some(own_ip));
+    let peer = data_dir.peer_address(config, advertised.peer.unwrap_or_default());
+    Member::new(config.name.clone(), peer, advertised.client.unwrap_or_default())
+}
+
+/// Joins a cluster or prepares to bootstrap one, and adopts the name under which this node is a member. The client
+/// ports are closed while a new node waits for its peers.
+async fn enter_cluster(
+    data_dir: &DataDirState,
+    config: &mut Config,
+    options: &mut Options,
+    listeners: &mut Vec<(TcpListener, Acceptor)>,
+    acceptor: &Acceptor,
+) -> Result<(), RunError> {
+    if matches!(data_dir, DataDirState::New) && config.waits_on_peer_port() {
+        // The wait may be long. A client whose connection is refused tries the next node at once.
+        listeners.clear();
+    }
+
+    data_dir.bootstrap_or_join(config, options).await?;
+    config.name.clone_from(&options.member.name);
+
+    if listeners.is_empty() {
+        *listeners = ports::clients(config, acceptor).await?;
+    }
+    Ok(())
+}
+
+/// Starts the Raft node. If it bootstraps a cluster, the request for the first admin token is written beforehand.
+async fn start_node(data_dir: &DataDirState, config: &Config, options: Options) -> Result<Node, RunError> {
+    let is_bootstrapping =
+        matches!(data_dir, DataDirState::New) && matches!(options.start, StartMode::Bootstrap { .. });
+    auth::write_bootstrap_request(data_dir, config, is_bootstrapping).map_err(RunError::AuthBootstrap)?;
+
+    let node = Node::start(options, || Box::new(Recipes)).await?;
+
+    if let Some(warning) = file_modes::restrict_to_owner(&config.data) {
+        tracing::warn!("{warning}");
+    }
+    if is_bootstrapping {
+        warn_of_bootstrap(&config.data);
+    }
+    Ok(node)
+}
+
+/// Builds the application on top of the node, and the state that all request handlers share.
+fn build_http_state(
+    mut config: Config,
+    node: &Node,
+    hosts: AllowedHosts,
+    audit_file: Option<AuditFile>,
+) -> HttpState {
+    config.max_unsent.get_or_insert_with(|| memory::default_max_unsent(memory::available()));
+    let http_state = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd, ASSETS);
+    if let Some(file) = audit_file {
+        http_state.auth.audit.write_to(file);
+    }
+    http_state
+}
+
+/// Starts the work that runs beside requests: authentication, activity samples, schedules, address discovery and
+/// backups.
+fn start_background_tasks(
+    http_state: &HttpState,
+    node: &Node,
+    issuer: Option<&Arc<JwtIssuer>>,
+    tasks: &mut JoinSet<()>,
+) {
+    let app = &http_state.app;
+    auth::start(app, node, tasks);
+    if let Some(issuer) = issuer {
+        issuer.start(app, tasks);
+    }
+
+    let sampled = http_state.clone();
+    tasks.spawn(samples::record_periodically(app.clone(), move || sampled.metrics.response_totals()));
+    tasks.spawn(schedule::fire_due_schedules(app.clone()));
+    tokio::spawn(app.clone().discover_own_address());
+    crate::backup::start(app);
+}
+
 /// Transfers leadership to another voter, if this node is the leader and a voter can take over.
 async fn hand_over(node: &Node, within: Duration) {
     if let Err(error) = node.hand_over_leadership(Instant::now() + within).await {
@@ -416,6 +491,18 @@ fn check_quota(config: &Config, node: &Node) {
             "the quota may need more memory than this node has: add memory, or lower the quota with `coracle cluster set --quota` or with --quota on all nodes"
         );
     }
+}
+
+/// Logs where the node serves, and what an operator can do next.
+fn log_serving(config: &Config, node: &Node, acceptor: &Acceptor, client_url: &str) {
+    tracing::info!(
+        name = config.name, id = node.id(), listen = %config.listen, peers = %config.peer_listen,
+        data = %config.data.display(), tls = acceptor.is_tls(), connections = config.max_connections,
+        heartbeat_interval = ?node.timing().heartbeat_interval,
+        election_timeout = ?node.timing().election_timeout, "serving"
+    );
+    tracing::info!("the web console is at {}/", client_url.trim_end_matches('/'));
+    log_how_to_add_members(config, node, client_url);
 }
 
 /// Logs how to add members, if this is a single-node cluster that was started without `--join` or `--initial-cluster`.
