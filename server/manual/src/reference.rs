@@ -29,6 +29,7 @@ impl ReferencePage {
         let mut index = String::from("<h2>API reference</h2>");
         let mut nav = String::new();
         let mut main = String::new();
+
         let info = &self.document["info"];
         let _ = write!(main, "<h1>{}</h1>", escaped(text(&info["title"])));
         main.push_str(&paragraphs(&info["description"]));
@@ -36,6 +37,7 @@ impl ReferencePage {
             "<p>This page is generated from <a href=\"/openapi.json\">/openapi.json</a>. In the examples, \
             <code>$C</code> is the address of a node, such as <code>http://127.0.0.1:7070</code>.</p>",
         );
+
         for tag in self.document["tags"].as_array().into_iter().flatten() {
             let name = text(&tag["name"]);
             let _ = write!(nav, "<b>{}</b>", escaped(name));
@@ -59,6 +61,7 @@ impl ReferencePage {
             }
             index.push_str("</ul>");
         }
+
         nav.push_str("<b>Types</b>");
         main.push_str("<h2>Types</h2>");
         for (name, schema) in self.document["components"]["schemas"].as_object().into_iter().flatten() {
@@ -81,22 +84,20 @@ impl ReferencePage {
             prose(text(&operation["summary"])),
             prose(text(&operation["description"])),
         );
+
         let params: Vec<&Value> =
             list(&operation["parameters"]).iter().map(|param| self.resolved(param)).collect();
         let _ = write!(out, "<pre><code>{}</code></pre>", escaped(&curl(method, path, operation, &params)));
         parameters(&params, out);
-        // Any further content type is there for code generators.
-        if let Some((kind, content)) = object(&operation["requestBody"]["content"]).next() {
-            let must = if operation["requestBody"]["required"] == true { ", required" } else { "" };
-            let _ = write!(out, "<h4>Body</h4><p><code>{}</code>{must} ", escaped(kind));
-            if content["schema"].as_object().is_some_and(|schema| !schema.is_empty()) {
-                let _ = write!(out, "{}", type_summary(&content["schema"]));
-            }
-            let _ = write!(out, " {}</p>", prose(text(&operation["requestBody"]["description"])));
-        }
+        request_body(&operation["requestBody"], out);
+        self.responses(&operation["responses"], out);
+    }
+
+    /// Writes the table of successful responses, followed by the error codes.
+    fn responses(&self, responses: &Value, out: &mut String) {
         out.push_str("<h4>Responses</h4><table>");
         let mut problems = String::new();
-        for (status, response) in object(&operation["responses"]) {
+        for (status, response) in object(responses) {
             let response = self.resolved(response);
             for (kind, content) in object(&response["content"]) {
                 if kind == "application/problem+json" {
@@ -109,6 +110,7 @@ impl ReferencePage {
                     }
                     continue;
                 }
+
                 let what = type_summary(&content["schema"]);
                 let when = text(&content["x-with"]);
                 let when = if when.is_empty() {
@@ -147,6 +149,7 @@ fn curl(method: &str, path: &str, operation: &Value, params: &[&Value]) -> Strin
     }
     query.extend(operation["x-needs"].as_str().map(str::to_owned));
     let query = if query.is_empty() { String::new() } else { format!("?{}", query.join("&")) };
+
     let method = match method {
         "get" => String::new(),
         "head" => " -I".to_owned(),
@@ -175,6 +178,7 @@ fn parameters(params: &[&Value], out: &mut String) {
     if params.is_empty() {
         return;
     }
+
     out.push_str("<h4>Parameters</h4><table>");
     // A header is shown in the row of its equivalent query parameter.
     let twin = |name: &str| {
@@ -189,6 +193,7 @@ fn parameters(params: &[&Value], out: &mut String) {
         let _ = write!(out, "<tr><td><code>{}</code>{place}{must}", escaped(name));
         let _ =
             write!(out, "<td>{}<td>{}", type_summary(&param["schema"]), prose(text(&param["description"])));
+
         if let Some(with) = param["x-with"].as_str() {
             let _ = write!(out, " <small>With <code>{}</code>.</small>", escaped(with));
         }
@@ -200,6 +205,18 @@ fn parameters(params: &[&Value], out: &mut String) {
     out.push_str("</table>");
 }
 
+fn request_body(body: &Value, out: &mut String) {
+    // Any further content type is there for code generators.
+    if let Some((kind, content)) = object(&body["content"]).next() {
+        let must = if body["required"] == true { ", required" } else { "" };
+        let _ = write!(out, "<h4>Body</h4><p><code>{}</code>{must} ", escaped(kind));
+        if content["schema"].as_object().is_some_and(|schema| !schema.is_empty()) {
+            let _ = write!(out, "{}", type_summary(&content["schema"]));
+        }
+        let _ = write!(out, " {}</p>", prose(text(&body["description"])));
+    }
+}
+
 /// Summarizes a schema's type in a few words, with links to named types.
 fn type_summary(schema: &Value) -> String {
     if let Some(name) = schema["$ref"].as_str().and_then(|to| to.rsplit('/').next()) {
@@ -208,6 +225,7 @@ fn type_summary(schema: &Value) -> String {
     if let Some(value) = schema.get("const") {
         return format!("<code>{}</code>", escaped(value.as_str().unwrap_or(&value.to_string())));
     }
+
     let all = |schemas: &Value, between: &str| {
         list(schemas).iter().map(type_summary).collect::<Vec<_>>().join(between)
     };
@@ -220,6 +238,7 @@ fn type_summary(schema: &Value) -> String {
         let words = words.iter().map(|word| format!("<code>{}</code>", escaped(text(word))));
         return words.collect::<Vec<_>>().join(" ");
     }
+
     match &schema["type"] {
         Value::Array(kinds) => kinds.iter().map(text).collect::<Vec<_>>().join(" or "),
         Value::String(kind) if kind == "array" => format!("list of {}", type_summary(&schema["items"])),

@@ -140,23 +140,23 @@ impl<S: WatchSource> WatchStream<S> {
     pub async fn next(&mut self, mut quiet: Instant) -> Option<WatchFrame<S::Items, S::Changes>> {
         // Otherwise a fast client would occupy this thread for as long as there is data.
         tokio::task::yield_now().await;
+
         if let WatchStage::New(revision) = self.stage {
-            self.stage = WatchStage::Live;
-            return Some(WatchFrame::Synced { revision, after: self.source.resume_position() });
+            return Some(self.synced(revision));
         }
+
         while self.stage != WatchStage::Ended {
             let read_up_to = match self.source.read_next(&self.app, self.stage == WatchStage::Live).await {
                 SourceStep::Frame(frame) => return Some(frame),
                 SourceStep::Scanned(revision) if Instant::now() >= quiet && !self.app.is_lagging() => {
-                    return Some(WatchFrame::Progress { revision, after: self.source.resume_position() });
+                    return Some(self.progress(revision));
                 }
                 SourceStep::More | SourceStep::Scanned(_) => {
                     tokio::task::yield_now().await;
                     continue;
                 }
                 SourceStep::End(revision) if self.stage == WatchStage::CatchingUp => {
-                    self.stage = WatchStage::Live;
-                    return Some(WatchFrame::Synced { revision, after: self.source.resume_position() });
+                    return Some(self.synced(revision));
                 }
                 SourceStep::End(revision) => revision,
                 SourceStep::Lost(after) => {
@@ -165,6 +165,7 @@ impl<S: WatchSource> WatchStream<S> {
                 }
                 SourceStep::Missing => return Some(self.bye(EvictionReason::HistoryMissing)),
             };
+
             self.tolerates_partition &= self.app.is_cut_off();
             match self.app.wait_for_wakeup(self.watch.changed(), Some(quiet)).await {
                 WakeReason::Changed(first) => self.skip_before(first, read_up_to),
@@ -176,10 +177,7 @@ impl<S: WatchSource> WatchStream<S> {
                     match Box::pin(first_change(&self.app.node, &mut self.watch, self.app.deadline())).await {
                         Ok((None, revision)) => {
                             self.source.skip_to(revision);
-                            return Some(WatchFrame::Progress {
-                                revision,
-                                after: self.source.resume_position(),
-                            });
+                            return Some(self.progress(revision));
                         }
                         Ok((Some(first), _)) => self.skip_before(first, read_up_to),
                         Err(_) => {}
@@ -197,6 +195,16 @@ impl<S: WatchSource> WatchStream<S> {
         if S::SCANS_HISTORY && self.watch.imprecise_up_to() <= read_up_to {
             self.source.skip_to(Revision(first.0.saturating_sub(1)));
         }
+    }
+
+    /// Makes the stream live, and returns the frame that reports this.
+    fn synced(&mut self, revision: Revision) -> WatchFrame<S::Items, S::Changes> {
+        self.stage = WatchStage::Live;
+        WatchFrame::Synced { revision, after: self.source.resume_position() }
+    }
+
+    fn progress(&self, revision: Revision) -> WatchFrame<S::Items, S::Changes> {
+        WatchFrame::Progress { revision, after: self.source.resume_position() }
     }
 
     fn bye(&mut self, why: EvictionReason) -> WatchFrame<S::Items, S::Changes> {

@@ -1,5 +1,6 @@
 //! Handlers that read, list and watch sessions.
 
+use coracle_app::auth::ReadFilter;
 use coracle_app::request::objects::{self, ObjectLister};
 use coracle_app::request::scan::SESSIONS;
 use coracle_app::request::text_filter::TextFilter;
@@ -44,6 +45,7 @@ async fn show(
         let scope = watch::HttpWatchScope::objects(selection, family, event);
         return watch::open(call, watch, scope).await.map(Reply::from);
     }
+
     if let Some(unchanged) = call.prepare_read(selection, mode.read).await? {
         return Ok(unchanged.into());
     }
@@ -81,22 +83,12 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
     let prefix = prefix.to_ascii_lowercase();
     let selection = Selection::Prefix(vec![ResourceType::SESSION.0]);
     let read_filter = call.auth.read_filter();
+
     if let Some(watch) = mode.watch {
-        let start = prefix.clone();
-        let auth = call.auth.clone();
-        let names = move |view: View<'_>, after: Option<&str>, limit| {
-            app::ids(view, &read_filter, &start, after, limit)
-        };
-        let event: watch::EventWriter = Box::new(move |out, event| {
-            let id = session::id_of(&event.key);
-            id.is_some_and(|id| id.to_string().starts_with(&prefix))
-                && auth.read_filter().allows_event(event)
-                && frame::any_event(out, event)
-        });
-        let all = ObjectLister { names, read: snapshot_renderer(&call), scanned_recipe: None };
-        let scope = watch::HttpWatchScope::objects(selection, all, event);
+        let scope = list_scope(&call, selection, prefix, read_filter);
         return watch::open(call, watch, scope).await.map(Reply::from);
     }
+
     // Being woken by a long poll would reveal activity in other principals' sessions.
     if mode.read.poll.is_some() {
         call.require(|| Verb::Read.on(NameSet::all(ResourceType::SESSION))).await?;
@@ -109,6 +101,7 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
     if let Some(count) = filter.count(&call, &pagination).await? {
         return Ok(count.reply().widen(Listed::Full));
     }
+
     let names =
         |view: View<'_>, after: Option<&str>, limit| app::ids(view, &read_filter, &prefix, after, limit);
     if is_brief {
@@ -120,11 +113,34 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
         let items = snapshots.into_iter().zip(counts).map(brief).collect();
         return Ok(page.with_items(items).reply().widen(Listed::Brief));
     }
+
     let all = ObjectLister { names, read: SessionSnapshot::by_id, scanned_recipe: None };
     let mut page = filter.page(&call, pagination, all, body::size).await?;
     app::fill_in(&call.state, &mut page.items, page.revision).await?;
     let sessions = std::mem::take(&mut page.items).into_iter().map(body::session).collect();
     Ok(page.with_items(sessions).reply().widen(Listed::Full))
+}
+
+/// What a watch of the sessions whose IDs start with `prefix` reports to this caller.
+fn list_scope(
+    call: &Context,
+    selection: Selection,
+    prefix: String,
+    read_filter: ReadFilter,
+) -> watch::HttpWatchScope {
+    let start = prefix.clone();
+    let auth = call.auth.clone();
+    let names =
+        move |view: View<'_>, after: Option<&str>, limit| app::ids(view, &read_filter, &start, after, limit);
+    let event: watch::EventWriter = Box::new(move |out, event| {
+        let id = session::id_of(&event.key);
+        id.is_some_and(|id| id.to_string().starts_with(&prefix))
+            && auth.read_filter().allows_event(event)
+            && frame::any_event(out, event)
+    });
+
+    let all = ObjectLister { names, read: snapshot_renderer(call), scanned_recipe: None };
+    watch::HttpWatchScope::objects(selection, all, event)
 }
 
 /// Returns the function that renders a session in a watch snapshot, which is sent a few sessions at a time.
