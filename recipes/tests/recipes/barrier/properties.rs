@@ -383,7 +383,9 @@ proptest! {
             let (predicted, place) = take(&mut driver, &step);
             prop_assert_eq!(&predicted, &model.step(&step, driver.now.0), "{:?}", step);
             assert_room(&driver, &model);
-            if let (Some(place), Kind::Cyclic) = (place, config.kind) {
+            if let Some(place) = place
+                && config.kind == Kind::Cyclic
+            {
                 positions.insert((place.id.to_string(), place.generation.unwrap()), place);
             }
             assert_told(&driver, &model, &positions);
