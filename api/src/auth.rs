@@ -61,6 +61,7 @@ impl Secret {
         const BYTES: usize = 16 * 1024;
         let mut bytes = Vec::new();
         file.take(BYTES as u64 + 1).read_to_end(&mut bytes)?;
+
         let text = str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
         let wrong = match text.map(|it| it.trim_start_matches('\u{feff}').trim_matches(['\r', '\n'])) {
             _ if bytes.len() > BYTES => "it is longer than 16 KiB",

@@ -188,6 +188,7 @@ impl From<EventInfo> for EventWire {
             expires_at,
             ..
         } = event;
+
         Self {
             family,
             op,

@@ -141,6 +141,7 @@ impl<I: Serialize + Clone> Serialize for WatchFrame<I> {
             reason: None,
             problem: None,
         };
+
         match self.clone() {
             Self::Snapshot { revision, items, more } => {
                 wire.revision = Some(revision);
@@ -166,6 +167,7 @@ impl<I: Serialize + Clone> Serialize for WatchFrame<I> {
             Self::Error { problem } => wire.problem = Some(problem),
             Self::Other { .. } => {}
         }
+
         wire.serialize(serializer)
     }
 }

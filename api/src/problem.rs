@@ -153,6 +153,7 @@ impl Problem {
         if code == Code::Unrecognised {
             (problem.retry, problem.effect) = implied_by_status(problem.status);
         }
+
         let mut text = |name: &str| match fields.remove(name) {
             Some(Value::String(text)) => Some(text),
             _ => None,
@@ -160,11 +161,13 @@ impl Problem {
         problem.title = text("title").unwrap_or(problem.title);
         problem.detail = text("detail").unwrap_or_default();
         problem.instance = text("instance");
+
         problem.revision = fields.get("revision").and_then(Value::as_u64);
         problem.retry =
             fields.remove("retry").and_then(|v| serde_json::from_value(v).ok()).unwrap_or(problem.retry);
         problem.effect =
             fields.remove("effect").and_then(|v| serde_json::from_value(v).ok()).unwrap_or(problem.effect);
+
         // Keep an unknown code among the extra fields, where `code_name` finds it.
         fields.retain(|name, _| {
             !STANDARD_FIELDS.contains(&name.as_str()) || (name == "code" && code == Code::Unrecognised)
@@ -211,6 +214,7 @@ impl Serialize for Problem {
         map.serialize_entry("retry", &self.retry)?;
         map.serialize_entry("effect", &self.effect)?;
         map.serialize_entry("detail", &self.detail)?;
+
         if let Some(instance) = &self.instance {
             map.serialize_entry("instance", instance)?;
         }
@@ -220,6 +224,7 @@ impl Serialize for Problem {
         for (name, value) in self.extra.iter().filter(|(name, _)| !STANDARD_FIELDS.contains(&name.as_str())) {
             map.serialize_entry(name, value)?;
         }
+
         map.end()
     }
 }

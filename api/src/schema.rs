@@ -132,16 +132,19 @@ impl<I: JsonSchema> JsonSchema for WatchFrame<I> {
                     schema.as_object_mut().expect("a frame is an object")["properties"][name] =
                         member.clone().to_value();
                 }
+
                 let required = std::iter::once("type").chain(fields.iter().map(|(name, _)| *name));
                 schema.insert("required".to_owned(), required.collect::<Vec<_>>().into());
                 schema
             };
+
         let flag = json_schema!({ "type": "boolean" });
         let at = [("revision", revision())];
         let items = ("items", generator.subschema_for::<Vec<I>>());
         let events = ("events", generator.subschema_for::<Vec<EventInfo>>());
         let time = ("time", generator.subschema_for::<Instant>());
         let reason = ("reason", generator.subschema_for::<ByeReason>());
+
         let degraded =
             "Only in a watch of a service: true if fewer instances are healthy than `protect` requires.";
         let degraded = ("degraded", described(flag.clone(), degraded));
@@ -155,6 +158,7 @@ impl<I: JsonSchema> JsonSchema for WatchFrame<I> {
             );
             of_snapshot.extend([degraded.clone(), ("config", config), ("strategy", strategy)]);
         }
+
         let frames = [
             frame(
                 "snapshot",
@@ -190,6 +194,7 @@ impl<I: JsonSchema> JsonSchema for WatchFrame<I> {
                 &[],
             ),
         ];
+
         json_schema!({ "description": "One frame of a watch, sent as one line of JSON.", "oneOf": frames })
     }
 }

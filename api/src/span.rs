@@ -103,6 +103,7 @@ impl FromStr for Span {
     fn from_str(text: &str) -> Result<Self, InvalidSpan> {
         let too_long = || InvalidSpan::TooLong(text.to_owned());
         let malformed = || InvalidSpan::Malformed(text.to_owned());
+
         let mut rest = text.trim();
         let mut ms = 0u64;
         let mut before = None;
@@ -110,6 +111,7 @@ impl FromStr for Span {
             let (amount, after) = Decimal::split(rest).ok_or_else(malformed)?;
             let (name, after) = after.split_at(after.bytes().take_while(u8::is_ascii_alphabetic).count());
             rest = after.trim_start();
+
             let is_alone = before.is_none() && rest.is_empty();
             let unit = match name {
                 "" if is_alone => 1000,
@@ -120,12 +122,14 @@ impl FromStr for Span {
             if before.replace(unit).is_some_and(|before| before <= unit) {
                 return Err(InvalidSpan::Order(text.to_owned()));
             }
+
             let part = amount.scale(unit).ok_or_else(too_long)?;
             if !part.is_exact {
                 return Err(InvalidSpan::TooFine(text.to_owned()));
             }
             ms = ms.checked_add(part.rounded_down).ok_or_else(too_long)?;
         }
+
         Self::from_millis(ms).ok_or_else(too_long)
     }
 }
@@ -140,6 +144,7 @@ impl fmt::Display for Span {
         let rest = self.ms % 3_600_000;
         let minutes = rest / 60_000;
         let ms = rest % 60_000;
+
         // Every lock grant formats a `valid_for`, so this avoids nested formatting calls.
         let mut text = String::with_capacity(24);
         if hours > 0 {
@@ -150,6 +155,7 @@ impl fmt::Display for Span {
             push_number(&mut text, minutes);
             text.push('m');
         }
+
         if text.is_empty() && ms > 0 && ms < 1000 {
             push_number(&mut text, ms);
             text.push_str("ms");
@@ -164,6 +170,7 @@ impl fmt::Display for Span {
             }
             text.push('s');
         }
+
         f.pad(&text)
     }
 }

@@ -381,6 +381,7 @@ impl From<Message> for MessageWire {
             message;
         let Message { expires, until, since, session, reason, dead, .. } = message;
         let Message { name, role, generation, ordinal, size, items, .. } = message;
+
         Self {
             id,
             receipt,

@@ -117,6 +117,7 @@ impl From<Compare> for CompareWire {
                     wire.is = Some(is);
                     condition = *of;
                 }
+
                 match condition {
                     Condition::Is(..) => {}
                     Condition::Exists(exists) => wire.exists = Some(exists),
@@ -162,6 +163,7 @@ impl TryFrom<CompareWire> for Compare {
         if wire.counter.is_some() {
             return wire.into_counter_compare();
         }
+
         let CompareWire { key, key_base64, held, token, session, .. } = wire;
         let has_stray = wire.content_type.is_some() || wire.is.is_some();
         let bytes = Value::from_optional_fields((wire.value, wire.value_base64, wire.content_type))
@@ -177,6 +179,7 @@ impl TryFrom<CompareWire> for Compare {
         .into_iter()
         .flatten()
         .collect();
+
         match (Key::from_fields(key, key_base64)?, held, token, session, conditions.pop()) {
             (Some(key), None, None, None, Some(condition)) if conditions.is_empty() => {
                 let condition = match (wire.is, condition) {

@@ -340,9 +340,11 @@ impl TryFrom<OperationWire> for Operation {
         if wire.expires_in.is_some() || wire.expires_at.is_some() {
             return Err("an Operation cannot have a deadline; read a TxnSpec instead".to_owned());
         }
+
         if let Some(headers) = wire.headers.take() {
             return Ok(Self::WithHeaders { operation: Box::new(wire.try_into()?), headers });
         }
+
         let needs = |name: &str| format!("{op} needs {name}");
         let key = Key::from_fields(wire.key, wire.key_base64)?;
         let prefix = Key::from_fields(wire.prefix, wire.prefix_base64)?;

@@ -108,6 +108,7 @@ impl Value {
         if ValueEncoding::current() == ValueEncoding::Base64 {
             return None;
         }
+
         let text = self.as_str()?;
         if is_json(&self.content_type) {
             let trimmed = text.trim_matches([' ', '\t', '\n', '\r']);
@@ -120,6 +121,7 @@ impl Value {
             }
             return RawValue::from_string(text.to_owned()).ok();
         }
+
         let essence = self.content_type.split(';').next().unwrap_or_default().trim();
         if essence.eq_ignore_ascii_case(OCTET_STREAM) {
             return None;

@@ -59,6 +59,7 @@ pub fn escape_line_separators(json: &[u8]) -> Cow<'_, [u8]> {
             copied = at + length;
         }
     }
+
     if copied == 0 {
         return Cow::Borrowed(json);
     }
