@@ -11,6 +11,7 @@ use std::path::Path;
 
 fn main() {
     println!("cargo::rerun-if-env-changed=CORACLE_COMMIT");
+
     let given = env::var("CORACLE_COMMIT").unwrap_or_default();
     let commit = if given.trim().is_empty() {
         let package = env::var_os("CARGO_MANIFEST_DIR").expect("Cargo sets it");
@@ -28,5 +29,6 @@ fn main() {
         }
         commit
     };
+
     println!("cargo::rustc-env=BUILD_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
 }

@@ -126,6 +126,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
             supervisor::signal_thread::start(command.may_run_child())?;
             let runtime =
                 tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+
             let changes_members = matches!(
                 command,
                 Command::Cluster(
@@ -137,6 +138,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
             let usable = runtime.block_on(support::auth_hints::listable_prefixes_hint(connection, &result));
             // Give the client time to release what was dropped, but do not let a hanging DNS lookup block the exit.
             runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+
             if let Err(Failure::Client(error @ Error::Unreachable { .. })) = &result {
                 report!("coracle: {error}");
                 connection.print_unreachable_hints();

@@ -30,6 +30,7 @@ pub fn meant_call(verb: &str, word: &str) -> Option<String> {
         "elect" => "election",
         _ => return None,
     };
+
     let is_election = verb == "elect";
     Some(match word {
         "ls" | "list" => format!("to list, use `coracle {group} ls`"),

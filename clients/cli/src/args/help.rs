@@ -63,9 +63,11 @@ pub(super) fn arrange(root: Command) -> Command {
             let _ = write!(list, "\n  {literal}{name:width$}{literal:#}  {about}");
         }
     }
+
     let template = format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}{list}\n\n{header}Options:{header:#}\n{{options}}{{after-help}}"
     );
+
     // clap copies each global option into every subcommand that has no argument with the same ID. So with these hidden
     // copies, `serve` still parses the options.
     let hidden: Vec<Arg> =

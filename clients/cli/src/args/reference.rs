@@ -52,15 +52,18 @@ fn write_command(text: &mut String, command: &Command, parent: &str) {
     if command.is_hide_set() || command.get_name() == "help" {
         return;
     }
+
     let path = format!("{parent} {}", command.get_name());
     let level = if parent == "coracle" { "###" } else { "####" };
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     writeln!(text, "\n{level} {path}\n\n{}.", inline(about.trim_end_matches('.'))).unwrap();
+
     let aliases: Vec<String> = command.get_all_aliases().map(|alias| format!("`{parent} {alias}`")).collect();
     if !aliases.is_empty() {
         writeln!(text, "\nAliases: {}", aliases.join(", ")).unwrap();
     }
     writeln!(text, "\n```text\n{}\n```", command.clone().render_usage()).unwrap();
+
     let is_setting =
         |arg: &Arg| path == "coracle serve" && SETTINGS.iter().any(|setting| arg.get_id() == setting.name);
     let is_own = |arg: &&Arg| !arg.is_global_set() && arg.get_id() != "help" && !is_setting(arg);
@@ -68,6 +71,7 @@ fn write_command(text: &mut String, command: &Command, parent: &str) {
     if command.get_arguments().any(is_setting) {
         text.push_str("\n[Configuration](configuration.md) lists all other flags.\n");
     }
+
     if let Some(notes) = command.get_after_help() {
         write_notes(text, &notes.to_string());
     }
@@ -105,6 +109,7 @@ fn describe(arg: &Arg) -> String {
     if !arg.get_action().takes_values() {
         return text;
     }
+
     let values: Vec<String> = arg
         .get_possible_values()
         .iter()
@@ -117,6 +122,7 @@ fn describe(arg: &Arg) -> String {
     if !values.is_empty() {
         write!(text, " [values: {}]", values.join(", ")).unwrap();
     }
+
     if let Some(variable) = arg.get_env() {
         write!(text, " [env: {}]", variable.display()).unwrap();
     }
@@ -124,5 +130,6 @@ fn describe(arg: &Arg) -> String {
     if !defaults.concat().is_empty() && !arg.is_hide_default_value_set() {
         write!(text, " [default: `{}`]", defaults.join(" ")).unwrap();
     }
+
     text
 }

@@ -67,16 +67,19 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
             "there is no curl command for this: its requests depend on the cluster's state".into(),
         ));
     }
+
     let entries = file::read(&args.file)?;
     if entries.is_empty() && args.best_effort {
         return Ok(());
     } else if entries.is_empty() {
         return Err(Failure::Usage(format!("{}: the file declares no objects", args.file.display())));
     }
+
     let client = connection.client()?;
     let output = connection.output();
     let is_text = output.format_or(OutputFormat::Table) == OutputFormat::Table;
     let mut results = Vec::new();
+
     let (steps, mut access) = plan_all(&client, &entries, &args).await?;
     let mut committed = None;
     let mut is_access_rejected = false;
@@ -97,6 +100,7 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
         if is_access_rejected && entry.section.is_access() {
             step = Step::skipped();
         }
+
         let outcome = if args.dry_run {
             step.planned()
         } else if let Some(committed) = &committed {
@@ -115,6 +119,7 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
                 }
             }
         };
+
         if let Some(warning) = step.warning_if_unchanged.as_ref().filter(|_| outcome == Outcome::Unchanged) {
             report!("coracle: warning: {}", entry.locate(warning));
         }
@@ -132,6 +137,7 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
         let name = &entry.name;
         results.push(json!({"section": section, "name": name, "result": outcome, "before": step.before, "after": step.after}));
     }
+
     if is_text {
         return Ok(());
     }
@@ -149,6 +155,7 @@ async fn plan_all<'a>(
     let mut is_access_complete = true;
     let mut secrets = Vec::new();
     let mut txn = AuthTxn::default();
+
     for entry in entries {
         let planned = match entry.section {
             Section::Roles => access::role(client, entry, &mut txn).await,
@@ -160,6 +167,7 @@ async fn plan_all<'a>(
             Section::Services => objects::service(client, entry).await,
             Section::Versioning => objects::versioning(client, entry, entries).await,
         };
+
         is_access_complete &= planned.is_ok() || !entry.section.is_access();
         match planned {
             Ok(step) => steps.push(step),
@@ -172,6 +180,7 @@ async fn plan_all<'a>(
             }
         }
     }
+
     if steps.len() < entries.len() {
         return Err(Failure::Coded(USAGE, "nothing was changed".into()));
     }
@@ -183,6 +192,7 @@ async fn plan_all<'a>(
         }
         return Ok((steps, None));
     }
+
     Ok((steps, (txn != AuthTxn::default()).then_some(txn)))
 }
 

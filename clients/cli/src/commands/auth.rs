@@ -75,11 +75,13 @@ pub async fn init(connection: &Connection, init: InitArgs) -> Result<(), Failure
     if init.dry_run {
         return dry_run(connection, init.since).await;
     }
+
     let client = connection.anonymous().client()?;
     if connection.curl {
         report!("coracle: generate the token first, and save it: TOKEN=$(coracle token generate)");
         return Ok(client.auth().initialize(&Secret("shown".to_owned())).await.map(drop)?);
     }
+
     let file = TokenFile::read_or_generate(&init.file)?;
     let is_repeated =
         file.is_reused() && client.with_token(&file.token)?.auth().status().await.is_ok_and(|it| it.closed);
@@ -91,11 +93,13 @@ pub async fn init(connection: &Connection, init: InitArgs) -> Result<(), Failure
         let text = "authentication is already enabled, with a different admin token. If that token is lost, run `coracle token rescue` on a node";
         return Err(Failure::Coded(CONDITION_FAILED, text.to_owned()));
     }
+
     let path = std::path::absolute(&init.file)?.display().to_string();
     report!(
         "coracle: authentication is enabled. To act as the administrator: export CORACLE_TOKEN_FILE={}",
         quote(&path)
     );
+
     let others = other_principals(&client.with_token(&file.token)?).await?;
     if !is_repeated && !others.is_empty() {
         report!(
@@ -103,6 +107,7 @@ pub async fn init(connection: &Connection, init: InitArgs) -> Result<(), Failure
             join_names(&others)
         );
     }
+
     let fields = [("token file", path.clone()), ("other principals", join_names(&others))];
     connection.output().item(&json!({"closed": true, "token_file": path, "others": others}), &fields)
 }
@@ -112,6 +117,7 @@ async fn dry_run(connection: &Connection, since: Option<Span>) -> Result<(), Fai
         report!("coracle: send this request to every member");
         return Ok(connection.client()?.auth().dry_run().await.map(drop)?);
     }
+
     let is_enabled = match connection.client()?.auth().status().await {
         Err(error) if error.error_code() == Some(ErrorCode::Unauthenticated) => true,
         status => status?.closed,
@@ -120,11 +126,13 @@ async fn dry_run(connection: &Connection, since: Option<Span>) -> Result<(), Fai
         let text = "authentication is already enabled; the audit log lists the requests that are rejected";
         return Err(Failure::Coded(CONDITION_FAILED, text.to_owned()));
     }
+
     let report = ClusterDryRun::collect(connection, since).await?;
     if !report.active && report.unreachable.is_empty() {
         let text = "no role exists, so every client would be rejected. The dry run starts when you create the first role with `coracle role set`";
         return Err(Failure::Coded(CONDITION_FAILED, text.to_owned()));
     }
+
     let count = ("clients", report.would_reject.len().to_string());
     connection.output().item(&report, &[vec![count], report.fields()].concat())?;
     match (report.would_reject.is_empty(), report.unreachable.is_empty()) {
@@ -162,6 +170,7 @@ pub async fn run(connection: &Connection, auth: AuthCommand) -> Result<(), Failu
         };
         output.item(&status, &[field])
     };
+
     match auth {
         AuthCommand::Status => {
             let auth = connection.client()?.auth();
@@ -172,6 +181,7 @@ pub async fn run(connection: &Connection, auth: AuthCommand) -> Result<(), Failu
             if is_brief || !auth.dry_run().await.is_ok_and(|it| it.active) {
                 return print_status(status);
             }
+
             let report = ClusterDryRun::collect(connection, None).await?;
             let fields = [vec![auth_field(false)], report.fields()].concat();
             connection.output().item(&json!({"closed": false, "dry_run": report}), &fields)

@@ -115,6 +115,7 @@ pub async fn run(connection: &Connection, bench: BenchArgs) -> Result<(), Failur
             &work,
         );
     }
+
     let urls: Vec<&str> = connection.url.split(',').collect();
     let mut callers = Vec::new();
     for number in 0..bench.clients {
@@ -127,16 +128,19 @@ pub async fn run(connection: &Connection, bench: BenchArgs) -> Result<(), Failur
         callers.push(BenchClient { client, session, run: run.clone(), number, value });
     }
     warn_of_unoptimized_builds(&callers[..urls.len().min(callers.len())]).await;
+
     let mut measured = Vec::new();
     let work = if bench.work.is_empty() { ALL_WORKLOADS.to_vec() } else { bench.work };
     let outcome = measure(&mut callers, &work, bench.time.into(), &mut measured).await;
     // Clean up even if the measurement failed.
     let cleared = clean_up(callers, &run).await;
     outcome.and(cleared)?;
+
     let header = ["WORK", "PER SECOND", "P50 MS", "P90 MS", "P99 MS", "MAX MS", "ERRORS"];
     let output = connection.output();
     let raw = |figures: &BenchResult| vec![row(figures)[..2].join("\t")];
     output.list(&measured, &header, if output.format() == OutputFormat::Raw { raw } else { row })?;
+
     let failed = measured.iter().flat_map(|figures| figures.errors.keys()).next();
     failed.map_or(Ok(()), |error| Err(Failure::Other(format!("some requests failed: {error}"))))
 }
@@ -150,12 +154,14 @@ async fn measure(
     if work.contains(&BenchWorkload::Get) {
         futures::future::try_join_all(callers.iter().map(BenchClient::write_all)).await?;
     }
+
     for &work in work {
         let begin = Instant::now();
         let mut latencies = Vec::new();
         let mut errors = BTreeMap::new();
         let tasks: Vec<_> =
             callers.drain(..).map(|caller| tokio::spawn(caller.run_until(work, begin + time))).collect();
+
         for task in tasks {
             let (caller, took, failed) = task.await.expect("benchmark tasks do not panic");
             callers.push(caller);
@@ -164,6 +170,7 @@ async fn measure(
                 *errors.entry(error).or_default() += 1;
             }
         }
+
         measured.push(BenchResult::new(work, callers.len(), latencies, begin.elapsed(), errors));
     }
     Ok(())
@@ -249,6 +256,7 @@ impl BenchResult {
             let latency = latencies.get(place).or(latencies.last()).copied().unwrap_or_default();
             (latency.as_secs_f64() * 1e5).round() / 1e2
         };
+
         let operations = f64::from(u32::try_from(latencies.len()).unwrap_or(u32::MAX));
         Self {
             work,

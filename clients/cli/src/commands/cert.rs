@@ -101,12 +101,14 @@ impl CertIssueArgs {
         let dir = &self.folder.dir;
         let name = &self.name;
         let until = CertificateAuthority::open(dir, side)?.issue(name, hosts, self.days, self.force)?;
+
         let [pem, key] = ["pem", "key"].map(|ending| display_path(dir, name, ending));
         let [nodes, clients] =
             [CaKind::Nodes, CaKind::Clients].map(|side| display_path(dir, side.name(), "pem"));
         let [nodes_list, clients_list] =
             [CaKind::Nodes, CaKind::Clients].map(|side| display_path(dir, side.name(), "crl"));
         println!("{pem}\n{key}");
+
         // The certificate is written, so a damaged revocation list must not fail the command.
         let all = issued::list(dir).unwrap_or_default();
         let valid = all.iter().filter(|it| it.name == *name && it.is_valid()).count();
@@ -115,6 +117,7 @@ impl CertIssueArgs {
                 "{valid} certificates named {name} are now valid. `coracle cert ls {name}` lists their files, and `coracle cert revoke FILE` revokes one."
             );
         }
+
         report!("Valid until {until}. Usage:");
         match side {
             CaKind::Nodes => report!(
@@ -151,13 +154,16 @@ fn revoke(dir: &Path, target: &str) -> Result<(), Failure> {
         // Include expired certificates: a node whose clock is behind still accepts them.
         named.iter().map(|it| (it.side, it.serial_bytes.clone())).collect()
     };
+
     for side in CaKind::BOTH {
         let serials: Vec<_> = serials.iter().filter(|it| it.0 == side).map(|it| it.1.clone()).collect();
         if serials.is_empty() {
             continue;
         }
+
         let added = CertificateAuthority::open(dir, side)?.revoke(&serials)?;
         println!("{}", display_path(dir, side.name(), "crl"));
+
         let plural = if added == 1 { "" } else { "s" };
         let earlier = match serials.len() - added {
             0 => String::new(),
@@ -168,6 +174,7 @@ fn revoke(dir: &Path, target: &str) -> Result<(), Failure> {
             "Revoked {added} certificate{plural}{earlier}. This takes effect on each node that has this file as its {flag}."
         );
     }
+
     if !named.is_empty() {
         warn_if_incomplete(dir);
     }

@@ -82,6 +82,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
         let variables = [("member", member), ("method", method), ("action", action)];
         script::show(connection, script::MEMBER, &variables, &[])
     };
+
     match cluster {
         ClusterCommand::Delete { member } if needs_script(&member) => by_name(&member, "DELETE", ""),
         ClusterCommand::Promote { member } if needs_script(&member) => by_name(&member, "POST", "/promote"),
@@ -92,6 +93,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
             let member = MemberAdd { name, peer, client_url };
             let added = connection.client()?.cluster().add(&member).await?;
             let line = members::join_command_for(connection, &added.members, &member);
+
             let displayed = [
                 ("id", added.id.clone()),
                 ("cluster", added.cluster_id.clone()),
@@ -146,6 +148,7 @@ async fn status(connection: &Connection) -> Result<(), Failure> {
     ];
     fields.extend(status.history.iter().flat_map(describe_history));
     fields.extend(status.settings.iter().flat_map(settings::fields));
+
     connection.output().item(&status, &fields)
 }
 

@@ -91,6 +91,7 @@ impl DevNode {
 pub async fn run(dev: DevArgs) -> Result<(), Failure> {
     crate::commands::dev::ports::check(dev.base_port, dev.nodes)?;
     let signals = Signals::listen();
+
     // The temporary directory is removed when this is dropped.
     let mut temporary = None;
     let data = match (&dev.data, dev.ephemeral || dev.demo) {
@@ -100,6 +101,7 @@ pub async fn run(dev: DevArgs) -> Result<(), Failure> {
     };
     // A temporary directory is locked already.
     let _occupied = temporary.is_none().then(|| lock_directory(&data)).transpose()?;
+
     let mut nodes = Vec::new();
     let tls = dev.tls.then(|| DevCertificates::generate(&data)).transpose()?;
     let mut result = start(&dev, &data, tls.as_ref(), &mut nodes).await;
@@ -112,6 +114,7 @@ pub async fn run(dev: DevArgs) -> Result<(), Failure> {
             () = signals.stop() => Ok(()),
         };
     }
+
     stop(&mut nodes).await;
     if dev.ephemeral {
         drop(temporary);
@@ -143,10 +146,12 @@ async fn run_until_stopped(
         monitor(nodes, dev.respawn, signals).await;
         return Ok(());
     }
+
     let client = Coracle::builder()
         .endpoints(nodes.iter().map(|node| &node.url))
         .tls(tls.map(DevCertificates::client).unwrap_or_default())
         .build()?;
+
     println!("\nThe demo is running. Open {}/ in a browser.", nodes[0].url);
     tokio::select! {
         () = monitor(nodes, dev.respawn, signals) => Ok(()),
@@ -200,6 +205,7 @@ async fn start(
         let name = format!("n{}", index + 1);
         let log = data.join(format!("{name}.log"));
         File::create(&log).map_err(|e| Failure::Other(format!("{e} path={}", log.display())))?;
+
         let mut argv = vec![executable::installed().into_os_string()];
         argv.extend(serve_arguments(dev.base_port, dev.nodes, index, data));
         argv.extend(tls.map(|tls| tls.for_node(&name)).transpose()?.unwrap_or_default());
@@ -208,6 +214,7 @@ async fn start(
             argv.push("--peer-allow-plain".into());
         }
         argv.extend(dev.console_dir.iter().flat_map(|folder| ["--console-dir".into(), folder.into()]));
+
         let pid = data.join(format!("{name}.pid"));
         let process = spawn(&argv, &log, &pid).await?;
         let scheme = if tls.is_some() { "https" } else { "http" };
@@ -237,6 +244,7 @@ async fn wait_until_ready(nodes: &mut [DevNode], tls: Option<&DevCertificates>) 
             .deadline(Duration::from_millis(500))
             .attempt_timeout(Duration::from_millis(500))
             .build()?;
+
         loop {
             if let Some(end) = node.process.poll() {
                 return Err(startup_failure(node, end.status));
@@ -272,6 +280,7 @@ fn print_hints(nodes: &[DevNode], tls: Option<&DevCertificates>) {
     for node in nodes {
         println!("{}", node.summary());
     }
+
     let variables = tls.map(|tls| format!("\n  export {}", tls.variables())).unwrap_or_default();
     let curl = if tls.is_some() { r#"curl --cacert "$CORACLE_CACERT""# } else { "curl" };
     println!(
@@ -298,6 +307,7 @@ async fn monitor(nodes: &mut [DevNode], respawn: bool, signals: &Signals) {
             if !respawn {
                 return;
             }
+
             tokio::time::sleep(RESPAWN_AFTER).await;
             match spawn(&node.argv, &node.log, &node.pid).await {
                 Ok(process) => node.process = process,
@@ -310,6 +320,7 @@ async fn monitor(nodes: &mut [DevNode], respawn: bool, signals: &Signals) {
             println!("{}", node.summary());
         }
     });
+
     tokio::select! {
         _ = join_all(ends) => {}
         () = signals.stop() => {}

@@ -63,6 +63,7 @@ pub async fn run(connection: &Connection, args: EventsArgs) -> Result<(), Failur
     if args.names_only {
         return print_changed_names(connection, open_changes(connection, &args)?).await;
     }
+
     let families = Some(args.objects.family.join(",")).filter(|families| !families.is_empty());
     let mut events = connection.client()?.events(families.as_deref());
     let keys_only = args.keys_only.then(|| "true".to_owned());
@@ -73,6 +74,7 @@ pub async fn run(connection: &Connection, args: EventsArgs) -> Result<(), Failur
             events = events.filter(name, value);
         }
     }
+
     let watch = match args.after {
         Some(revision) => events.start_after(revision),
         None => events.start_now(),
@@ -126,6 +128,7 @@ async fn print_changed_names(connection: &Connection, mut updates: Changes) -> R
             }
             _ => continue,
         };
+
         let mut out = std::io::stdout().lock();
         if json {
             output::line(&mut out, &frame)?;

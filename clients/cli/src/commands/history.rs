@@ -57,8 +57,10 @@ pub async fn run(connection: &Connection, args: HistoryArgs) -> Result<(), Failu
     if let Some(until) = args.until {
         search = search.until(until);
     }
+
     let history = search.limit(args.limit.get()).await?;
     connection.output().list(&history.items, &["REVISION", "TIME", "OP", "OBJECT", "DETAILS"], row)?;
+
     if history.next_cursor.is_some() {
         report!("coracle: stopped at {} events; raise --limit to search older ones", args.limit);
     } else if history.compact_revision > 0 {

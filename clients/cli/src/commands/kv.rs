@@ -187,6 +187,7 @@ async fn get(connection: &Connection, args: KvGetArgs) -> Result<(), Failure> {
     if let Some(revision) = args.revision {
         get = get.revision(revision);
     }
+
     let found = match (get.info().await, args.revision) {
         // A versioned prefix keeps values for longer than the history.
         (Err(error), Some(revision)) if error.error_code() == Some(ErrorCode::Compacted) => {
@@ -196,6 +197,7 @@ async fn get(connection: &Connection, args: KvGetArgs) -> Result<(), Failure> {
         (found, _) => found?,
     };
     let entry = found.ok_or_else(|| not_found(bytes(&args.key)))?;
+
     let value = entry.value.clone().map(|value| value.bytes).unwrap_or_default();
     // The default output is the value's bytes, even on a terminal.
     match connection.output().format_or(OutputFormat::Raw) {
@@ -254,6 +256,7 @@ async fn put(connection: &Connection, args: KvPutArgs) -> Result<(), Failure> {
     if args.keep_expiry {
         put = put.keep_expiry();
     }
+
     write(connection, with_deadline(put, args.expires_in, args.expires_at)).await
 }
 

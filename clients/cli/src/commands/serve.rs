@@ -42,6 +42,7 @@ impl clap::Args for ServeArgs {
             .long("print-config")
             .action(ArgAction::SetTrue)
             .help("Print every setting with its value and source, then exit");
+
         let settings = SETTINGS.iter().map(|setting| {
             // clap needs a `'static` string. The leak is small: one string per flag.
             let arg = Arg::new(setting.name).long(&*setting.flag().leak()).help_heading(setting.heading);
@@ -50,6 +51,7 @@ impl clap::Args for ServeArgs {
                 let arg = arg.num_args(0..=1).require_equals(true).default_missing_value("true");
                 return arg.value_name("BOOL").help(setting.help);
             }
+
             let default = match setting.default {
                 "" => String::new(),
                 default => format!(" [default: {default}]"),
@@ -59,6 +61,7 @@ impl clap::Args for ServeArgs {
                 .allow_hyphen_values(true)
                 .help(&*format!("{}{default}", setting.help).leak())
         });
+
         command.after_help(EXAMPLES).arg(config).arg(print).args(settings)
     }
 
@@ -131,6 +134,7 @@ pub fn client_flag_error(words: &[OsString]) -> Option<clap::Error> {
         ("--password-file", "--admin-token-file enables authentication on a new cluster"),
         ("--url", "set a node's addresses with --listen, --advertise-url and --join"),
     ];
+
     let own = &words[words.iter().position(|word| word == "serve")?..];
     let (flag, instead) = instead.into_iter().find(|(flag, _)| value_of(flag, own).is_some())?;
     let message = format!("{flag} applies only to client commands: {instead}\n");

@@ -159,6 +159,7 @@ fn row(session: &SessionBrief) -> Vec<String> {
 
 async fn show(connection: &Connection, id: SessionId) -> Result<(), Failure> {
     let session = connection.client()?.sessions().show(id).await?;
+
     let mut fields = vec![
         ("session", session.id.to_string()),
         ("name", session.name.as_deref().map(|name| readable(name.as_bytes())).unwrap_or_default()),
@@ -173,6 +174,7 @@ async fn show(connection: &Connection, id: SessionId) -> Result<(), Failure> {
     if let Some(since) = session.stalled_since {
         fields.push(("stalled since", since.to_string()));
     }
+
     fields.extend(
         session
             .holds
@@ -189,6 +191,7 @@ async fn show(connection: &Connection, id: SessionId) -> Result<(), Failure> {
     });
     fields.extend(items);
     fields.extend(session.keys.iter().map(|key| ("key", readable(key.as_bytes()))));
+
     connection.output().item(&session, &fields)
 }
 
@@ -235,12 +238,14 @@ async fn open(connection: &Connection, new: SessionNewArgs) -> Result<(), Failur
         lock_delay: new.lock_delay,
         ..SessionCreate::default()
     };
+
     if connection.curl && new.hold {
         return CurlRequest::new("POST", &["sessions"])
             .hold_while_connected(None)
             .json(&create)?
             .show(connection);
     }
+
     let signals = Signals::listen();
     let created = signals.unless_stopped(client.sessions().create(&create)).await?;
     let fields = [("session", created.id.to_string()), ("ttl", created.ttl.to_string())];
@@ -248,11 +253,13 @@ async fn open(connection: &Connection, new: SessionNewArgs) -> Result<(), Failur
     if !new.hold {
         return Ok(());
     }
+
     let session = signals.unless_stopped(client.sessions().attach(created.id)).await?;
     report!("coracle: renewing the session until interrupted session={}", session.id());
     let mut losses = Box::pin(session.losses());
     let renewed = session.clone();
     let mut rejection = Box::pin(report_rejected_renewal(&renewed));
+
     loop {
         tokio::select! {
             biased;

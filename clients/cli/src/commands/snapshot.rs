@@ -77,12 +77,14 @@ pub fn describe(file: &Path, contents: &SnapshotSummary) -> (Value, Vec<(&'stati
     let hash = format!("{:032x}", head.hash());
     let time = head.calendar.as_ref().map_or(head.time, |calendar| calendar.time_at(head.time));
     let written = Instant::from_unix_ms(time.0).to_string();
+
     let mut settings = SettingsInfo::default();
     settings.quota_bytes = head.settings.quota_bytes;
     settings.history_age = Span::from_millis_saturating(head.settings.history_age.0);
     settings.history_count = head.settings.history_count.min(UNLIMITED);
     settings.history_bytes = head.settings.history_bytes.min(UNLIMITED);
     settings.history_memory_bytes = level.archives_history().then(|| head.settings.history_memory());
+
     let incarnation = head.incarnation.map(|(id, _)| id.to_string());
     let mut fields = vec![
         ("file", file.clone()),
@@ -97,6 +99,7 @@ pub fn describe(file: &Path, contents: &SnapshotSummary) -> (Value, Vec<(&'stati
         ("state hash", hash.clone()),
     ];
     fields.extend(settings::fields(&settings));
+
     let mut counts = Map::new();
     for (family, amount) in families {
         let word = backup::family_word(*family);
@@ -105,6 +108,7 @@ pub fn describe(file: &Path, contents: &SnapshotSummary) -> (Value, Vec<(&'stati
         fields.push((word, format!("{records} record{plural}, {}", human_bytes(amount.bytes))));
         counts.insert(word.to_owned(), json!({"records": records, "bytes": amount.bytes}));
     }
+
     let item = json!({
         "file": file, "bytes": bytes, "cluster_id": cluster, "revision": head.revision.0,
         "compact_revision": head.compacted.0, "epoch": head.epoch, "written_at": written, "feature_level": level.0,

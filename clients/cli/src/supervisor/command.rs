@@ -113,6 +113,7 @@ impl<'a> SupervisedCommand<'a> {
     pub async fn run(self) -> Result<CommandExit, Failure> {
         let signals = Signals::listen();
         let mut running = self.start().await?;
+
         let mut ending = None;
         let end = loop {
             tokio::select! {
@@ -128,6 +129,7 @@ impl<'a> SupervisedCommand<'a> {
             }
         };
         signals.close();
+
         let Some(signal) = ending else { return Ok(end) };
         Err(signals::die_of(signal))
     }

@@ -107,6 +107,7 @@ impl<'a> RunningCommand<'a> {
             verdict,
             is_finished: false,
         };
+
         group.enforce_lease();
         gate.open(input)?;
         Ok(Self { pid, phase: CommandPhase::Alive(Box::new(group)) })

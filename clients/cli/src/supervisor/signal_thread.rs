@@ -30,9 +30,11 @@ pub fn start(job_control: bool) -> std::io::Result<()> {
     for signal in [SIGHUP, SIGINT, SIGQUIT].into_iter().filter(|signal| ignored.contains(*signal)) {
         taken.remove(signal);
     }
+
     taken.thread_block()?;
     // The parent may have left SIGCHLD blocked, in which case a command's exit would never be noticed.
     SigSet::from(Signal::SIGCHLD).thread_unblock()?;
+
     let take = move || {
         let mut awake_until = Instant::now();
         while let Ok(signal) = taken.wait() {

@@ -52,14 +52,17 @@ impl Watchdog {
         let witness = Witness::spawn(group, mark)?;
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
+
         let mut command = std::process::Command::new(executable::running());
         // Use another process name, so that `pkill coracle` does not match the watchdog.
         command.arg0("supervisor").args([SUBCOMMAND, &getpgrp().to_string(), &group.to_string()]);
         command.arg(mark.id.to_string()).stdin(OwnedFd::from(theirs)).stdout(witness.lifeline()?);
+
         // The child inherits the signal mask, so it is immune to signals from the start.
         let blocked = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
         let process = ChildProcess::spawn(command);
         blocked.thread_set_mask()?;
+
         let mut watchdog = Self {
             witness,
             process: process?,
@@ -68,6 +71,7 @@ impl Watchdog {
             got_sigterm: None,
             has_killed_group: false,
         };
+
         tokio::net::UnixStream::from_std(watchdog.socket.try_clone()?)?.read_u8().await?;
         watchdog.witness.started().await;
         Ok(watchdog)

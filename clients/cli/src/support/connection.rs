@@ -83,6 +83,7 @@ impl Connection {
                 );
             }
         }
+
         let is_empty = |variable| std::env::var_os(variable).is_some_and(|value| value.is_empty());
         for (file, flag, variable) in [
             (&mut self.cacert, "--cacert", "CORACLE_CACERT"),
@@ -96,7 +97,9 @@ impl Connection {
         if self.url.is_empty() && is_empty("CORACLE_URL") {
             DEFAULT_URL.clone_into(&mut self.url);
         }
+
         self.credentials = self.credential_args.resolve(self.url == DEFAULT_URL)?;
+
         let variable = std::env::var_os("CORACLE_TIMEOUT").filter(|text| !text.is_empty());
         if self.timeout.is_none()
             && let Some(text) = variable

@@ -93,6 +93,7 @@ impl CredentialArgs {
                 ));
             }
         };
+
         if self.password_file.is_some() && !matches!(proof, CliCredentials::User { .. }) {
             return Err(Failure::Usage(
                 "--password-file requires --user; to set a new password, use --new-password-file".into(),

@@ -17,10 +17,12 @@ pub fn escape_dash_values(root: &Command, words: impl IntoIterator<Item = OsStri
     let mut command = root;
     let mut position = 0;
     let mut value = None;
+
     while let Some(mut word) = words.next_if(|word| word != "--") {
         let text = word.to_string_lossy().into_owned();
         let options: Vec<&Arg> = command.get_arguments().chain(root.get_arguments()).collect();
         let is_dashed_value = |text: &str| text.starts_with('-') && !is_option(&options, text);
+
         if let Some(inner) = command.find_subcommand(&word).filter(|_| position == 0) {
             command = inner;
         } else if let Some(option) = options.iter().find(|option| takes_next(option, &text)) {
@@ -45,6 +47,7 @@ pub fn escape_dash_values(root: &Command, words: impl IntoIterator<Item = OsStri
         }
         line.push(word);
     }
+
     if words.next().is_some() || value.is_some() {
         line.push("--".into());
     }
@@ -67,6 +70,7 @@ fn is_option(options: &[&Arg], word: &str) -> bool {
         return !name.contains(char::is_whitespace)
             && options.iter().filter_map(|option| option.get_long()).chain(["help"]).any(is_near);
     }
+
     let Some((short, joined)) = word.split_at_checked(2) else { return false };
     match short {
         "-h" => joined.is_empty(),

@@ -112,6 +112,7 @@ impl Output {
                 table(out, &rows)?;
             }
         }
+
         out.flush()?;
         Ok(())
     }

@@ -34,6 +34,7 @@ pub async fn next_settled<U>(
             break;
         }
     }
+
     let settle = Duration::from(settle);
     let mut quiet_at = Instant::now() + settle;
     let latest = Instant::now() + settle * MAX_DELAY_FACTOR;

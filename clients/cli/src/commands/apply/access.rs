@@ -27,6 +27,7 @@ pub async fn role<'a>(client: &'a Coracle, entry: &'a Entry, txn: &mut AuthTxn) 
     for warning in warnings {
         report!("coracle: warning: {}", entry.locate(&format!("allow: {warning}")));
     }
+
     let before = found(client.auth().role_info(&entry.name).await)?.map(|stored| {
         let mut spec = RoleSpec::default();
         spec.allow = stored.allow;
@@ -34,12 +35,14 @@ pub async fn role<'a>(client: &'a Coracle, entry: &'a Entry, txn: &mut AuthTxn) 
         spec.write_rate = stored.write_rate;
         spec
     });
+
     // The server keeps a write rate that is omitted.
     wanted.write_rate.get_or_insert(0);
     let role = wanted.clone();
     let step = Step::new(before, after, async move {
         client.auth().set_role_config(&entry.name, &wanted, Expect::Anything).await.map(|_| true)
     })?;
+
     txn.roles.extend(step.is_needed().then(|| (entry.name.clone(), role)));
     Ok(step)
 }
@@ -53,6 +56,7 @@ pub async fn user<'a>(
     let (mut wanted, file): (UserConfig, _) = entry.parse_with_file("password", "password_file")?;
     let password = file.as_deref().map(password::read).transpose();
     wanted.password = password.map_err(|why| Usage(format!("password_file: {why}")))?;
+
     let roles = known_roles(client, wanted.roles.get_or_insert_default(), entries).await?;
     if entry.name.contains('*') {
         report!(
@@ -60,16 +64,19 @@ pub async fn user<'a>(
             entry.locate("* is not a wildcard in a user's name; declare a user for each JWT subject")
         );
     }
+
     let user = wanted.clone();
     let stored = found(client.auth().user(&entry.name).await)?;
     let has_password = file.is_some() || stored.as_ref().is_some_and(|it| it.has_password);
     let before = stored.as_ref().map(|it| json!({"roles": it.roles, "has_password": it.has_password}));
+
     let write = async move {
         let user = client.auth().set_user(&entry.name, &wanted, Expect::Anything).await?;
         Ok(stored.is_none_or(|it| it.revision != user.revision))
     };
     let after = json!({"roles": roles, "has_password": has_password});
     let step = Step::new(before, after, write)?.with_secret(file.is_some());
+
     txn.users.extend(step.is_needed().then(|| (entry.name.clone(), user)));
     Ok(step)
 }
@@ -91,11 +98,13 @@ pub async fn token<'a>(
     }
     secrets.push(secret.clone());
     wanted.token = Some(secret);
+
     effective::check_token(wanted.clone()).map_err(Usage)?;
     // With the API's default, a deployment that never changes would fail after 90 days.
     if wanted.ttl.is_none() && !wanted.permanent {
         return Err(Usage("either ttl or permanent = true is required".into()));
     }
+
     let auth = client.auth();
     let roles = known_roles(client, &wanted.roles, entries).await?;
     let user = wanted.user.as_deref().map(effective::auth_name).transpose().map_err(Usage)?;
@@ -105,6 +114,7 @@ pub async fn token<'a>(
     {
         return Err(Usage(format!("user: no such user in the file or the cluster name={user}")));
     }
+
     let stored = found(auth.token_info(&entry.name).await)?;
     let before = stored.as_ref().map(|it| {
         let ttl = it
@@ -115,6 +125,7 @@ pub async fn token<'a>(
     });
     let after = json!({"roles": roles, "user": user, "ttl": wanted.ttl, "expired": null});
     let warning = stored.as_ref().and_then(expiry_warning);
+
     txn.tokens.insert(entry.name.clone(), wanted.clone());
     let write = async move {
         // Creating an identical token changes nothing, whereas replacing it would restart its lifetime.
@@ -125,6 +136,7 @@ pub async fn token<'a>(
             created => created.map(|_| stored.is_none()),
         }
     };
+
     let mut step = Step::new(before, after, write)?.with_secret(true);
     step.warning_if_unchanged = warning;
     Ok(step)

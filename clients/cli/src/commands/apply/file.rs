@@ -83,6 +83,7 @@ impl Entry {
                     error.to_string()
                 })
             })?;
+
         // Serde also fills a struct from a list, by position.
         let understood = serde_json::to_value(&parsed)?;
         match self.fields.iter().find(|(name, given)| given.is_array() && understood[name].is_object()) {
@@ -100,6 +101,7 @@ impl Entry {
         if self.fields.contains_key(secret) {
             return Err(Failure::Usage(format!("{secret}: this file takes no secrets; use {file_field}")));
         }
+
         let wrong = |why: &dyn fmt::Display| Failure::Usage(format!("{file_field}: {why}"));
         let mut rest = self.clone();
         let path = match rest.fields.remove(file_field) {
@@ -114,6 +116,7 @@ impl Entry {
             Some(_) => return Err(wrong(&"expected the path of a file")),
             None => None,
         };
+
         let renamed =
             |error: Failure| error.to_string().replace(&format!("`{secret}`"), &format!("`{file_field}`"));
         Ok((rest.parse().map_err(|error| Failure::Usage(renamed(error)))?, path))
@@ -132,6 +135,7 @@ pub fn read(file: &Path) -> Result<Vec<Entry>, Failure> {
         .replace("\r\n", "\n")
         .replace('\r', "\n");
     let source = Source { file, line_ends: text.match_indices('\n').map(|(at, _)| at).collect() };
+
     // The parser's own message quotes the line, which may have a secret.
     let root = DeTable::parse(&text).map_err(|error| {
         let span = error.span().unwrap_or_default();
@@ -141,6 +145,7 @@ pub fn read(file: &Path) -> Result<Vec<Entry>, Failure> {
         let hint = if is_pasted { "; the line has a non-ASCII space or typographic quotes" } else { "" };
         source.error(&span, &format!("invalid TOML: {}{hint}", error.message()))
     })?;
+
     let mut entries: Vec<Entry> = Vec::new();
     for (key, objects) in root.get_ref() {
         let section = Section::deserialize(Value::from(&**key.get_ref())).map_err(|error| {
@@ -149,6 +154,7 @@ pub fn read(file: &Path) -> Result<Vec<Entry>, Failure> {
         let no_table = |span| {
             source.error(&span, &format!("expected a table for each object, as in [{}.NAME]", key.get_ref()))
         };
+
         for (given, table) in objects.get_ref().as_table().ok_or_else(|| no_table(key.span()))? {
             let name = match section {
                 Section::Roles | Section::Users | Section::Tokens => effective::auth_name(given.get_ref()),
@@ -161,6 +167,7 @@ pub fn read(file: &Path) -> Result<Vec<Entry>, Failure> {
                     source.error(&given.span(), &format!("{other} is also declared in line {}", other.line))
                 );
             }
+
             let mut lines = Vec::new();
             let Value::Object(fields) = source.to_json("", table, &mut lines)? else {
                 return Err(no_table(given.span()));
@@ -175,6 +182,7 @@ pub fn read(file: &Path) -> Result<Vec<Entry>, Failure> {
             });
         }
     }
+
     entries.sort_by_key(|it| (it.section, it.line));
     Ok(entries)
 }
@@ -204,6 +212,7 @@ impl Source<'_> {
             lines.push((path.clone(), self.line(&span)));
             self.to_json(&path, value, lines)
         };
+
         match value.get_ref() {
             DeValue::String(text) => Ok(Value::from(&**text)),
             DeValue::Boolean(flag) => Ok(Value::from(*flag)),

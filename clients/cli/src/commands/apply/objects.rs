@@ -16,9 +16,11 @@ pub async fn queue<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
     if entry.fields.contains_key("paused") {
         return Err(Usage("paused: cannot be declared; use `coracle queue pause` and `resume`".into()));
     }
+
     let mut wanted: QueueSpec = entry.parse()?;
     let queue = client.queue(&entry.name);
     let mut after = effective::queue(&entry.name, wanted.clone()).map_err(Usage)?;
+
     let stored = found(queue.info().await)?;
     if let Some(stored) = &stored {
         let before = stored.full_config();
@@ -26,6 +28,7 @@ pub async fn queue<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
         if stored.length > 0 && (before.kind == QueueKind::Barrier) != (after.kind == QueueKind::Barrier) {
             return Err(Usage("kind: cannot change to or from barrier while the queue has messages".into()));
         }
+
         // The status does not tell how long a delayed message must still wait.
         let age_at_delivery = if stored.delayed > 0 {
             coracle_client::api::Span::MAX
@@ -40,6 +43,7 @@ pub async fn queue<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
                 ("max_length", cuts(drops_at(&before), drops_at(&after), stored.length)),
             ],
         )?;
+
         // The server keeps the settings of flow control that are omitted.
         wanted.order = wanted.order.or(before.order.and(Some(QueueOrder::Arrival)));
         wanted.group_concurrency = wanted.group_concurrency.or(before.group_concurrency.and(Some(1)));
@@ -47,6 +51,7 @@ pub async fn queue<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
         wanted.rate = wanted.rate.or(before.rate.and(Some(Limit::Unlimited)));
         wanted.dedup = wanted.dedup.or(before.dedup.and(Some(QueueDedup::Window)));
     }
+
     let before = stored.filter(|it| it.configured).map(|it| it.full_config());
     Step::new(before, after, async move { queue.declare(&wanted).await.map(|_| true) })
 }
@@ -55,6 +60,7 @@ pub async fn topic<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
     let wanted: TopicConfig = entry.parse()?;
     let topic = client.topic(&entry.name);
     let after = effective::topic(&wanted).map_err(Usage)?;
+
     let stored = found(topic.show().await)?;
     if let Some(stored) = &stored {
         let before = stored.config.clone().unwrap_or_default();
@@ -73,6 +79,7 @@ pub async fn topic<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
             ],
         )?;
     }
+
     let before = stored.filter(|it| it.configured).and_then(|it| it.config);
     Step::new(before, after, async move { topic.configure(&wanted).await.map(|_| true) })
 }
@@ -89,6 +96,7 @@ pub async fn schedule<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entr
         );
         return Step::new(None, (), async { Ok(false) });
     }
+
     let after = effective::schedule(&entry.name, wanted.clone(), before.as_ref()).map_err(Usage)?;
     let target = after.queue.as_ref().and_then(|queue| declared(entries, Section::Queues, queue));
     let kind = target.and_then(|it| it.parse().ok()).map(|it: QueueSpec| it.kind);
@@ -98,6 +106,7 @@ pub async fn schedule<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entr
     if kind == Some(QueueKind::Barrier) {
         return Err(Usage("queue: a schedule cannot send to a barrier queue".into()));
     }
+
     Step::new(before, after, async move { schedule.configure(&wanted).await.map(|_| true) })
 }
 
@@ -123,12 +132,14 @@ pub async fn versioning<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[En
     if prefix.ends_with(b"*") {
         return Err(Usage("the name is already a prefix; write it without *".into()));
     }
+
     let stored = client.kv().version_policies().await?;
     let in_file = entries.iter().filter(|it| it.section == Section::Versioning).map(|it| it.name.as_bytes());
     let mut others = in_file.chain(stored.iter().map(|it| it.prefix.as_bytes())).filter(|it| *it != prefix);
     if let Some(other) = others.find(|it| it.starts_with(prefix) || prefix.starts_with(it)) {
         return Err(Usage(format!("versioned prefixes must not overlap other={}", readable(other))));
     }
+
     let before = stored.iter().find(|it| it.prefix.as_bytes() == prefix);
     let before = before.map(|it| Versioning { keep: it.keep, keep_deleted: it.keep_deleted });
     if let Some(before) = before {
@@ -137,6 +148,7 @@ pub async fn versioning<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[En
             &[("keep", after.keep < before.keep), ("keep_deleted", after.keep_deleted < before.keep_deleted)],
         )?;
     }
+
     Step::new(before, after, async move {
         let set = client.kv().set_version_policy(prefix).keep(after.keep);
         set.keep_deleted(after.keep_deleted.into()).await.map(|_| true)

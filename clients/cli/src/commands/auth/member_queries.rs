@@ -21,6 +21,7 @@ pub async fn query_all_members<T>(
 ) -> Result<(Vec<T>, Vec<String>), Failure> {
     let client = connection.client()?;
     let members = client.cluster().members().await?;
+
     // A single node may be reachable only by the given URL, for example through a container's published port.
     let is_alone = members.len() == 1;
     let results = futures::future::join_all(members.iter().map(async |member| {
@@ -35,6 +36,7 @@ pub async fn query_all_members<T>(
         request(client.auth()).await.map_err(|error| failed(&error))
     }))
     .await;
+
     let mut responses = Vec::new();
     let mut unreachable = Vec::new();
     for result in results {
@@ -102,6 +104,7 @@ impl ClusterDryRun {
             );
             ("would reject", readable(text.as_bytes()))
         };
+
         let mut fields: Vec<_> = self.would_reject.iter().map(line).collect();
         if self.active && fields.is_empty() {
             fields.push(("would reject", "no client seen so far".to_owned()));

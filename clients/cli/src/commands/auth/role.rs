@@ -176,11 +176,13 @@ impl RoleSetArgs {
         ];
         let limits: BTreeMap<_, _> =
             limits.into_iter().filter_map(|(name, most)| Some((name, most?.0))).collect();
+
         let allow = Some(&self.allow).filter(|rules| !rules.is_empty());
         let mut change = json!({"allow": allow, "add": self.add, "remove": self.remove, "limits": limits});
         if let Some(LimitArg(rate)) = self.write_rate {
             change["write_rate"] = rate.unwrap_or(0).into();
         }
+
         script::show(
             connection,
             script::ROLE,
@@ -194,6 +196,7 @@ impl RoleSetArgs {
         let removal = before.write_rate.map(|_| 0);
         let write_rate = self.write_rate.map_or(removal.filter(|_| self.reset), |rate| rate.0.or(removal));
         let before = if self.reset { RoleInfo::default() } else { before };
+
         let mut allow = if self.allow.is_empty() { before.allow } else { self.allow.clone() };
         if let Some(absent) = self.remove.iter().find(|rule| !allow.contains(rule)) {
             return Err(Failure::Coded(
@@ -207,6 +210,7 @@ impl RoleSetArgs {
                 allow.push(rule.clone());
             }
         }
+
         let either = |given: Option<LimitArg>, before| given.map_or(before, |it| it.0);
         let limits = Limits {
             rate: either(self.rate, before.limits.rate),
@@ -215,6 +219,7 @@ impl RoleSetArgs {
             sessions: either(self.sessions, before.limits.sessions),
             bytes: either(self.bytes, before.limits.bytes),
         };
+
         let mut config = RoleSpec::default();
         config.allow = allow;
         config.limits = limits;

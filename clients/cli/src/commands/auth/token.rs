@@ -163,6 +163,7 @@ async fn create(connection: &Connection, new: TokenNewArgs) -> Result<(), Failur
     let file = save.as_deref().filter(|_| !connection.curl).map(TokenFile::generate).transpose()?;
     let file = file.or(secret_file.as_deref().map(TokenFile::read).transpose()?);
     let token = file.as_ref().map(|it| it.token.clone());
+
     let made = if own {
         let mut config = OwnTokenConfig::default();
         config.ttl = ttl;
@@ -176,6 +177,7 @@ async fn create(connection: &Connection, new: TokenNewArgs) -> Result<(), Failur
             auth.create_token(&name, &config).await
         }
     };
+
     let made = made.inspect_err(|error| file.iter().for_each(|file| file.discard_after(error)))?;
     print_new(connection, made, file.is_some())
 }
@@ -199,12 +201,14 @@ async fn rotate(
 ) -> Result<(), Failure> {
     token_expiry::silence_expiry_warning();
     let auth = connection.client()?.auth();
+
     let mut rotation = Rotation::default();
     rotation.overlap = overlap;
     rotation.token = given.as_ref().map(|it| it.token.clone());
     if connection.curl {
         return Ok(auth.rotate_token(&rotation).await.map(drop)?);
     }
+
     let in_place = match (&connection.credentials, &save) {
         (CliCredentials::TokenFile(path), None) if given.is_none() => Some(path.canonicalize()?),
         _ => None,
@@ -216,6 +220,7 @@ async fn rotate(
         })?),
         (None, save) => save.as_deref().map(TokenFile::generate).transpose()?.or(given),
     };
+
     if let Some((path, draft)) = in_place.as_ref().zip(draft.as_ref()) {
         // The applications that read the file may run as another user.
         let old = path.metadata()?;
@@ -229,6 +234,7 @@ async fn rotate(
             )));
         }
     }
+
     rotation.token = file.as_ref().map(|it| it.token.clone());
     let rotated = auth.rotate_token(&rotation).await;
     let rotated = rotated.inspect_err(|error| file.iter().for_each(|file| file.discard_after(error)))?;
@@ -241,6 +247,7 @@ async fn rotate(
             ))
         })?;
     }
+
     if let Some(end) = rotated.previous_expires {
         report!("coracle: the old secret stays valid until {end}");
     }
@@ -253,6 +260,7 @@ async fn rotate(
             "coracle: warning: the token still expires at {end}. Rotation restarts its lifetime only with the rule `write own-token`"
         );
     }
+
     print_new(connection, rotated, file.is_some())
 }
 
@@ -286,8 +294,10 @@ async fn rescue(data: &Path, file: &Path, timeout: Duration) -> Result<(), Failu
         saved.iter().for_each(TokenFile::discard);
         return Err(Failure::Other(why));
     }
+
     let token_text = if saved.is_some() { file.display().to_string() } else { token.0 };
     crate::support::output::value(format!("{token_text}\n").as_bytes())?;
+
     let end = Instant::now() + timeout;
     while coracle_server::is_admin_token_pending(data) {
         if Instant::now() >= end {
@@ -299,6 +309,7 @@ async fn rescue(data: &Path, file: &Path, timeout: Duration) -> Result<(), Failu
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+
     report!(
         "coracle: the new token is valid, and the previous admin token is revoked. Update its stored copies, such as admin.token"
     );

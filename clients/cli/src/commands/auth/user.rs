@@ -123,6 +123,7 @@ pub async fn run(connection: &Connection, user: UserCommand) -> Result<(), Failu
                     "no user given: specify NAME, or --user NAME to change your own password".into(),
                 )
             })?;
+
             let new = password.read(name, connection)?;
             if Some(name) == own && !password.no_password {
                 auth.change_password(name, &user_credentials(connection)?.1, &new).await?
@@ -141,6 +142,7 @@ pub async fn run(connection: &Connection, user: UserCommand) -> Result<(), Failu
         }
         UserCommand::Delete { name } => return print_deleted(connection, &auth.delete_user(&name).await?),
     };
+
     connection.output().item(&user, &fields(&user))
 }
 

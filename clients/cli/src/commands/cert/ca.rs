@@ -116,9 +116,11 @@ impl CertificateAuthority {
         })?;
         // Some file systems have no locks.
         let _ = locked.lock();
+
         let key = KeyPair::from_pem(&text)
             .map_err(|error| path_error(&key_file, format_args!("invalid CA key: {error}")))?;
         let name = side.common_name(&key);
+
         let all = certificates(&own, Role::Client)?;
         let facts = Facts::of(&all[0]).filter(|facts| all.len() == 1 && facts.common_name() == Some(&name));
         let foreign = || {
@@ -131,6 +133,7 @@ impl CertificateAuthority {
         if until <= now().as_secs() {
             return Err(path_error(&own, "the CA has expired: create a new one in another --dir"));
         }
+
         let issuer = Issuer::new(side.params(&key, until), key);
         Ok(Self { dir: dir.to_owned(), side, issuer, until, _locked: locked })
     }
@@ -138,6 +141,7 @@ impl CertificateAuthority {
     /// Issues a certificate as `NAME.key` and `NAME.pem`, and returns its expiry time. `hosts` applies only to nodes.
     pub fn issue(&self, name: &str, hosts: &[String], days: u32, replaces: bool) -> Result<Instant, Failure> {
         check_name(name)?;
+
         let until = self.until.min(now().as_secs() + u64::from(days) * DAY);
         let mut params = params(name, until);
         params.is_ca = IsCa::ExplicitNoCa;
@@ -150,13 +154,16 @@ impl CertificateAuthority {
         } else {
             params.subject_alt_names = vec![user_san(name)?];
         }
+
         let files = ["key", "pem"].map(|ending| self.dir.join(format!("{name}.{ending}")));
         if !replaces {
             atomic_file::ensure_absent(&files, "use --force to overwrite it")?;
         }
+
         // The serial number is derived from the key.
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
+
         // Recorded first, so that no certificate exists that cannot be revoked.
         for side in CaKind::BOTH.into_iter().filter(|side| side.files(&self.dir)[1].exists()) {
             issued::adopt(&self.dir, side)?;
@@ -164,6 +171,7 @@ impl CertificateAuthority {
         let facts = Facts::of(certificate.der())
             .ok_or_else(|| path_error(&files[1], "cannot read the new certificate"))?;
         issued::record(&self.dir, name, facts.serial, &certificate.pem())?;
+
         atomic_file::write(&files[0], &key.serialize_pem(), FileMode::Owner, replaces)?;
         atomic_file::write(&files[1], &certificate.pem(), FileMode::All, replaces)?;
         Ok(Instant::from_unix_ms(until * 1000))

@@ -79,6 +79,7 @@ pub fn list(dir: &Path) -> Result<Vec<IssuedCertificate>, Failure> {
             "no CA in this directory; create one with `coracle cert ca`, or specify its directory with --dir",
         ));
     }
+
     let mut all = Vec::new();
     for side in sides {
         let [_, ca, crl] = side.files(dir);
@@ -93,6 +94,7 @@ pub fn list(dir: &Path) -> Result<Vec<IssuedCertificate>, Failure> {
         }
         all.extend(signed);
     }
+
     all.sort_by(|a, b| (&a.name, a.expires, &a.serial).cmp(&(&b.name, b.expires, &b.serial)));
     Ok(all)
 }
@@ -102,6 +104,7 @@ fn signed_by(dir: &Path, side: CaKind) -> Result<Vec<IssuedCertificate>, Failure
     let ca = certificates(&side.files(dir)[1], Role::Client)?;
     let mut all = Vec::<IssuedCertificate>::new();
     let record = dir.join(FOLDER);
+
     for path in [pem_files(&record)?, pem_files(dir)?].concat() {
         let chain = match certificates(&path, Role::Client) {
             Ok(chain) => chain,
@@ -110,6 +113,7 @@ fn signed_by(dir: &Path, side: CaKind) -> Result<Vec<IssuedCertificate>, Failure
             Err(_) => continue,
         };
         let Some(facts) = Facts::of(&chain[0]).filter(|facts| !facts.is_authority()) else { continue };
+
         let is_ours = ca.iter().filter_map(|one| Facts::of(one)).any(|ca| facts.names_as_issuer(&ca));
         let name = facts.common_name().filter(|name| !name.contains('/'));
         if let Some(name) = name.filter(|_| is_ours && all.iter().all(|it| it.serial_bytes != facts.serial)) {

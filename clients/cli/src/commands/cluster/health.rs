@@ -157,6 +157,7 @@ async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>)
             };
         }
     };
+
     let checks = client.ready().await.map_err(|error| error.to_string());
     let warnings = checks.iter().flat_map(|text| text.lines()).filter_map(|line| line.strip_prefix("[!]"));
     // The exit code ignores this, so that an outage of the issuer does not stop a deployment.
@@ -166,6 +167,7 @@ async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>)
     let quota = warnings.clone().find(|it| it.starts_with("quota full")).map(str::to_owned);
     let unready = checks.err();
     let milliseconds = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
+
     let status = client.cluster().info().await.map_err(|error| error.to_string());
     let other_cluster = identity(&client, status.as_ref().ok());
     let other_cluster = other_cluster.filter(|it| own.is_some_and(|own| own.conflicts_with(it)));

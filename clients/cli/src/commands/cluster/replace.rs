@@ -68,10 +68,12 @@ async fn replace(
         None if is_one_missing(&members) => None,
         None => return Err(member_not_found(named)),
     };
+
     let rest: Vec<Member> = members.into_iter().filter(|member| Some(&member.id) != old.as_ref()).collect();
     let line = join_command(connection, &rest);
     *so_far = format!("the new member will join and become a voter once you run this on its machine: {line}");
     let new = wait_for_new_voter(connection, client, &rest, &line).await?;
+
     let field = |of: fn(&Member) -> &String| new.as_ref().map_or("", |new| of(new).as_str()).to_owned();
     let fields = [
         ("added", field(|new| &new.id)),
@@ -97,6 +99,7 @@ async fn ensure_member_is_down(
         report!("coracle: cannot replace {} (member {}): {reason}", old.name, old.id);
         Err(Failure::Exit(CONDITION_FAILED))
     };
+
     if !old.client_url.is_empty() {
         let itself = connection.client_for_node(&old.client_url, Duration::from_secs(1))?;
         if itself.cluster().info().await.is_ok_and(|status| status.member_id == old.id) {
@@ -106,6 +109,7 @@ async fn ensure_member_is_down(
             ));
         }
     }
+
     let end = Instant::now() + DOWN_DETECTION_TIMEOUT;
     loop {
         let members = members_from_leader(connection, client).await?;
@@ -134,6 +138,7 @@ async fn wait_for_new_voter(
     let before: BTreeSet<&str> = settled.map(|member| member.id.as_str()).collect();
     let mut since = Instant::now();
     let mut last_message = String::new();
+
     loop {
         let member_list = match members_from_leader(connection, client).await {
             Ok(members) => match members.iter().find(|member| !before.contains(member.id.as_str())) {
@@ -162,6 +167,7 @@ async fn wait_for_new_voter(
             Err(error) if exit_code(&error) == UNAVAILABLE => format!("retrying: {error}"),
             Err(error) => return Err(error.into()),
         };
+
         if member_list != last_message {
             report!("{member_list}");
             last_message = member_list;

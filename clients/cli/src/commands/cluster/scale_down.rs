@@ -35,9 +35,11 @@ pub async fn run(connection: &Connection, args: ScaleDownArgs) -> Result<(), Fai
             "there is no curl command for this: use `cluster delete` for each member".into(),
         ));
     }
+
     let deadline = Instant::now() + connection.timeout.map_or(TIMEOUT, Span::as_duration);
     // Each attempt is short and connects again, because a load balancer may still lead to a removed member.
     let attempt = Connection { timeout: Some(Duration::from_secs(10).into()), ..connection.clone() };
+
     let mut removed = Vec::new();
     while args.has_nodes().await {
         match args.remove_one(&attempt).await {
@@ -56,6 +58,7 @@ pub async fn run(connection: &Connection, args: ScaleDownArgs) -> Result<(), Fai
             }
         }
     }
+
     connection.output().item(&json!({"removed": removed}), &[("removed", removed.join(", "))])
 }
 
@@ -83,6 +86,7 @@ impl ScaleDownArgs {
         if !members.iter().any(|member| member.leader) {
             return Err(Failure::Coded(UNAVAILABLE, "the cluster has no leader".into()));
         }
+
         let (surplus, kept): (Vec<_>, Vec<_>) =
             members.iter().partition(|member| self.ordinal(member) >= Some(self.replicas));
         if kept.iter().all(|member| self.ordinal(member).is_none()) {
@@ -97,6 +101,7 @@ impl ScaleDownArgs {
             let reason = format!("a voter that must remain is not known to be up member={}", down.name);
             return Err(Failure::Coded(UNAVAILABLE, reason));
         }
+
         // Members that are down go first, because the others are needed for a majority.
         let next = surplus.into_iter().min_by_key(|member| (member.state == MemberState::Up, member.leader));
         let Some(next) = next else { return Ok(None) };
@@ -108,6 +113,7 @@ impl ScaleDownArgs {
                 format!("a member that must remain is not a voter yet member={}-{missing}", self.name);
             return Err(Failure::Coded(UNAVAILABLE, reason));
         }
+
         client.cluster().remove(&next.id).await?;
         Ok(Some(next.name.clone()))
     }

@@ -36,6 +36,7 @@ pub async fn run(connection: &Connection, args: SummaryArgs) -> Result<(), Failu
             _ => output.item(&summary, &[("fault tolerance", summary.fault_tolerance.to_string())]),
         };
     }
+
     let mut updates = cluster.watch_summary();
     while let Some(update) = updates.next().await {
         match update? {
@@ -128,6 +129,7 @@ fn member_row(member: &MemberSummary) -> Vec<String> {
         MemberState::Down => "down",
         MemberState::Unknown => "unknown",
     };
+
     let figures = [
         member.lag.map(|lag| lag.to_string()),
         member.disk_free_bytes.map(human_bytes),
@@ -142,6 +144,7 @@ fn member_row(member: &MemberSummary) -> Vec<String> {
 fn contents(summary: &Summary) -> Vec<String> {
     let used = human_bytes(summary.storage.used_bytes);
     let quota = human_bytes(summary.storage.quota_bytes);
+
     let counts = summary.counts.iter().filter(|count| count.total > 0);
     let counts: Vec<_> = counts.map(|count| format!("{} {}", count.family, count.total)).collect();
     let counts = match (counts.is_empty(), summary.counted_at.is_some()) {
@@ -150,6 +153,7 @@ fn contents(summary: &Summary) -> Vec<String> {
         (false, true) => counts.join(", "),
         (false, false) => counts.join(", ") + "; still counting the rest",
     };
+
     let mut lines =
         vec![String::new(), format!("storage   {used} of {quota}"), format!("objects   {counts}")];
     if let Some(sample) = summary.samples.iter().flatten().next_back() {

@@ -30,6 +30,7 @@ pub async fn read(
             AccessControl::default()
         }),
     };
+
     if is_wanted {
         let reason = "etcd does not reveal them. Set those that you need with `etcdctl user passwd`, and then run `etcdctl auth enable`";
         left_behind.add("passwords", reason, found.users.keys().cloned());
@@ -66,6 +67,7 @@ pub async fn write(
 ) -> Result<(usize, usize), Failure> {
     let mut users = 0;
     let mut roles = 0;
+
     for (name, permissions) in &access.roles {
         let existing = here.try_call("/v3/auth/role/get", &json!({"role": name})).await?;
         let existing: Vec<_> =
@@ -80,11 +82,13 @@ pub async fn write(
                 json!({"permType": kind, "key": base64(&it.key), "range_end": base64(&it.range_end)});
             json!({"name": name, "perm": permission})
         });
+
         match create(here, "role", &json!({"name": name}), grants).await? {
             None => roles += 1,
             Some(reason) => left_behind.add("roles", &reason, [name.clone()]),
         }
     }
+
     for (name, granted) in &access.users {
         let grants = granted.iter().map(|role| json!({"user": name, "role": role}));
         match create(here, "user", &json!({"name": name, "options": {"no_password": true}}), grants).await? {
@@ -92,6 +96,7 @@ pub async fn write(
             Some(reason) => left_behind.add("users", &reason, [name.clone()]),
         }
     }
+
     Ok((users, roles))
 }
 

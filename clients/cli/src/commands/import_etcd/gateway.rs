@@ -209,6 +209,7 @@ impl GatewayClient {
             other if self.is_etcd => of_etcd(other),
             other => other.to_string(),
         };
+
         let who = if self.is_etcd { "etcd" } else { "Coracle" };
         Failure::Coded(exit_code(error), format!("{who}: {error_text} ({call})"))
     }
@@ -218,23 +219,27 @@ impl RangePages<'_> {
     pub async fn next(&mut self) -> Result<Option<Vec<KeyEntry>>, Failure> {
         const PATH: &str = "/v3/kv/range";
         let Some(start) = self.start.take() else { return Ok(None) };
+
         let key = base64(&start);
         let end = base64(&self.end);
         let limit = self.limit;
         let revision = self.revision;
         let request =
             format!(r#"{{"key":"{key}","range_end":"{end}","limit":"{limit}","revision":"{revision}"}}"#);
+
         let body = self.gateway.call_raw(PATH, request).await?;
         let response = self.gateway.parse(PATH, &body)?;
         if self.revision == 0 {
             self.revision = response.header.revision;
             self.count = response.count;
         }
+
         let entries: Vec<KeyEntry> = response.kvs.into_iter().map(KeyEntry::from).collect();
         let goes_on = entries.first().map_or(!response.more, |first| first.key >= start);
         if !goes_on || !entries.is_sorted_by(|one, next| one.key < next.key) {
             return Err(self.gateway.failure(&Error::Protocol("keys are out of order".into()), PATH));
         }
+
         self.start = entries.last().filter(|_| response.more).map(|last| [&last.key[..], &[0]].concat());
         self.limit =
             (PAGE_BYTES * limit / body.len()).min(2 * limit).clamp(*PAGE_KEYS.start(), *PAGE_KEYS.end());

@@ -72,9 +72,11 @@ impl ImportPlan {
         let leased =
             source.leases.iter().map(|lease| (lease.id, PlannedLease { ttl: lease.ttl, puts: Vec::new() }));
         let mut plan = Self { leased: leased.collect(), ..Self::default() };
+
         let in_both = here.leases().await?.into_iter().filter_map(|id| Some((id, plan.leased.get(&id)?.ttl)));
         let checks = stream::iter(in_both).map(Ok);
         checks.try_for_each_concurrent(LEASE_CONCURRENCY, |(id, ttl)| here.check_ttl(id, ttl)).await?;
+
         let mut puts: Vec<PlannedPut> =
             source.keys.into_iter().map(|entry| PlannedPut { entry, existing: None }).collect();
         let mut pages = here.pages(prefix);
@@ -89,6 +91,7 @@ impl ImportPlan {
                     Some(ExistingKey { mod_revision: found.mod_revision, lease: found.lease, is_same });
             }
         }
+
         for put in puts {
             plan.add(put);
         }

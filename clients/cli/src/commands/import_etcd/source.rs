@@ -68,6 +68,7 @@ impl ImportSource {
             }
             return Ok(Self::File(name.to_owned()));
         };
+
         let tls = TlsOptions {
             ca_file: access.authority.clone(),
             cert_file: access.certificate.clone(),
@@ -78,6 +79,7 @@ impl ImportSource {
         let whole = |url: &str| {
             if url.contains("://") { url.to_owned() } else { format!("{scheme}://{}", url.trim()) }
         };
+
         // A large page is slow, so an attempt gets half of the timeout. The other half is left for another member.
         let timeout: Duration = connection.timeout.map_or(TIMEOUT, Span::as_duration);
         let client = Coracle::builder()
@@ -149,13 +151,16 @@ fn read_from_file(path: &Path, log: Option<&Path>, prefix: &[u8]) -> Result<Snap
     if !found.is_file() {
         return Err("the snapshot must be a regular file, because it is not read sequentially: save it to a file first".into());
     }
+
     let mut file = File::open(path).map_err(unreadable)?;
     // etcd holds this lock for as long as it may modify the file.
     if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
         return Err("a running etcd is using this file: specify its URL instead, or stop it".into());
     }
+
     report!("reading {}", human_bytes(found.len()));
     let contents = coracle_etcd_file::read(&mut file, prefix).map_err(|error| error.to_string())?;
+
     let is_snapshot = coracle_etcd_file::read::is_snapshot(found.len());
     if let Some(log) = log.filter(|_| !is_snapshot) {
         check_log_is_applied(log, &mut file).map_err(|reason| {
@@ -180,17 +185,20 @@ fn check_log_is_applied(log: &Path, database: &mut File) -> Result<(), String> {
     let with_extension = |wanted: &'static str| {
         files.iter().filter(move |path| path.extension().is_some_and(|it| it == wanted))
     };
+
     let (applied, counts_all) =
         coracle_etcd_file::read::applied_index(database).map_err(|error| error.to_string())?;
     // A clean stop commits the database and removes the log's spare file. Later requests have then changed nothing, but
     // a put still reveals an outdated copy of the database.
     let only_puts = !counts_all && with_extension("tmp").next().is_none();
+
     let mut logged = None;
     for path in with_extension("wal") {
         logged =
             logged.max(Some(wal::last_write_index(&std::fs::read(path).map_err(unreadable)?, only_puts)));
     }
     let logged = logged.ok_or_else(|| unreadable(std::io::ErrorKind::NotFound.into()))?;
+
     if applied < logged {
         return Err(format!(
             "the database may lack writes: it ends at entry {applied}, and the write-ahead log at entry {logged}"
@@ -212,6 +220,7 @@ async fn read_from_server(gateway: &GatewayClient, prefix: &[u8]) -> Result<Snap
         }
     }
     progress.into_iter().for_each(ItemProgress::finish);
+
     let mut ids: BTreeSet<i64> = keys.iter().map(|entry| entry.lease).filter(|id| *id != 0).collect();
     if prefix.is_empty() {
         ids.extend(gateway.leases().await?);
@@ -219,6 +228,7 @@ async fn read_from_server(gateway: &GatewayClient, prefix: &[u8]) -> Result<Snap
     let lease = |id| async move { Ok::<_, Failure>(gateway.ttl(id).await?.map(|ttl| Lease { id, ttl })) };
     let lookups = futures::stream::iter(ids).map(lease).buffered(LEASE_CONCURRENCY);
     let leases = lookups.try_filter_map(futures::future::ok).try_collect().await?;
+
     Ok(SnapshotContents {
         revision: pages.revision,
         keys,

@@ -56,6 +56,7 @@ pub async fn read(
         );
         return Ok(Tree::new());
     };
+
     let mut found = match list(etcd).await? {
         Ok(found) => found,
         Err((404, _)) if !is_wanted => return Ok(Tree::new()),
@@ -67,6 +68,7 @@ pub async fn read(
             return Ok(Tree::new());
         }
     };
+
     found.retain(|path, _| path.as_bytes().starts_with(prefix));
     left_behind.add_possible("hidden v2 keys", "etcd does not list names that begin with _");
     if is_wanted {

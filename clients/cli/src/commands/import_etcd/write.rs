@@ -84,6 +84,7 @@ impl ImportWriter<'_> {
         let puts = join_json(&batch, |key, KeyEntry { value, lease, .. }, _| {
             format!(r#"{{"request_put":{{"key":"{key}","value":"{}","lease":"{lease}"}}}}"#, base64(value))
         });
+
         if !self
             .destination
             .call("/v3/kv/txn", format!(r#"{{"compare":[{compare}],"success":[{puts}]}}"#))
@@ -92,6 +93,7 @@ impl ImportWriter<'_> {
         {
             self.confirm(&batch).await?;
         }
+
         let (progress, written) = &mut *self.done.lock().unwrap_or_else(PoisonError::into_inner);
         for (put, _) in batch {
             progress.step(put.bytes() as u64);
@@ -112,10 +114,12 @@ impl ImportWriter<'_> {
             .map(|mut read| read.response_range.kvs.pop().map(KeyEntry::from))
             .collect();
         found.resize(batch.len(), None);
+
         let pairs = || batch.iter().zip(&found);
         if pairs().all(|((put, _), found)| found.as_ref().is_some_and(|found| put.is_same_as(found))) {
             return Ok(());
         }
+
         let changed =
             pairs().find(|((_, seen), found)| found.as_ref().map_or(0, |found| found.mod_revision) != *seen);
         let key = readable(&changed.map_or(batch[0].0, |((put, _), _)| put).entry.key);

@@ -175,6 +175,7 @@ async fn export(
     let keys = &listed.keys;
     let revision = listed.revision;
     let needed = writer.needed_paths(keys, prefix.len());
+
     // Only what is in the way is deleted first, so that an export that fails leaves the old files.
     if let Some(manifest) = writer.manifest.as_mut().filter(|_| args.delete) {
         summary.deleted = Some(manifest.delete_stale(&needed, |path| needed.conflicts_with(path))?);
@@ -182,6 +183,7 @@ async fn export(
     if let Some(manifest) = &mut writer.manifest {
         manifest.begin(revision, &needed)?;
     }
+
     let files = writer.plan(keys, prefix.len(), &needed, summary)?;
     let is_directory =
         |key: &&Vec<u8>| matches!(writer.target(&key[prefix.len()..]), Ok(ExportTarget::Directory(_)));
@@ -193,17 +195,20 @@ async fn export(
             );
         }
     }
+
     if keys.iter().any(|key| {
         key[prefix.len()..].split(|byte| *byte == b'/').any(|part| part.len() > 2 && part.starts_with(b".."))
     }) {
         report!("coracle: some names begin with ..; `kv import` will skip them");
     }
+
     let mut types = ContentTypes::default();
     let mut progress = ItemProgress::new("exporting", files.len() as u64);
     let reads = files
         .into_iter()
         .map(|(key, path)| async move { Ok::<_, Failure>((path, listed.read(kv, &key).await?)) });
     let mut reads = futures::stream::iter(reads).buffer_unordered(args.parallel.into());
+
     while let Some(read) = reads.next().await {
         let (path, Value { bytes: content, content_type }) = read?;
         let was_written = writer.write(&path, &content)?;
@@ -211,12 +216,15 @@ async fn export(
         if let Some(manifest) = &mut writer.manifest {
             manifest.record_file(&path, &content, was_written);
         }
+
         let is_plain = content_type == Value::untyped(content.clone()).content_type;
         types.set(&args.directory.join(&path), (!is_plain).then_some(content_type))?;
+
         summary.files += 1;
         summary.bytes += content.len() as u64;
         progress.step(content.len() as u64);
     }
+
     writer.write_content_types(types)?;
     progress.finish();
     if let Some(manifest) = &mut writer.manifest
@@ -337,6 +345,7 @@ impl<'a> TreeWriter<'a> {
             if self.checked.contains(parent) {
                 continue;
             }
+
             let full = self.root.join(parent);
             match self.access.create_directory(&full) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
@@ -357,6 +366,7 @@ impl<'a> TreeWriter<'a> {
         if let Some(parent) = path.parent() {
             self.create_directory(parent)?;
         }
+
         let full = self.root.join(path);
         let failed = |error: &io::Error| path_error(&full, error);
         let there = fs::symlink_metadata(&full);
@@ -377,6 +387,7 @@ impl<'a> TreeWriter<'a> {
             }
             _ => {}
         }
+
         let folder = full.parent().unwrap_or(self.root);
         let mut file = tempfile::Builder::new()
             .prefix(".coracle-")

@@ -87,6 +87,7 @@ impl FileAccess {
             Err(_) if path.is_dir() => false,
             created => created.map(|()| true)?,
         };
+
         let directory = fs::metadata(path)?;
         let has_other_readers = self.mode.is_some_and(|mode| mode & 0o044 != 0)
             || self.owner.and_then(|it| it.user).is_some_and(|user| user != directory.uid());

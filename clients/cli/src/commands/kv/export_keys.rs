@@ -36,12 +36,14 @@ impl ExportKeys {
             }
             (page, _) => (page?, Vec::new()),
         };
+
         let expiring = page.items.iter().filter(|entry| entry.expires_at.is_some()).count();
         if expiring > 0 {
             report!(
                 "coracle: warning: files have no deadline, so importing them makes keys permanent expiring={expiring}"
             );
         }
+
         let mut keys: BTreeSet<_> = page.items.iter().map(|entry| entry.key.as_bytes().to_vec()).collect();
         let mut replaced = BTreeMap::new();
         for change in changes {
@@ -50,6 +52,7 @@ impl ExportKeys {
             replaced.extend(change.before.map(|entry| (key, entry.value.unwrap_or_else(|| "".into()))));
         }
         keys.extend(replaced.keys().cloned());
+
         let revision = revision.unwrap_or(page.revision);
         Ok(Self { keys: keys.into_iter().collect(), revision, readable_revision: page.revision, replaced })
     }

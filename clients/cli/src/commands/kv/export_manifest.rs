@@ -84,6 +84,7 @@ impl Manifest {
             report!("coracle: waiting for another export to this directory path={}", root.display());
             lock.lock().map_err(|error| path_error(root, error))?;
         }
+
         let path = root.join(FILE);
         let mut others: BTreeMap<String, Exported> = if path.exists() {
             serde_json::from_slice(&input::read(&path)?).map_err(|error| {
@@ -98,6 +99,7 @@ impl Manifest {
         } else {
             BTreeMap::new()
         };
+
         let prefix = percent_encode(prefix, ESCAPED).to_string();
         let own = others.remove(&prefix).unwrap_or_default();
         Ok(Self { root: root.to_owned(), prefix, own, others, _lock: lock })
@@ -146,6 +148,7 @@ impl Manifest {
             let paths = names.filter_map(|name| Some((name.clone(), decode(name)?)));
             paths.filter(|(_, path)| !needed.contains(path) && selects(path)).collect()
         };
+
         let mut deleted = 0;
         let mut types = ContentTypes::default();
         let inode = |path: &Path| unique_inode(&self.root.join(path));
@@ -155,6 +158,7 @@ impl Manifest {
             if needed.blocked.contains(&path) {
                 continue;
             }
+
             // On a file system that ignores case, a renamed key can still have the same file.
             if let Some(renamed) = inode(&path).and_then(|inode| needed_inodes.get(&inode)) {
                 let old = self.own.files.remove(&name);
@@ -166,6 +170,7 @@ impl Manifest {
                 }
                 continue;
             }
+
             if !self.others.values().any(|other| other.files.contains_key(&name))
                 && self.delete_file(&path, &self.own.files[&name])?
             {
@@ -174,6 +179,7 @@ impl Manifest {
             }
             self.own.files.remove(&name);
         }
+
         for (path, listed) in types.0 {
             if !listed.is_empty() {
                 write_json(&path, &listed)?;
@@ -181,6 +187,7 @@ impl Manifest {
                 fs::remove_file(&path).map_err(|error| path_error(&path, error))?;
             }
         }
+
         // In reverse order, a directory comes after its contents.
         for (name, path) in stale(&mut self.own.directories.iter(), &needed.directories).into_iter().rev() {
             let is_shared = self.others.values().any(|other| other.directories.contains(&name));
@@ -197,6 +204,7 @@ impl Manifest {
         let full = self.root.join(path);
         let failed = |error: io::Error| path_error(&full, error);
         let Ok(metadata) = full.symlink_metadata() else { return Ok(false) };
+
         let reason = match record {
             FileRecord::Written(exported)
                 if metadata.is_file()

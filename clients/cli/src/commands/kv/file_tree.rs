@@ -48,6 +48,7 @@ pub fn walk(root: &Path, prefix: &[u8], filter: &ImportFilter) -> io::Result<Sca
         let hint = "expected a directory with one file per key; to convert another system's export, see the manual's migration pages";
         return Err(with_path(root, &io::Error::new(io::ErrorKind::NotADirectory, hint)));
     }
+
     // Each pending directory carries its ancestors. A link to one of them is a cycle.
     let mut folders = vec![(top.clone(), prefix.to_vec(), Vec::new())];
     while let Some((folder, base, mut ancestors)) = folders.pop() {
@@ -59,6 +60,7 @@ pub fn walk(root: &Path, prefix: &[u8], filter: &ImportFilter) -> io::Result<Sca
                 continue;
             }
             empty = false;
+
             let mut key = [&base, item.file_name().as_bytes()].concat();
             let found = match filter.skip_reason(&top, Path::new(OsStr::from_bytes(&key[prefix.len()..]))) {
                 Some(why) => ScannedItem::Skipped(why),
@@ -78,10 +80,12 @@ pub fn walk(root: &Path, prefix: &[u8], filter: &ImportFilter) -> io::Result<Sca
                 }
             }
         }
+
         if empty && folder != top {
             tree.entries.push(ImportEntry { path: folder, key: base, size: None });
         }
     }
+
     tree.entries.sort_by(|a, b| a.key.cmp(&b.key));
     tree.skipped.sort();
     Ok(tree)
@@ -105,6 +109,7 @@ fn classify(
     if name.as_bytes().starts_with(b"..") {
         return Ok(ScannedItem::Skipped("its name begins with .."));
     }
+
     if item.file_type()?.is_symlink() {
         path = match path.canonicalize() {
             Ok(target) if !target.starts_with(top) => {
@@ -118,6 +123,7 @@ fn classify(
     if let Some(why) = path.strip_prefix(top).ok().and_then(|real| filter.skip_reason(top, real)) {
         return Ok(ScannedItem::Skipped(why));
     }
+
     let metadata = fs::metadata(&path)?;
     Ok(if metadata.is_file() {
         ScannedItem::File(path, metadata.len())
@@ -182,6 +188,7 @@ pub fn export_target(key: &[u8]) -> Result<ExportTarget, Unmappable> {
     if parts.is_empty() {
         return Err(if directory { Unmappable::EmptyPart } else { Unmappable::Empty });
     }
+
     for part in parts.split(|byte| *byte == b'/') {
         match part {
             b"" => return Err(Unmappable::EmptyPart),
@@ -192,6 +199,7 @@ pub fn export_target(key: &[u8]) -> Result<ExportTarget, Unmappable> {
             _ => {}
         }
     }
+
     let path = PathBuf::from(OsStr::from_bytes(parts));
     Ok(if directory { ExportTarget::Directory(path) } else { ExportTarget::File(path) })
 }

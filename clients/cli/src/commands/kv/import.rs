@@ -195,10 +195,12 @@ fn scan(args: &KvImportArgs) -> Result<ScannedTree, Failure> {
             "--delete needs a --prefix that ends with /, so that it deletes no unrelated keys".into(),
         ));
     }
+
     let tree = walk(&args.directory, prefix, &args.filter)?;
     for (path, why) in &tree.skipped {
         report!("coracle: skipped: {why} path={}", readable(bytes(path.as_os_str())));
     }
+
     if args.delete && tree.entries.iter().all(|entry| entry.size.is_none()) {
         let message = "the directory has no files, so nothing was changed; to delete all keys, use `kv delete --prefix`";
         return Err(Failure::Coded(CONDITION_FAILED, message.into()));
@@ -242,12 +244,14 @@ async fn change_for(
             Failure::Other(format!("{error} path={}", readable(bytes(file.path.as_os_str()))))
         })?),
     };
+
     let stored = if exists { kv.get(&file.key).await?.and_then(|entry| entry.value) } else { None };
     // Keep a content type that was set explicitly. One that was inferred from the value is inferred again.
     let chosen = stored.clone().filter(|stored| *stored != Value::untyped(stored.bytes.clone()));
     if let Some(content_type) = noted.or(chosen.map(|stored| stored.content_type)) {
         value.content_type = content_type;
     }
+
     let differs = stored.as_ref() != Some(&value);
     Ok(differs.then(|| FileChange { key: file.key.clone(), value, file: file.path.clone() }))
 }

@@ -27,6 +27,7 @@ pub fn stale_keys(
             && filter.skip_reason(root, path).is_none()
             && !root.join(path).ancestors().any(|path| skipped.contains(path))
     };
+
     // A key with a session stands for a live client.
     let permanent = stored.iter().filter(|entry| entry.session.is_none());
     permanent.map(|entry| entry.key.as_bytes()).filter(is_stale).map(<[u8]>::to_vec).collect()

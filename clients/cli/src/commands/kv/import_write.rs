@@ -52,11 +52,13 @@ pub async fn write(
         first.push(change);
         fits = first.len() <= MAX_TXN_OPERATIONS && bytes <= MAX_TXN_BYTES;
     }
+
     for key in deletions.iter().take(MAX_TXN_OPERATIONS) {
         let delete = Operation::Delete { key: key[..].into() };
         bytes += serde_json::to_vec(&delete)?.len();
         txn = txn.operation(delete);
     }
+
     if first.is_empty() && deletions.is_empty() {
         return Ok(KvImportTotals::default());
     }
@@ -69,6 +71,7 @@ pub async fn write(
             }
         }
     }
+
     report!(
         "coracle: the import is too large for one transaction, so readers will see the keys appear one by one"
     );
@@ -82,6 +85,7 @@ pub async fn write(
         })
     };
     let written = puts.try_buffer_unordered(parallel).try_fold(KvImportTotals::default(), count).await?;
+
     let deletes = stream::iter(deletions)
         .map(|key| async move { Ok::<_, Failure>(client.kv().delete(key).comment(comment).await?.revision) });
     Ok(KvImportTotals {

@@ -58,6 +58,7 @@ pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> 
     if args.count {
         return print_count(connection, list.count().await?);
     }
+
     if !args.values {
         list = list.keys_only();
     }
@@ -67,6 +68,7 @@ pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> 
     if args.desc {
         list = list.descending();
     }
+
     let mut entries = Vec::new();
     let mut prefixes = Vec::new();
     let mut cursor = None;
@@ -81,6 +83,7 @@ pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> 
             break;
         }
     }
+
     print_listing(connection, entries, prefixes, args.values, args.desc)
 }
 
@@ -99,6 +102,7 @@ fn print_listing(
             lines.reverse();
         }
     }
+
     let header = ["KEY", "REVISION", "VERSION", "SESSION", if values { "VALUE" } else { "SIZE" }];
     let is_raw = connection.output().format() == OutputFormat::Raw;
     connection.output().list(&lines, &header, |line| match line {

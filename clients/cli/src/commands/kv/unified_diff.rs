@@ -16,6 +16,7 @@ pub fn render(difference: &KeyDifference, diff: &KeyDiff) -> String {
     let before = value_of(difference.before.as_ref());
     let after = value_of(difference.after.as_ref());
     let key = readable(difference.key.as_bytes());
+
     let mut out = String::new();
     let types_differ = before.zip(after).is_some_and(|(old, new)| old.content_type != new.content_type);
     for (sign, revision, value, deadline) in [
@@ -30,6 +31,7 @@ pub fn render(difference: &KeyDifference, diff: &KeyDiff) -> String {
         let deadline = deadline.map(|at| format!(", expires {at}")).unwrap_or_default();
         let _ = writeln!(out, "{sign} {key}\trevision {revision}{note}{deadline}");
     }
+
     let [old, new] = [before, after].map(|value| value.map_or(&[][..], |value| &value.bytes));
     if let Some(old) = text_of(old)
         && let Some(new) = text_of(new)
@@ -55,6 +57,7 @@ fn write_hunks(out: &mut String, old: &str, new: &str) {
     // Beside escapes, backslashes are doubled, or a carriage return and the text `\r` would print alike.
     let is_plain = |text: &str| text.split(['\n', '\t']).all(|part| readable(part.as_bytes()) == part);
     let backslash = if is_plain(old) && is_plain(new) { r"\" } else { r"\\" };
+
     // A carriage return does not end a line here, so that it shows as an escape.
     let [old, new] = [old, new].map(|text| text.split_inclusive('\n').collect::<Vec<_>>());
     let diff = TextDiff::configure().timeout(SEARCH_TIME).diff_slices(&old, &new);

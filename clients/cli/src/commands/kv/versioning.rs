@@ -85,6 +85,7 @@ pub async fn run(connection: &Connection, command: VersioningCommand) -> Result<
 async fn set(connection: &Connection, mut args: VersioningSetArgs) -> Result<(), Failure> {
     let kv = connection.client()?.kv();
     let prefix = bytes(&args.prefix);
+
     // The server resets an omitted setting, which would remove versions if the default is lower.
     if args.keep.is_none() || args.keep_deleted.is_none() {
         if connection.curl {
@@ -96,6 +97,7 @@ async fn set(connection: &Connection, mut args: VersioningSetArgs) -> Result<(),
             args.keep_deleted.get_or_insert(old.keep_deleted);
         }
     }
+
     let mut set = kv.set_version_policy(prefix);
     if let Some(keep) = args.keep {
         set = set.keep(keep);
@@ -103,6 +105,7 @@ async fn set(connection: &Connection, mut args: VersioningSetArgs) -> Result<(),
     if let Some(time) = args.keep_deleted {
         set = set.keep_deleted(time.into());
     }
+
     let policy = set.await?;
     connection.output().item(&policy, &fields(&policy))
 }

@@ -128,6 +128,7 @@ pub async fn history(connection: &Connection, args: KvHistoryArgs) -> Result<(),
     {
         return list::history(connection, key, limit).await;
     }
+
     let mut versions = match (args.scope.versions(connection)?.list().limit(limit).await, key) {
         // The key is not versioned, or the server is too old to have the route. Any other mistake fails again there.
         (Err(error), Some(key))
@@ -144,6 +145,7 @@ pub async fn history(connection: &Connection, args: KvHistoryArgs) -> Result<(),
     if key.is_some() && versions.iter().any(|version| version.time.is_none()) {
         report!("coracle: the key is older than its versioning; `--source history` may show earlier changes");
     }
+
     versions.sort_by_key(|version| version.revision);
     let header =
         ["REVISION", "TIME", "AUTHOR", if key.is_some() { "VERSION" } else { "KEY" }, "VALUE", "COMMENT"];
@@ -183,10 +185,12 @@ pub async fn diff(connection: &Connection, args: KvDiffArgs) -> Result<(), Failu
             (revision.saturating_sub(1), Some(revision))
         }
     };
+
     let mut diff = versions.diff(from);
     if let Some(to) = to {
         diff = diff.to(to);
     }
+
     match diff.await {
         Err(error) if args.from.is_none() && error.error_code() == Some(ErrorCode::Compacted) => Err(
             Failure::Other(format!("the state before the latest change is not kept revision={}", from + 1)),
@@ -215,11 +219,13 @@ pub async fn rollback(connection: &Connection, args: KvRollbackArgs) -> Result<(
         }
         return preview(connection, diff);
     }
+
     let mut rollback = versions.rollback(args.revision).comment(args.comment.text());
     if let Some(revision) = args.if_unchanged_since {
         rollback = rollback.if_unchanged_since(revision);
     }
     let done = rollback.await?;
+
     if done.written + done.deleted + done.skipped == 0 {
         args.scope.require_known(&versions).await?;
     }
@@ -232,6 +238,7 @@ pub async fn rollback(connection: &Connection, args: KvRollbackArgs) -> Result<(
     if done.skipped > 0 {
         report!("coracle: keys that have or had a session were left alone skipped={}", done.skipped);
     }
+
     let fields = [
         ("revision", done.revision.to_string()),
         ("written", done.written.to_string()),
@@ -250,6 +257,7 @@ fn preview(connection: &Connection, mut diff: KeyDiff) -> Result<(), Failure> {
             readable(skipped.key.as_bytes())
         );
     }
+
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     for difference in &mut diff.items {
         std::mem::swap(&mut difference.before, &mut difference.after);
@@ -261,6 +269,7 @@ fn preview(connection: &Connection, mut diff: KeyDiff) -> Result<(), Failure> {
     }
     diff.items.retain(|it| it.before.is_some() || it.after.is_some());
     std::mem::swap(&mut diff.from, &mut diff.to);
+
     print_diff(connection, &diff)?;
     report!(
         "coracle: dry run, nothing was written; to apply exactly this, replace --dry-run with --if-unchanged-since {}",

@@ -69,6 +69,7 @@ pub async fn run(connection: &Connection, mut args: KvWatchArgs) -> Result<(), F
             "coracle: treating the word after -- as the key; to run a command for all keys, use: kv watch '' --prefix -- CMD"
         );
     }
+
     let kv = connection.client()?.kv();
     let key = args.keys.bytes()?;
     let is_prefix = args.keys.prefix.is_some();
@@ -82,11 +83,13 @@ pub async fn run(connection: &Connection, mut args: KvWatchArgs) -> Result<(), F
             return Err(Failure::Usage("no key given: specify a key, or --prefix to watch all keys".into()));
         }
     };
+
     let watch = match (args.after, args.from_now) {
         (Some(revision), _) => watch.start_after(revision),
         (None, true) => watch.start_now(),
         (None, false) => watch.start_with_snapshot(),
     };
+
     if args.command.is_empty() {
         return print_updates(connection, watch, entry_lines).await;
     }

@@ -24,6 +24,7 @@ pub async fn run_on_each_change(
     let mut reloads = Reloads::new(!args.no_retry);
     let mut read_at = 0;
     let mut minimum = MinimumItems::new("keys", args.min);
+
     while next_settled(&mut watch, args.settle, reloads.retry_at(), |update| {
         Ok(needs_read(&update?, read_at))
     })
@@ -31,6 +32,7 @@ pub async fn run_on_each_change(
     {
         let (entries, revision) = retry_while_unavailable(|| read(kv, key, is_prefix)).await?;
         read_at = revision;
+
         let is_due = reloads.is_due(&entries);
         if minimum.admits(entries.len()) && is_due {
             let code = execute(OsStr::from_bytes(key), is_prefix, &entries, &args.command).await?;

@@ -149,6 +149,7 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
             };
             let exact = at_least.then_some(false);
             let config = BarrierConfig { kind, parties, exact, timeout, members };
+
             let barrier = client.barrier(name);
             let barrier = if let Some(ttl) = ttl { barrier.ttl(ttl.into()) } else { barrier };
             print_barrier(connection, &barrier.create(&config).await?)

@@ -121,15 +121,18 @@ async fn hold_once(
     let Some(guard) = wait_for_grant(acquire, &args.object, wait, signals).await? else {
         return Err(Failure::Exit(INTERRUPTED));
     };
+
     if args.command.is_empty() {
         return hold_until_interrupted(connection, guard, signals).await;
     }
+
     let grant = Grant::of(&guard);
     let end = tokio::select! {
         end = run(&guard, args, grace, signals) => end,
         never = detect_loss(&guard) => match never {},
         never = report_rejected_renewal(guard.session()) => match never {},
     };
+
     if end.as_ref().is_ok_and(|end| end.is_lost) {
         if end.is_ok_and(|end| end.code() == 128 + Signal::SIGKILL as u8) {
             report!("coracle: claim lost, killing the command");
@@ -143,6 +146,7 @@ async fn hold_once(
         let _ = tokio::time::timeout(RELEASE_LOST_TIMEOUT, guard.release()).await;
         return Ok(HoldEnd::Lost);
     }
+
     if let Err(lost) = release(guard).await {
         end?.kill_leftovers();
         report!("coracle: {lost}");
@@ -151,6 +155,7 @@ async fn hold_once(
         }
         return Ok(HoldEnd::Lost);
     }
+
     let end = end?;
     if end.has_leftovers() {
         report!(
@@ -217,6 +222,7 @@ async fn run(
     // LOCK, SEMAPHORE or ELECTION: the resource type in the singular.
     let kind = Grant::of(guard).family.trim_end_matches('s').to_uppercase();
     let valid_for = || guard.valid_for();
+
     let mut running = SupervisedCommand::new(&args.command)
         .env(ENCLOSING, serde_json::to_string(&[enclosing_claims(), vec![args.object.clone()]].concat())?)
         .env(format!("CORACLE_{kind}_NAME"), guard.name())
@@ -276,6 +282,7 @@ async fn wait_for_grant(
             waiting.blockers.iter().map(|b| readable(b.owner.as_deref().unwrap_or("?").as_bytes())).collect();
         report!("coracle: waiting position={} behind={}", waiting.position, blockers.join(","));
     });
+
     tokio::select! {
         acquired = acquire.acquire() => match acquired {
             Ok(guard) => Ok(Some(guard)),
@@ -320,6 +327,7 @@ async fn hold_until_interrupted(
     let fields = [("token", held.token.to_string()), ("session", held.session.clone())];
     connection.output().item(&held, &fields)?;
     report!("coracle: held until interrupted claim={}", readable(held.claim.as_bytes()));
+
     tokio::select! {
         never = report_rejected_renewal(guard.session()) => match never {},
         reason = guard.lost() => {

@@ -64,6 +64,7 @@ pub enum CounterCommand {
 
 pub async fn run(connection: &Connection, counter: CounterCommand) -> Result<(), Failure> {
     let client = connection.client()?;
+
     match counter {
         CounterCommand::Get { name } => {
             let now = client.counter(&name).get().await?;

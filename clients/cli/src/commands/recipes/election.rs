@@ -93,6 +93,7 @@ pub enum ElectionCommand {
 pub async fn elect(connection: &Connection, args: ElectArgs) -> Result<(), Failure> {
     args.claim.warn_if_guessed("elect", &args.name);
     let value = input::value(&args.value.unwrap_or_else(claim::default_owner))?;
+
     if connection.curl {
         if args.rejoin {
             report!("coracle: the printed command does not campaign again");
@@ -102,6 +103,7 @@ pub async fn elect(connection: &Connection, args: ElectArgs) -> Result<(), Failu
             .body(value);
         return claim::print_curl(connection, request, args.claim);
     }
+
     let options = args.claim.of("elections", &args.name);
     let campaign = connection.client()?.election(args.name).campaign(value).priority(args.priority);
     if args.rejoin {
@@ -114,6 +116,7 @@ pub async fn elect(connection: &Connection, args: ElectArgs) -> Result<(), Failu
 pub async fn run(connection: &Connection, election: ElectionCommand) -> Result<(), Failure> {
     let client = connection.client()?;
     let output = connection.output();
+
     match election {
         ElectionCommand::Ls(args) => {
             let query = client.elections().query();

@@ -40,6 +40,7 @@ pub enum FenceCommand {
 
 pub async fn run(connection: &Connection, fence: FenceCommand) -> Result<(), Failure> {
     let client = connection.client()?;
+
     match fence {
         FenceCommand::Check { resource, of } => {
             let passed = client.fence(&resource).check(of).await?;

@@ -74,6 +74,7 @@ pub async fn run(connection: &Connection, group: GroupCommand) -> Result<(), Fai
             let join = client.group(&group).join(id.as_str()).payload(payload).ttl(ttl.into());
             let join = join.give_up_after(connection.rotation_grace());
             let membership = signals.unless_stopped(join.start()).await?;
+
             if let Some(joined) = membership.joined() {
                 let fields = [("view", joined.view.to_string()), ("size", joined.size.to_string())];
                 connection.output().item(&joined, &fields)?;
@@ -81,6 +82,7 @@ pub async fn run(connection: &Connection, group: GroupCommand) -> Result<(), Fai
             let group = readable(group.as_bytes());
             let id = readable(id.as_bytes());
             report!("coracle: joined the group until interrupted group={group} id={id}");
+
             let mut membership_changes = membership.changes();
             loop {
                 tokio::select! {
@@ -100,6 +102,7 @@ pub async fn run(connection: &Connection, group: GroupCommand) -> Result<(), Fai
                     }
                 }
             }
+
             signals.unless_stopped(membership.leave()).await
         }
         GroupCommand::Ls(args) => {

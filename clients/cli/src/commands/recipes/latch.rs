@@ -66,6 +66,7 @@ pub enum LatchCommand {
 
 pub async fn run(connection: &Connection, latch: LatchCommand) -> Result<(), Failure> {
     let client = connection.client()?;
+
     match latch {
         LatchCommand::Await { name, wait } if connection.curl => {
             CurlRequest::new("POST", &["latches", &name, "await"]).wait_or_longest(wait).show(connection)

@@ -111,6 +111,7 @@ pub async fn run(connection: &Connection, lock: LockArgs) -> Result<(), Failure>
                 Some(max_token) => locks.break_holds_up_to(&name, &reason, max_token).await?,
                 None => locks.break_holds(&name, &reason).await?,
             };
+
             if broken.broken.is_empty() {
                 report!("coracle: the lock had no holder; its min_hold or lock_delay period was ended");
             }
@@ -159,6 +160,7 @@ async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), F
         return Ok(());
     };
     locks.iter().for_each(warn_if_unavailable);
+
     connection.output().list(&locks, &["LOCK", "HOLDERS", "WAITING", "TOKEN", "OWNER", "SINCE"], |lock| {
         let first = lock.holders.first();
         vec![
@@ -178,11 +180,13 @@ async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), F
 async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
     let lock = connection.client()?.locks().show(name).await?;
     warn_if_unavailable(&lock);
+
     let output = connection.output();
     if output.format() != output::OutputFormat::Table {
         let token = lock.holders.first().map(|holder| holder.token.to_string()).unwrap_or_default();
         return output.item(&lock, &[("token", token)]);
     }
+
     let holders = lock
         .holders
         .iter()
@@ -192,6 +196,7 @@ async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
         .iter()
         .map(|w| (format!("waiter {}", w.position), &w.owner, w.mode, w.session, w.since, None, &w.note));
     let rows: Vec<_> = holders.chain(waiters).collect();
+
     output.list(
         &rows,
         &["ROLE", "TOKEN", "MODE", "SESSION", "SINCE", "OWNER", "NOTE"],

@@ -281,6 +281,7 @@ impl From<NackOptionArgs> for Nack {
 pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Failure> {
     let named = |name: &str| connection.client().map(|client| client.queue(name));
     let output = connection.output();
+
     match queue {
         QueueCommand::Send(args) => send(connection, args).await,
         QueueCommand::Receive(args) => receive(connection, args).await,
@@ -359,6 +360,7 @@ async fn send(connection: &Connection, args: QueueSendArgs) -> Result<(), Failur
         let (name, value) = parse_header(text)?;
         message = message.header(name, value);
     }
+
     let sent = message.await?;
     let mut fields = vec![("id", sent.id.clone()), ("revision", sent.revision.to_string())];
     if sent.duplicate {
@@ -397,6 +399,7 @@ async fn receive(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
             .wait(args.wait)
             .show(connection);
     }
+
     let client = connection.client()?;
     let queue = client.queue(&args.queue);
     let mut receive = queue.receive().max(args.max).wait(args.wait.unwrap_or_default().into());
@@ -404,10 +407,12 @@ async fn receive(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
         receive = receive.visibility(visibility.into());
     }
     let jobs = undo_on_signal(&client, apply_if_some(receive, args.owner, Receive::<Queue>::owner)).await??;
+
     if jobs.is_empty() {
         report!("coracle: no message is available");
         return Err(Failure::Exit(WAIT_TIMED_OUT));
     }
+
     let messages: Vec<Message> = jobs.iter().map(|job| job.message().clone()).collect();
     let output = connection.output();
     if output.format() == OutputFormat::Raw {
@@ -419,6 +424,7 @@ async fn receive(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
             vec![receipt, message.deliveries.to_string(), readable(&message.value.bytes)]
         })?;
     }
+
     if args.ack {
         let receipts = jobs.iter().map(|job| job.receipt().to_owned()).collect();
         queue.ack_all(receipts).await?;
@@ -435,6 +441,7 @@ async fn redrive_ids(
 ) -> Result<(), Failure> {
     let done = connection.client()?.queue(queue).redrive_ids(ids, to).await?;
     connection.output().item(&done, &[("redriven", done.count.to_string())])?;
+
     for skipped in &done.skipped {
         let why = match skipped.reason {
             SkipReason::NotFound => "there is no such dead letter; `queue peek --state dead` lists their IDs",
@@ -444,6 +451,7 @@ async fn redrive_ids(
         };
         report!("coracle: a message was not redriven: {why} id={}", skipped.id);
     }
+
     match done.skipped.first() {
         None => Ok(()),
         Some(first) if first.reason == SkipReason::NotFound => Err(Failure::Exit(NOT_FOUND)),

@@ -101,6 +101,7 @@ async fn take(connection: &Connection, args: RateTakeArgs) -> Result<(), Failure
     if let Some(wait) = args.wait {
         take = take.wait(wait.into());
     }
+
     let taken = take.await?;
     let fields = [
         ("allowed", taken.allowed.to_string()),
@@ -111,6 +112,7 @@ async fn take(connection: &Connection, args: RateTakeArgs) -> Result<(), Failure
     if taken.allowed {
         return printed;
     }
+
     // A closed pipe counts as success, which must not hide a denial.
     let name = args.name;
     let retry_after = taken.retry_after;

@@ -111,6 +111,7 @@ pub struct ScheduleRunArgs {
 pub async fn run(connection: &Connection, schedule: ScheduleCommand) -> Result<(), Failure> {
     let client = connection.client()?;
     let output = connection.output();
+
     let shown = match schedule {
         ScheduleCommand::Set(ScheduleSetArgs { name, definition, topic }) => {
             let mut config = definition.into_config().unwrap_or_default();
@@ -136,6 +137,7 @@ pub async fn run(connection: &Connection, schedule: ScheduleCommand) -> Result<(
             return output.item(&done, &[("deleted", done.deleted.to_string())]);
         }
     };
+
     output.item(&shown, &inspect::fields(&shown))
 }
 
@@ -150,6 +152,7 @@ async fn work(connection: &Connection, args: ScheduleRunArgs) -> Result<(), Fail
                 .to_owned(),
         ));
     }
+
     let client = connection.client()?;
     let schedule = client.schedule(&name);
     let shown = match definition.into_config() {
@@ -160,5 +163,6 @@ async fn work(connection: &Connection, args: ScheduleRunArgs) -> Result<(), Fail
     if shown.paused {
         report!("coracle: warning: the schedule is paused until `schedule resume` schedule={name}");
     }
+
     Box::pin(worker::supervise(client, &Work { queue, schedule: Some(name), options })).await
 }

@@ -263,12 +263,14 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
         None if !args.permanent => format!("{address}/{}", std::process::id()),
         port => api::authority(&address, port),
     });
+
     let check = args.check.build(&CheckedInstance {
         service: &args.name,
         id: &id,
         address: &address,
         port: args.port,
     })?;
+
     let mut registration = api::InstanceSpec::default();
     registration.address = address;
     registration.port = args.port;
@@ -278,15 +280,18 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
     registration.weight = args.weight;
     registration.tags = args.tags;
     registration.meta = args.meta.into_iter().collect();
+
     dns::warn_about_names(&args.name, &registration);
     if args.address.is_none() {
         dns::add_own_ip(&mut registration).await;
     }
+
     if args.permanent {
         let instance = client.service(args.name).put_instance(&id, &registration, None).await?;
         report!("coracle: {PERMANENT}");
         return connection.output().item(&instance, &[("id", instance.id.clone())]);
     }
+
     if connection.curl {
         if check.is_some() {
             report!("coracle: the printed command does not run the health check");
@@ -294,12 +299,14 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
         let request = CurlRequest::new("PUT", &["services", &args.name, "instances", &id]);
         return request.hold_while_connected(Some(args.ttl)).json(&registration)?.show(connection);
     }
+
     let instance = coracle_client::Instance::from_spec(registration).id(id.clone()).ttl(args.ttl.into());
     let instance = check.into_iter().fold(instance, coracle_client::Instance::check);
     // A command keeps running, so its registration keeps trying. Without one, exiting lets a supervisor notice.
     let instance =
         if args.command.is_empty() { instance.give_up_after(connection.rotation_grace()) } else { instance };
     let instance = if args.command.is_empty() && args.id.is_some() { instance } else { instance.stand_by() };
+
     let service = client.service(args.name.clone());
     exec::register(&service, &args.name, &id, instance, &args.command, args.linger.into()).await
 }

@@ -146,6 +146,7 @@ pub struct TopicConfigArgs {
 pub async fn run(connection: &Connection, topic: TopicCommand) -> Result<(), Failure> {
     let named = |name: &str| connection.client().map(|client| client.topic(name));
     let output = connection.output();
+
     match topic {
         TopicCommand::Pub(args) => publish(connection, args).await,
         TopicCommand::Sub(args) => {
@@ -187,6 +188,7 @@ async fn configure(connection: &Connection, args: TopicConfigArgs) -> Result<(),
             .then_some(Overflow::Reject)
             .or(args.drop_oldest.then_some(Overflow::DropOldest)),
     };
+
     let topic = connection.client()?.topic(args.topic);
     let topic_info = if args.reset {
         topic.configure(&config).await?
@@ -230,6 +232,7 @@ fn start_stream(subscribe: Subscribe, args: &TopicSubArgs) -> Messages {
 /// Prints messages until the stream ends or the process is interrupted.
 async fn print(connection: &Connection, mut updates: Messages) -> Result<(), Failure> {
     let format = connection.output().format();
+
     while let Some(update) = updates.next().await {
         match update? {
             MessageUpdate::Messages { messages, .. } => {
@@ -291,6 +294,7 @@ fn print_topic(connection: &Connection, topic: &TopicInfo) -> Result<(), Failure
     fields.extend(topic.first_seq.map(|seq| ("first seq", seq.to_string())));
     fields.extend(topic.first_time.map(|time| ("oldest", time.to_string())));
     fields.push(("subscriptions", topic.subscriptions.to_string()));
+
     if let Some(config) = &topic.config {
         let or_none = |bound: Option<String>| bound.unwrap_or_else(|| "no bound".to_owned());
         fields.push(("max age", or_none(config.max_age.map(|age| age.to_string()))));
@@ -301,5 +305,6 @@ fn print_topic(connection: &Connection, topic: &TopicInfo) -> Result<(), Failure
             fields.push(("overflow", "reject".to_owned()));
         }
     }
+
     connection.output().item(topic, &fields)
 }

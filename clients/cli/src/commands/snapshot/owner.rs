@@ -29,6 +29,7 @@ impl DirectoryOwner {
         if !geteuid().is_root() && Self::of(&self.path).other.is_none() {
             return;
         }
+
         match self.other {
             Some((uid, gid)) => {
                 if let Err(error) = chown_tree(&self.path, uid, gid) {

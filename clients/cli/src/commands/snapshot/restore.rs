@@ -133,6 +133,7 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
             "cannot read a snapshot from a terminal: specify a file, or pipe one in".into(),
         ));
     }
+
     let flags = [
         ("data", data),
         ("name", name),
@@ -143,12 +144,14 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     let config_file = config;
     let config = Config::load(flags, std::env::vars_os(), config_file.as_deref());
     let mut config = config.map_err(|error| Failure::Usage(error.to_string()))?;
+
     if alone && config.joins() {
         config.initial_cluster.0.clear();
     } else if config.joins() && (config.initial_cluster.0.len() < 2 || begin.epoch.is_none()) {
         let reason = "the settings include `join`, but each restored node would form a separate cluster: restore only one node, with --alone, and start the others with empty directories";
         return Err(abort("restored", reason));
     }
+
     let in_place = begin.in_place;
     let beginning = begin.into_options(replace);
     let replacement = beginning.replacement;
@@ -163,6 +166,7 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     };
     let restored = in_place::create(&config.data, in_place, fill).await;
     let restored = restored.map_err(|reason| abort("restored", &reason))?;
+
     let others: Vec<_> =
         config.initial_cluster.0.iter().map(|it| &*it.name).filter(|it| *it != config.name).collect();
     let mut start = StartCommand::new(&restored.cluster.name, &config.data);
@@ -172,6 +176,7 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
         start.0 += " (add its address flags)";
     }
     print_summary(connection, &restored, &config.data, others.len() + 1, start)?;
+
     report!(
         "coracle: the restored data does not include writes after {}",
         last_write_time(&restored.cluster)
@@ -215,6 +220,7 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
     };
     let restored = in_place::create(data, in_place, fill).await;
     let restored = restored.map_err(|reason| abort("recovered", &reason))?;
+
     let RestoreReport { name, old_members, revision, .. } = &restored.cluster;
     let mut start = StartCommand::new(name, data);
     let replaced = old_members.iter().find(|it| it.name == *name && replacement != Replacement::Trial);
@@ -222,6 +228,7 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
         start = start.in_place_of(&old.peer, &old.client, &recover.from);
     }
     print_summary(connection, &restored, data, 1, start)?;
+
     if recover.without_log {
         report!(
             "coracle: warning: the log was not read, so all writes after {} are lost, including changes to authentication",
@@ -233,6 +240,7 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
             "coracle: the data does not record the old member's other settings. Add any that the start command lacks, above all its peer secret and certificates"
         );
     }
+
     let others: Vec<_> =
         old_members.iter().map(|it| it.name.as_str()).filter(|other| other != name).collect();
     if !others.is_empty() {
@@ -249,6 +257,7 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
             );
         }
     }
+
     print_warnings(&restored);
     Ok(())
 }
@@ -266,6 +275,7 @@ fn warn_of_old_members(members: &str, replacement: Replacement) {
         }
         Replacement::Declared => ", even if the old cluster is serving (--trial prevents that)",
     };
+
     report!(
         "coracle: disable {members} before you start the new cluster: if they restart, they can form a majority and serve as a second cluster"
     );
@@ -295,11 +305,13 @@ fn print_summary(
     let written = last_write_time(&restored.cluster);
     let advanced: serde_json::Map<_, _> =
         restored.advanced.iter().map(|(name, _, now)| (name.clone(), json!(now))).collect();
+
     let summary = json!({
         "name": name, "revision": revision.0, "term": term, "index": index, "written_at": written, "data": data, "epoch": epoch.0,
         "sessions_ended": ended.sessions, "keys_deleted": ended.keys, "counters_advanced": advanced, "start_command": start.0,
         "auth_enabled": restored.is_auth_enabled,
     });
+
     let mut fields = vec![
         ("data directory", data),
         ("initial members", initial_members.to_string()),
@@ -318,6 +330,7 @@ fn print_summary(
             .map(|(name, before, now)| ("counter", format!("{name:?} from {before} to {now}"))),
     );
     fields.push(("start command", start.0));
+
     connection.output().item(&summary, &fields)
 }
 
@@ -331,6 +344,7 @@ fn print_warnings(restored: &RestoreSummary) {
             "coracle: authentication is enabled, with the tokens and passwords in the restored data: repeat any later revocations. The peer secret is not restored: give all members the old one, or a new one from `coracle cert secret`"
         );
     }
+
     let ended = &restored.cluster.ended;
     if ended.keys > 0 {
         report!(
@@ -338,6 +352,7 @@ fn print_warnings(restored: &RestoreSummary) {
             ended.keys
         );
     }
+
     let ttls = ended.longest_ttl.iter();
     let ttls: Vec<_> = ttls
         .map(|(of, ttl)| format!("{} {}", family_word(*of), Span::from_millis_saturating(ttl.0)))
@@ -348,6 +363,7 @@ fn print_warnings(restored: &RestoreSummary) {
             ttls.join(", ")
         );
     }
+
     if !restored.rolled_back.is_empty() {
         report!(
             "coracle: {} counter(s) have their values from the restored data, such as {:?}. If a counter issues IDs, advance it with --advance-counter before clients connect",

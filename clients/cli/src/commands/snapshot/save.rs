@@ -75,6 +75,7 @@ impl SnapshotSaveArgs {
         let Self { to, keep, every } = self;
         let wrong = |why: &str| Err(Failure::Usage(format!("{why} path={}", to.display())));
         let rotates = keep.is_some() || every.is_some();
+
         if rotates && (to == "-" || (to.exists() && !to.is_dir())) {
             wrong("--keep and --every require a directory")
         } else if to == "-" {
@@ -107,6 +108,7 @@ pub async fn run(connection: &Connection, save: SnapshotSaveArgs) -> Result<(), 
             "cannot write a snapshot to a terminal: specify a file, or redirect standard output".into(),
         ));
     }
+
     let tries = if matches!(target, SaveTarget::Pipe) {
         1
     } else {
@@ -114,6 +116,7 @@ pub async fn run(connection: &Connection, save: SnapshotSaveArgs) -> Result<(), 
     };
     let saver = BackupSaver { connection, target, tries };
     let signals = Signals::listen();
+
     // On a signal the save is dropped, which deletes its temporary file.
     let Some(every) = save.every else {
         return tokio::select! {
@@ -121,6 +124,7 @@ pub async fn run(connection: &Connection, save: SnapshotSaveArgs) -> Result<(), 
             () = signals.stop() => Err(Failure::Exit(INTERRUPTED)),
         };
     };
+
     let lines = if std::io::stdout().is_terminal() { OutputFormat::Raw } else { OutputFormat::Ndjson };
     tokio::select! {
         failure = saver.save_periodically(every, Output::new(Some(connection.output().format_or(lines)))) => Err(failure),
@@ -231,6 +235,7 @@ impl BackupSaver<'_> {
                 (path, contents, deleted)
             }
         };
+
         let (mut item, mut fields) = describe(&path, &contents);
         let deleted: Vec<String> = deleted.iter().map(|path| path.display().to_string()).collect();
         fields.extend(deleted.iter().map(|path| ("deleted", path.clone())));

@@ -33,6 +33,7 @@ pub fn show(
 ) -> Result<(), Failure> {
     let call = curl::add_connection_options(connection, "curl -fgsS".to_owned(), None);
     let url = quote(connection.client()?.endpoint());
+
     let mut parts = vec![format!("call() {{ {call} \"$@\"; }}; url={url};")];
     parts.extend(variables.iter().map(|(name, value)| format!("{name}={};", quote(value))));
     if !arguments.is_empty() {
@@ -43,6 +44,7 @@ pub fn show(
         parts.push(HEADER.to_owned());
     }
     parts.extend(script.lines().map(|line| line.trim().to_owned()));
+
     output::value(format!("({})\n", parts.join(" ")).as_bytes())
 }
 

@@ -173,6 +173,7 @@ async fn collect_reports(client: &Coracle) {
     config.kind = QueueKind::Barrier;
     config.barrier = Some(barrier);
     retry("reporter", async || queue.set_config(&config).await.map(drop)).await;
+
     repeat("reporter", Duration::from_secs(1), async || {
         // An ID counts once per generation, so sending these again adds nothing.
         for (index, region) in REGIONS.into_iter().enumerate().filter(|(_, region)| *region != "south") {

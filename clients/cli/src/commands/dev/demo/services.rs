@@ -85,10 +85,12 @@ impl Deployment {
                 Critical => Status::Critical,
                 Passing | Draining | Ejected => Status::Passing,
             });
+
         let registration = service.register(instance).await?;
         if condition == Draining {
             service.drain_instance(registration.id(), OUT_OF_SERVICE).await?;
         }
+
         tokio::select! {
             _ = registration.ended() => Ok(()),
             result = keep_ejected(service, &registration), if condition == Ejected => result,

@@ -62,12 +62,14 @@ impl Feed {
             topic.publish_all((0..INITIAL).map(|number| self.item(number)).collect()).await.map(drop)
         })
         .await;
+
         let mut next_number = INITIAL;
         let publisher = repeat(self.topic, self.publish_every, async || {
             topic.publish_all(vec![self.item(next_number)]).await?;
             next_number += 1;
             Ok(())
         });
+
         let topic = &topic;
         let subscribers = self
             .subscriptions

@@ -81,16 +81,19 @@ pub async fn run(connection: &Connection, args: BarrierEnterArgs) -> Result<(), 
             .wait_or_longest(args.wait)
             .show(connection);
     }
+
     let client = connection.client()?;
     let barrier = client.barrier(&args.name);
     let arrival = arrive(&client, &barrier, &args);
     let arrived = if args.durable { arrival.await } else { undo_on_signal(&client, arrival).await? };
     let (entered, session) = arrived?;
+
     if args.command.is_empty() {
         let index = entered.index.map(|index| index.to_string()).unwrap_or_default();
         let fields = [("generation", entered.generation.to_string()), ("index", index)];
         return connection.output().item(&entered, &fields);
     }
+
     let command = SupervisedCommand::new(&args.command)
         .env("CORACLE_BARRIER_NAME", &args.name)
         .env("CORACLE_BARRIER_ID", &args.id)
@@ -101,6 +104,7 @@ pub async fn run(connection: &Connection, args: BarrierEnterArgs) -> Result<(), 
         let signals = Signals::listen();
         return exit_with(command.start().await?.wait_forwarding(&signals).await.code());
     };
+
     let result = work_and_leave(&client, &barrier, &args, command, &session).await;
     // Closing the client closes the session, which removes a party that has not left.
     if let Err(error) = client.close().await {
@@ -122,10 +126,12 @@ async fn arrive(
     if let Some(ttl) = args.private_ttl() {
         enter = enter.ttl(ttl.into());
     }
+
     let entered = enter.wait_for_all().await.map_err(|error| match error {
         Error::NotAcquired { .. } => Failure::Coded(WAIT_TIMED_OUT, error.to_string()),
         error => error.into(),
     })?;
+
     // The response has a session only if the party is inside a double barrier.
     let Some(ttl) = args.private_ttl().filter(|_| entered.session.is_some()) else {
         return Ok((entered, None));
@@ -141,6 +147,7 @@ async fn arrive(
         );
         return Ok((entered, None));
     }
+
     Ok((barrier.enter(&args.id).wait_for_all().await?, None))
 }
 
@@ -153,6 +160,7 @@ async fn work_and_leave(
     session: &Session,
 ) -> Result<(), Failure> {
     let listener = Signals::listen();
+
     let end = work(command, session, &listener).await?;
     if end.is_lost {
         return Err(Failure::Coded(
@@ -160,11 +168,13 @@ async fn work_and_leave(
             "the participant was removed from the barrier, so its command was stopped".into(),
         ));
     }
+
     exit_with(end.code())?;
     if listener.was_stopped() {
         return Err(Failure::Exit(INTERRUPTED));
     }
     drop(listener);
+
     let leave = async {
         match barrier.leave_strict(&args.id, args.wait()).await {
             Err(error)
@@ -182,6 +192,7 @@ async fn work_and_leave(
         }
     };
     let leaving = undo_on_signal(client, leave).await??;
+
     if leaving.inside > 0 {
         let detail =
             format!("timed out waiting for the other participants to leave inside={}", leaving.inside);
@@ -197,10 +208,12 @@ async fn work(
     listener: &Signals,
 ) -> Result<CommandExit, Failure> {
     let grace = grace_period(None, session.ttl().into())?;
+
     let is_removed = AtomicBool::new(false);
     let valid_for = || if is_removed.load(Ordering::Relaxed) { Duration::ZERO } else { session.valid_for() };
     let lease = RunLease { valid_for: &valid_for, ttl: session.ttl(), warning: grace };
     let mut running = command.lease(lease).grace(grace).stop_background(true).start().await?;
+
     let detect_removal = async {
         // The session holds nothing else. The stream also ends with the session.
         pin!(session.losses()).next().await;

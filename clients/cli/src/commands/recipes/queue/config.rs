@@ -111,5 +111,6 @@ pub async fn run(connection: &Connection, args: QueueConfigArgs) -> Result<(), F
         }
         None => queue.set_flow(&args.flow.over(QueueFlow::default())).await?,
     };
+
     connection.output().item(&configured, &[("config", serde_json::to_string(&configured.full_config())?)])
 }

@@ -125,6 +125,7 @@ pub async fn list(connection: &Connection, args: AttentionListArgs) -> Result<()
 
 pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
     let queue = connection.client()?.queue(name).info().await?;
+
     let mut fields = vec![
         ("queue", readable(queue.name.as_bytes())),
         ("kind", format!("{:?}", queue.full_config().kind).to_lowercase()),
@@ -147,10 +148,12 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
             format!("{sent} sent, {acked} acked, {failed} failed, {dead} dead since {since}"),
         ));
     }
+
     if queue.full_config().paused {
         fields.push(("paused", "yes".to_owned()));
     }
     fields.extend(flow_fields(&queue));
+
     if let Some(filling) = &queue.filling {
         let progress = filling.progress.clone().unwrap_or_else(|| filling.items.to_string());
         fields.push(("filling", format!("generation {} has {progress}", filling.generation)));
@@ -163,6 +166,7 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
         let size = draining.size;
         fields.push(("draining", format!("generation {generation} has {left} of {size} left")));
     }
+
     connection.output().item(&queue, &fields)
 }
 

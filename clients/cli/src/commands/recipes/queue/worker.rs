@@ -152,6 +152,7 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
     let acks = Acks::default();
     let signals = Signals::listen();
     let stages = watch::Sender::new(WorkerStage::Work);
+
     let mut stage = WorkerStage::Work;
     let mut is_signalled = false;
     let mut has_started = false;
@@ -159,6 +160,7 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
     let mut jobs = FuturesUnordered::new();
     // The pending receive is kept across iterations, because dropping it could lose a message that was just delivered.
     let mut receiving = Some(Box::pin(inbox.receive(work.options.batch_size(0), true)));
+
     while stage == WorkerStage::Work || !jobs.is_empty() {
         tokio::select! {
             biased;
@@ -207,9 +209,11 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
                 Err(failure) => result = Err(failure),
             },
         }
+
         if result.is_err() || (work.options.once && has_started) {
             stage = stage.max(WorkerStage::Finish);
         }
+
         let batch_size = work.options.batch_size(jobs.len());
         if stage > WorkerStage::Work {
             // Only closing the session withdraws the receive for certain, and that would end the open deliveries.
@@ -219,6 +223,7 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
             receiving = Some(Box::pin(inbox.receive(batch_size, false)));
         }
     }
+
     drop(receiving);
     inbox.position.close().await;
     result
@@ -234,6 +239,7 @@ fn print_curl(connection: &Connection, work: &Work) -> Result<(), Failure> {
     report!(
         "coracle: the printed command processes one message at a time, does not renew its delivery, and passes neither its group nor its headers"
     );
+
     let queue = coracle_client::curl::escape(&work.queue);
     let visibility = work.options.visibility.map(|span| span.to_string()).unwrap_or_default();
     let delay = work.options.retry_delay.to_string();
@@ -247,6 +253,7 @@ fn print_curl(connection: &Connection, work: &Work) -> Result<(), Failure> {
         ("delay", delay.as_str()),
         ("once", once.as_str()),
     ];
+
     let command: Result<Vec<String>, Failure> =
         work.options.command.iter().map(|word| script::text(word).map(str::to_owned)).collect();
     script::show(connection, script::WORK, &variables, &command?)

@@ -79,6 +79,7 @@ impl DefinitionArgs {
         if self.cron.is_none() && self.every.is_none() && self.at.is_none() {
             return None;
         }
+
         let mut config = ScheduleConfig::default();
         config.cron = self.cron;
         config.every = self.every;

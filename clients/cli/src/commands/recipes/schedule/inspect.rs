@@ -26,6 +26,7 @@ pub fn fields(schedule: &Schedule) -> Vec<(&'static str, String)> {
         ("target", target(config)),
         ("state", state(schedule).to_owned()),
     ];
+
     let optional = [
         ("blocked", schedule.blocked.as_ref().map(|reason| readable(reason.as_bytes()))),
         ("message", config.message.as_ref().map(|message| readable(&message.value.bytes))),
@@ -41,6 +42,7 @@ pub fn fields(schedule: &Schedule) -> Vec<(&'static str, String)> {
     fields.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
     fields.extend(schedule.next.iter().map(|time| ("next", time.to_string())));
     fields.extend(schedule.runs.iter().map(|run| ("run", describe_run(run))));
+
     let ScheduleTotals { fired, succeeded, failed, cancelled, skipped, missed, .. } = schedule.totals;
     fields.push((
         "totals",

@@ -63,6 +63,7 @@ impl HealthCheckArgs {
         if self.check_cacert.is_some() && !is_https {
             return Err(Failure::Usage("--check-cacert needs --check with an https URL".into()));
         }
+
         let tls = TlsOptions { ca_file: self.check_cacert.clone(), ..TlsOptions::default() };
         let check = match (self.check.as_deref(), &self.check_command) {
             (Some("tcp"), _) => {
@@ -88,6 +89,7 @@ impl HealthCheckArgs {
             }
             (None, None) => return Ok(None),
         };
+
         Ok(Some(check.interval(self.check_interval).timeout(self.check_timeout)))
     }
 }
@@ -97,6 +99,7 @@ async fn probe(command: SupervisedCommand<'static>) -> Result<Health, Failure> {
     let (writer, mut reader) = pipe::pipe()?;
     let command = command.log(File::from(writer.into_blocking_fd()?))?;
     let mut running = command.input(Vec::new()).mark_descendants().start().await?;
+
     let mut output = Vec::new();
     let mut is_open = true;
     let end = loop {
@@ -108,9 +111,11 @@ async fn probe(command: SupervisedCommand<'static>) -> Result<Health, Failure> {
         }
     };
     end.kill_leftovers();
+
     if end.code() == 0 {
         return Ok(Health::Passing);
     }
+
     // Read only what is in the pipe already, because a daemon that the command started may keep it open.
     let unread = rustix::io::ioctl_fionread(&reader).unwrap_or(0);
     reader.take(unread).read_to_end(&mut output).await?;

@@ -55,6 +55,7 @@ pub async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Resu
         StrategyArg::Random => DefaultStrategy::Random,
         StrategyArg::Weighted => DefaultStrategy::Weighted,
     });
+
     let service = connection.client()?.service(args.name);
     let changed = match (config == ServiceSpec::default(), args.reset) {
         (true, true) => return show(connection, &service.reset().await?, None),

@@ -44,6 +44,7 @@ pub async fn register(
         (registration, Some(running))
     };
     report!("coracle: registered service={name} id={id}");
+
     let mut states = Box::pin(registration.states().skip(1).fuse());
     let mut health_changes = Box::pin(registration.health_changes().fuse());
     let mut is_registered = true;
@@ -71,6 +72,7 @@ pub async fn register(
         }
     };
     drop(states);
+
     if is_registered {
         match tokio::time::timeout(DEREGISTER_TIMEOUT, registration.deregister()).await {
             Ok(Ok(())) => {}
@@ -78,6 +80,7 @@ pub async fn register(
             Err(_) => report!("coracle: timed out deregistering the instance; it will expire with its TTL"),
         }
     }
+
     let code = match (stop, running) {
         (RegisterStopReason::Exit(code), _) => code,
         (RegisterStopReason::Rejected, running) => {
@@ -117,9 +120,11 @@ async fn register_and_start<'a>(
     {
         return Ok((registered?, command.start().await?));
     }
+
     report!("coracle: no node has responded; starting the command, and registering it as soon as one does");
     let mut running = command.start().await?;
     let mut is_stopping = false;
+
     loop {
         tokio::select! {
             registered = &mut registering, if !is_stopping => match registered {
@@ -192,12 +197,14 @@ pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Fail
     let mut seen = InstanceCache::default();
     let mut minimum = MinimumItems::new("instances", args.min);
     let mut reloads = Reloads::new(!args.no_retry);
+
     while next_settled(&mut watch, args.settle, reloads.retry_at(), |update| apply(&mut seen, &update?))
         .await?
     {
         let items =
             if args.all { seen.instances().cloned().collect() } else { healthy_instances(&service).await? };
         let comparable: Vec<InstanceInfo> = items.iter().map(without_volatile_fields).collect();
+
         let is_due = reloads.is_due(&comparable);
         if minimum.admits(items.len()) && is_due {
             let code = if args.command.is_empty() {

@@ -148,6 +148,7 @@ pub struct SubscriptionNackArgs {
 pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> Result<(), Failure> {
     let named =
         |topic: &str, name: &str| connection.client().map(|client| client.topic(topic).subscription(name));
+
     match subscription {
         SubscriptionCommand::Set(args) => {
             let config = SubscriptionConfig {
@@ -161,6 +162,7 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
                 max_deliveries: args.max_deliveries,
                 dead_letter: args.dead_letter,
             };
+
             let it = named(&args.topic, &args.name)?;
             let subscription_info =
                 if args.reset { it.configure(&config).await? } else { it.amend(&config).await? };
@@ -211,6 +213,7 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
             .wait(args.wait)
             .show(connection);
     }
+
     let client = connection.client()?;
     let subscription = client.topic(&args.topic).subscription(&args.name);
     let mut receive = subscription.receive().max(args.max).wait(args.wait.unwrap_or_default().into());
@@ -220,6 +223,7 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
     if let Some(session) = args.session {
         receive = receive.session(session);
     }
+
     let received = undo_on_signal(&client, receive.batch()).await??;
     let deliveries: Vec<_> = received.items.into_iter().map(|item| item.delivery).collect();
     if let Some(gap) = received.gap {
@@ -229,6 +233,7 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
         report!("coracle: no message is available");
         return Err(Failure::Exit(WAIT_TIMED_OUT));
     }
+
     let output = connection.output();
     if output.format() == OutputFormat::Raw {
         // Print only the bodies, as they were published. The other formats include the receipts.
@@ -244,6 +249,7 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
             ]
         })?;
     }
+
     if args.ack {
         subscription.ack_all(deliveries.into_iter().map(|delivery| delivery.receipt).collect()).await?;
     }
@@ -270,6 +276,7 @@ fn print_subscription(connection: &Connection, it: &SubscriptionInfo) -> Result<
     fields.extend(it.filter.as_ref().map(|filter| ("filter", readable(filter.as_bytes()))));
     fields.extend(it.consumer.map(|session| ("consumer", session.to_string())));
     fields.extend(it.last_read.map(|time| ("last read", time.to_string())));
+
     connection.output().item(it, &fields)
 }
 

@@ -28,6 +28,7 @@ impl Acks {
             let (reply, mut result) = oneshot::channel();
             let pending = PendingAck { queue: queue.name().to_owned(), receipt: receipt.to_owned(), reply };
             self.waiting.borrow_mut().push(pending);
+
             let answered = tokio::select! {
                 biased;
                 answered = &mut result => answered,
@@ -40,6 +41,7 @@ impl Acks {
                 break is_valid;
             }
         };
+
         if is_valid {
             return Ok(());
         }

@@ -12,6 +12,7 @@ pub fn describe<'a>(mut command: SupervisedCommand<'a>, message: &Message) -> Su
     for name in inherited.filter(|name| name.starts_with(PREFIX)) {
         command = command.env_remove(&name);
     }
+
     let headers = message.headers.iter().map(|(name, value)| {
         let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_").to_ascii_uppercase();
         (format!("{PREFIX}HEADER_{name}"), value.as_str())
@@ -28,5 +29,6 @@ pub fn describe<'a>(mut command: SupervisedCommand<'a>, message: &Message) -> Su
             command = command.env(name, value);
         }
     }
+
     command.env(format!("{PREFIX}HEADERS"), serde_json::json!(message.headers).to_string())
 }

@@ -61,6 +61,7 @@ pub async fn process(
         tokio::time::sleep(scheduled::PAUSE_AFTER_FOREIGN).await;
         return Ok(());
     }
+
     let (end, is_over_time) = match run(queue, job, session.as_ref(), work, &mut stages).await {
         Ok(Some(ended)) => ended,
         Ok(None) => return report_lost(job, work, "the message was deleted"),
@@ -69,6 +70,7 @@ pub async fn process(
             return Err(failure);
         }
     };
+
     let nack = match end.code() {
         0 if !is_over_time => None,
         _ if end.is_lost => {
@@ -96,6 +98,7 @@ pub async fn process(
         }
         _ => Some(nack_for_failure(queue, job, end, work, &mut stages).await),
     };
+
     if matches!(
         settle(&delivery, nack.as_ref(), &mut stages).await,
         Some(ErrorCode::ReceiptStale | ErrorCode::EpochChanged)
@@ -126,6 +129,7 @@ async fn run(
             command = command.env(name, value);
         }
     }
+
     let mut running = command
         .env("CORACLE_QUEUE", queue.name())
         .env("CORACLE_MESSAGE_ID", &job.message().id)
@@ -136,6 +140,7 @@ async fn run(
         .grace(work.options.grace.into())
         .start()
         .await?;
+
     let mut deleted = Box::pin(async {
         tokio::time::sleep(SHORT_JOB).await;
         job.deleted().await;
@@ -143,6 +148,7 @@ async fn run(
     });
     let mut time_limit = pin!(tokio::time::sleep(work.options.time_limit.map_or(Duration::MAX, Into::into)));
     let mut is_over_time = false;
+
     loop {
         tokio::select! {
             end = running.wait() => return Ok(Some((end, is_over_time))),
@@ -180,6 +186,7 @@ async fn nack_for_failure(
             && matches!(tokio::time::timeout(CONFIG_READ_TIMEOUT, queue.message_info(&job.message().id)).await, Ok(Ok(info)) if info.message.expires.is_some());
         return Nack { uncounted: !has_deadline, ..uncounted(STOPPED) };
     }
+
     let id = &job.message().id;
     let deliveries = job.message().deliveries;
     report!("coracle: the command failed code={} message={id} deliveries={deliveries}", end.code());
@@ -224,6 +231,7 @@ async fn settle(
             None => acks.ack(queue, job.receipt()).await,
         }
     });
+
     let given_up = async {
         tokio::select! {
             _ = job.lost() => {}
@@ -231,6 +239,7 @@ async fn settle(
         }
         tokio::time::sleep(FINAL_SETTLE_TIMEOUT).await;
     };
+
     let id = &job.message().id;
     tokio::select! {
         settled = settled => if let Err(error) = settled {

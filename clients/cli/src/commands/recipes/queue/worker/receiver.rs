@@ -61,6 +61,7 @@ impl<'a> Receiver<'a> {
                 return Ok((queues.current.clone(), received));
             }
         }
+
         for queue in queues.previous.clone() {
             match self.receive_remaining(&queue, max).await {
                 Ok(Some(received)) if received.jobs.is_empty() => continue,
@@ -77,6 +78,7 @@ impl<'a> Receiver<'a> {
             }
             queues.previous.retain(|other| other.name() != queue.name());
         }
+
         let wait = if queues.previous.is_empty() { IDLE_WAIT } else { PREVIOUS_QUEUE_INTERVAL };
         let received = self.receive_from(&queues.current, max, (!is_first).then_some(wait)).await?;
         Ok((queues.current.clone(), received))

@@ -44,6 +44,7 @@ impl Target {
     async fn next_queue(&mut self) -> Result<String, Failure> {
         loop {
             self.changed().await;
+
             let schedule = &self.schedule;
             let name = self.schedule.name();
             let shown = match retry_while_unavailable(|| schedule.show()).await {
@@ -60,6 +61,7 @@ impl Target {
             if std::mem::take(&mut self.is_missing) {
                 report!("coracle: the schedule exists again schedule={name}");
             }
+
             let queue = queue_of(name, shown.config)?;
             if queue != self.queue {
                 let previous = std::mem::replace(&mut self.queue, queue.clone());
