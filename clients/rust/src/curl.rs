@@ -17,11 +17,13 @@ pub fn line(method: &str, url: &str, headers: &[(&str, &str)], body: Option<&[u8
         let _ = write!(line, " -X {method}");
     }
     let _ = write!(line, " {}", quote(url));
+
     for (name, value) in headers {
         // `name:` would tell curl to leave the header out.
         let header = if value.trim().is_empty() { format!("{name};") } else { format!("{name}: {value}") };
         let _ = write!(line, " -H {}", quote(&header));
     }
+
     let Some(body) = body else { return line };
     match str::from_utf8(body) {
         // A terminal would act on a pasted tab or carriage return.

@@ -75,6 +75,7 @@ impl Session {
             listeners: watch::Sender::new(0),
             blocks: watch::Sender::new(()),
         });
+
         // If the open request was retried, less than the full TTL remains.
         let due = sent + valid_for.saturating_sub(ttl / 3 * 2);
         let runtime = Handle::current();
@@ -88,6 +89,7 @@ impl Session {
             }
             drop(guard);
         });
+
         Self { inner: Arc::new(SessionInner { shared, task: keeper.abort_handle(), runtime }) }
     }
 

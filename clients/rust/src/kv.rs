@@ -252,6 +252,7 @@ impl Get {
             Err(error) if error.error_code() == Some(ErrorCode::KeyNotFound) => return Ok(None),
             Err(error) => return Err(error),
         };
+
         let number = |name: &str| {
             response
                 .number_header(name)
@@ -264,6 +265,7 @@ impl Get {
         let content_type =
             response.text_header("content-type").unwrap_or(coracle_api::OCTET_STREAM).to_owned();
         let expires_at = response.text_header("coracle-expires-at").and_then(|text| text.parse().ok());
+
         let value = Some(Value::new(response.body, content_type));
         let mut entry =
             ListedEntry::from(Entry { key, value, create_revision, mod_revision, version, session });

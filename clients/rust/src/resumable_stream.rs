@@ -101,6 +101,7 @@ pub(crate) fn open_resumable<F: FrameHandler>(
         scanned: 0,
         ready: VecDeque::new(),
     };
+
     let updates = futures::stream::unfold(Some(reader), |reader| async move {
         let mut reader = reader?;
         let lifecycle = Arc::clone(&reader.client.lifecycle);
@@ -165,6 +166,7 @@ impl<F: FrameHandler> ResumableReader<F> {
         let call = self.frames.resume(call).query_some("limit", self.buffering.start_response());
         // Marked as waiting, so that abandoning a request that is held back does not count against the node.
         let call = self.client.traced(call.taking(BUFFERED_PAUSE));
+
         let transport = &self.client.transport;
         let generation = transport.rotation.generation();
         let timeout = transport.attempt_timeout + self.buffering.head_delay(self.idle_timeout);
@@ -177,6 +179,7 @@ impl<F: FrameHandler> ResumableReader<F> {
         if opened.is_err() {
             self.buffering.note_failure();
         }
+
         match opened {
             Ok((route, response)) => {
                 let header = response.headers().get(ClusterIdentity::HEADER);
@@ -189,6 +192,7 @@ impl<F: FrameHandler> ResumableReader<F> {
                 {
                     return self.frames.start_over();
                 }
+
                 self.node = transport.routes.liveness(route);
                 self.generation = generation;
                 self.connect_deadline = None;
@@ -219,6 +223,7 @@ impl<F: FrameHandler> ResumableReader<F> {
                     ),
                     _ => (true, Duration::ZERO),
                 };
+
                 let mut pause = pause.max(self.backoff.next());
                 if self.connect_deadline.is_some() {
                     pause = self
@@ -229,6 +234,7 @@ impl<F: FrameHandler> ResumableReader<F> {
                 if !passing || self.connect_deadline.is_some_and(|end| Instant::now() + pause >= end) {
                     return Err(failure.into_error(effect));
                 }
+
                 tokio::time::sleep(pause).await;
                 Ok((!transport.contact.reports_waiting()).then(|| F::reconnecting(failure.detail())))
             }
@@ -246,6 +252,7 @@ impl<F: FrameHandler> ResumableReader<F> {
             chunk = tokio::time::timeout(self.idle_timeout.max(least), chunk) => chunk,
             () = self.buffering.detect(&self.node) => return Ok(None),
         };
+
         let detail = match chunk {
             Ok(Ok(Some(Ok(chunk)))) => {
                 self.node.note_heard();
@@ -295,11 +302,13 @@ impl<F: FrameHandler> ResumableReader<F> {
             if line.iter().all(u8::is_ascii_whitespace) {
                 continue;
             }
+
             let frame = serde_json::from_slice(&line).map_err(|error| {
                 let start: String = String::from_utf8_lossy(&line).chars().take(200).collect();
                 Error::Protocol(format!("{error} frame={start:?}"))
             })?;
             self.backoff.reset();
+
             let taken = match self.frames.handle_frame(frame) {
                 Err(error) if self.may_have_other_credentials(&error) => {
                     FrameOutcome::Last { update: F::reconnecting(error.to_string()), leave: false }
@@ -311,6 +320,7 @@ impl<F: FrameHandler> ResumableReader<F> {
                 FrameRole::Repeated => continue,
                 FrameRole::Limit => return Ok(false),
             }
+
             match taken {
                 FrameOutcome::Nothing => {}
                 FrameOutcome::Update(update) => self.ready.push_back(update),
@@ -324,6 +334,7 @@ impl<F: FrameHandler> ResumableReader<F> {
                 }
             }
         }
+
         self.scanned = self.buffer.len();
         Ok(true)
     }

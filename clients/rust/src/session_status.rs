@@ -112,6 +112,7 @@ impl LocalSessionStatus {
         if self.loss(None).is_some() {
             return;
         }
+
         self.state = SessionState::Active;
         self.rejection = None;
         // A renewal never shortens the validity.
@@ -119,6 +120,7 @@ impl LocalSessionStatus {
         self.stalled = renewed.stalled;
         // A lagging node must not move the position backwards.
         self.losses_revision = self.losses_revision.max(Some(renewed.revision));
+
         for lost in renewed.lost {
             self.subscribers.retain(|reader| reader.send(lost.clone()).is_ok());
             if self.revoked.len() == MAX_RECENT_LOSSES {
@@ -126,6 +128,7 @@ impl LocalSessionStatus {
             }
             self.revoked.push_back(lost);
         }
+
         // Ignore the holds from a node that is behind an earlier response.
         let seen = self.held.as_ref().map_or(0, |(revision, _)| *revision);
         if let Some(revision) = revision.filter(|revision| *revision >= seen) {
@@ -141,6 +144,7 @@ impl LocalSessionStatus {
         if self.valid_until.has_passed() {
             return Some(self.rejection.unwrap_or(LossReason::OutOfTime));
         }
+
         let (claim, GrantToken { token, revision: granted }) = claim?;
         // A lock and a semaphore with the same name can have the same token, so compare the resource type too.
         let is = |family: &str, name: &str| {

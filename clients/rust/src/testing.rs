@@ -45,6 +45,7 @@ impl TestNode {
                 format!("cannot start a test node: {error}; {advice} program={program}"),
             )
         };
+
         let mut command = Command::new(&program);
         command.args(["dev", "--fixture"]).stdin(Stdio::piped()).stdout(Stdio::piped());
         // Ctrl-C must reach only the test, which may still need the node to clean up.
@@ -55,6 +56,7 @@ impl TestNode {
         {
             command.env_remove(name);
         }
+
         let mut node = Self { process: command.spawn().map_err(failed)?, url: String::new() };
         node.url = node.read_url().map_err(failed)?;
         Ok(node)

@@ -125,11 +125,13 @@ impl Transport {
         if forgotten > unix_ms() {
             call = Cow::Owned(call.into_owned().with_key_after(forgotten));
         }
+
         let mut is_first = true;
         let mut backoff = Backoff::default();
         let mut unknown = false;
         let mut connect_failures = ConnectFailures::default();
         let mut before = None;
+
         loop {
             let left = end.saturating_duration_since(Instant::now());
             // A requested wait is always allowed in full, even past the deadline, because waiting is not a failure.
@@ -139,6 +141,7 @@ impl Transport {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
+
             if std::mem::take(&mut is_first)
                 && let Some(forgotten) = failure.keys_expired_until()
             {
@@ -147,6 +150,7 @@ impl Transport {
                 call = Cow::Owned(call.into_owned().with_key_after(forgotten));
                 continue;
             }
+
             unknown |= failure.effect() == Effect::Unknown;
             if self.should_retry_auth(&failure, generation, deadline) {
                 let pause = backoff.next().min(ROTATION_POLL);
@@ -157,11 +161,13 @@ impl Transport {
                     continue;
                 }
             }
+
             if !failure.retry().0 {
                 let is_open = unknown && !call.is_read() && !failure.is_from_state_machine();
                 let effect = if is_open { Effect::Unknown } else { failure.effect() };
                 return Err(failure.into_error(effect));
             }
+
             let pause = match &failure {
                 AttemptError::Problem { retry_after: Some(retry_after), .. } => {
                     (*retry_after).max(backoff.next())
@@ -171,6 +177,7 @@ impl Transport {
             let effect = if unknown { Effect::Unknown } else { Effect::None };
             let pause =
                 connect_failures.next_delay(self, &failure, pause).map_err(|last| last.into_error(effect))?;
+
             if Instant::now() + pause >= end || (unknown && !call.is_repeatable()) {
                 // An attempt cut short by the deadline is less informative than the error response before it.
                 let cut_short =
@@ -180,6 +187,7 @@ impl Transport {
                     before.filter(|before| cut_short && matches!(before, AttemptError::Problem { .. }));
                 return Err(self.affinity.explain(reported.unwrap_or(failure)).into_error(effect));
             }
+
             before = Some(failure);
             tokio::time::sleep(pause).await;
             // Servers that predate incarnations can reject a write's idempotency key if `wait` differs.
@@ -244,6 +252,7 @@ impl Transport {
             }
             Err(error) => error,
         };
+
         let url = self.routes.endpoint(route);
         let was_reached = self.contact.is_made();
         // The TLS alert that rejects the client certificate is seen only if the request wins a race with it, so probe.
@@ -268,6 +277,7 @@ impl Transport {
         let node = self.routes.liveness(route);
         let result = tokio::time::timeout(timeout, self.while_responsive(&node, exchange)).await;
         pending.finish();
+
         let mut result = match result {
             Ok(Ok(result)) => result,
             Ok(Err(NodeSilent)) => Err(timed_out(self.routes.endpoint(route), started.elapsed())),
@@ -276,6 +286,7 @@ impl Transport {
         if matches!(result, Ok(_) | Err(AttemptError::Problem { .. })) {
             node.note_heard();
         }
+
         if let Err(failure) = &mut result
             && self.routes.endpoints.len() > 1
         {
@@ -289,6 +300,7 @@ impl Transport {
         {
             problem.retry = coracle_api::Retry::Never;
         }
+
         self.contact.record_attempt(result.as_ref().err());
         self.note_outcome(call, started, result.as_ref().err());
         if result.as_ref().is_err_and(|failure| failure.retry().1) {
@@ -317,6 +329,7 @@ impl Transport {
         if self.show_only {
             return Err(Error::Shown(call.as_curl(base)));
         }
+
         let mut request = http.request(call.method.clone(), format!("{base}{}", call.path));
         for (name, value) in &call.headers {
             let unsendable = |why| Error::Invalid(format!("the header {name:?} cannot be sent: {why}"));
@@ -357,6 +370,7 @@ async fn read_error_response(response: reqwest::Response) -> AttemptError {
     let url = response.url().origin();
     let is_of_checks = response.url().path().ends_with("/readyz");
     let has_escaped_slash = response.url().path().contains("%2F");
+
     let problem = |body: Bytes| {
         let failed = (is_of_checks && status == 503).then(|| failed_checks(&body)).flatten();
         failed.unwrap_or_else(|| Problem::parse(status, &body))

@@ -184,9 +184,11 @@ impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I>
         {
             return Ok(FrameOutcome::Nothing);
         }
+
         if let Some(revision) = frame.resume_after() {
             self.position = ResumePosition::After(revision.max(seen.unwrap_or(0)));
         }
+
         Ok(FrameOutcome::Update(match frame {
             WatchFrame::Snapshot { revision, items, more, .. } => {
                 let first = std::mem::replace(&mut self.new_snapshot, !more);

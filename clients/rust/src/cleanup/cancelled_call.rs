@@ -27,6 +27,7 @@ pub(crate) async fn send_or_undo(
     undo: impl FnOnce(&ApiResponse) -> Option<CleanupTask> + Send + Sync + 'static,
 ) -> Result<ApiResponse, Error> {
     client.lifecycle.check_open()?;
+
     let end = Instant::now() + linger.min(client.transport.attempt_timeout);
     let sender = client.clone();
     let send = async move {
@@ -38,10 +39,12 @@ pub(crate) async fn send_or_undo(
         let (response, _) = unanswered
             .pending
             .insert((Box::pin(async move { client.send_cleanup(call).await }), Box::new(undo)));
+
         let result = response.await;
         unanswered.pending = None;
         result
     };
+
     client.lifecycle.until_closing(send).await
 }
 
@@ -64,6 +67,7 @@ impl Drop for UndoOnCancel<'_> {
         let mark = self.client.pending_cleanups.register(self.call);
         let client = self.client.clone();
         let mut call = self.call.clone();
+
         self.runtime.spawn(async move {
             // Even after `end`, this returns a response that has already arrived.
             let mut response = tokio::time::timeout_at(end, response).await;
@@ -71,6 +75,7 @@ impl Drop for UndoOnCancel<'_> {
                 call.end_wait();
                 response = tokio::time::timeout(LINGER, client.send_cleanup(call)).await;
             }
+
             if let Ok(Ok(response)) = response
                 && let Some(cleanup) = undo(&response)
             {

@@ -143,9 +143,11 @@ impl Builder {
                 "at least one endpoint is required, such as http://127.0.0.1:7070".to_owned(),
             ));
         }
+
         let endpoints = self.endpoints.iter().map(|text| base_url(text)).collect::<Result<Vec<_>, _>>()?;
         let https = endpoints.iter().any(|url| url.starts_with("https:"));
         let tls = ReloadableTls::load(self.tls, https).map_err(|error| Error::Tls(error.0))?;
+
         let transport = Transport {
             affinity: Arc::new(crate::transport::ClusterAffinity::new(endpoints.len())),
             routes: Arc::new(Routes::new(endpoints, tls, self.attempt_timeout.min(Duration::from_secs(3)))),
@@ -159,6 +161,7 @@ impl Builder {
             rotation: CredentialRotation::new(self.on_rejected),
             on_token_expiry: self.on_token_expiry,
         };
+
         Ok(Coracle {
             transport: Arc::new(transport),
             pending_cleanups: Arc::default(),

@@ -128,6 +128,7 @@ impl Coracle {
         self.lifecycle.advance(Phase::Closing);
         let running = std::mem::take(&mut *lock(&self.lifecycle.cancellable));
         running.iter().filter_map(Weak::upgrade).for_each(|work| work.cancel());
+
         let released = async {
             loop {
                 self.lifecycle.guards.closed().await;
@@ -140,6 +141,7 @@ impl Coracle {
         };
         let limit = CLOSE_TIMEOUT.min(self.deadline);
         let result = tokio::time::timeout(limit, released).await;
+
         self.lifecycle.advance(Phase::Closed);
         self.transport.routes.disconnect();
         result.map_err(|_| Error::Unreachable {

@@ -18,10 +18,12 @@ pub(crate) fn base_url(text: &str) -> Result<String, Error> {
             "the URL must not contain a user or password; use --user (`password` in Rust)".to_owned(),
         ));
     }
+
     let invalid = |reason: &str| Error::Invalid(format!("{reason} url={text:?}"));
     let malformed = |reason: &str| {
         invalid(&format!("{reason}: expected comma-separated URLs such as http://127.0.0.1:7070"))
     };
+
     let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
     if let Ok(port) = rest.trim_matches([':', '/']).parse::<u16>()
         && !rest.starts_with("::")
@@ -35,6 +37,7 @@ pub(crate) fn base_url(text: &str) -> Result<String, Error> {
     if url.query().is_some() || url.fragment().is_some() {
         return Err(invalid("the URL must not have a query or fragment"));
     }
+
     let is_valid_host = match url.host() {
         // The parser would read `10.0.1` as 10.0.0.1, and `010.0.0.1` as 8.0.0.1.
         Some(Host::Ipv4(ip)) => ip.is_loopback() || ip.is_unspecified() || rest.contains(&ip.to_string()),
@@ -45,6 +48,7 @@ pub(crate) fn base_url(text: &str) -> Result<String, Error> {
     if !is_valid_host || rest.starts_with('/') || rest.contains("://") {
         return Err(malformed("invalid host"));
     }
+
     let path: Vec<&str> = url.path().split('/').filter(|segment| !segment.is_empty()).collect();
     let is_among = |words: &str, word: &str| words.split(' ').any(|one| one == word);
     let call = match path[..] {
@@ -60,6 +64,7 @@ pub(crate) fn base_url(text: &str) -> Result<String, Error> {
             base.trim_end_matches('/')
         )));
     }
+
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 

@@ -46,6 +46,7 @@ impl Builder {
             let text = variable(name).map(OsString::into_string).transpose();
             text.map_err(|_| Error::Invalid(format!("{name} is not valid UTF-8")))
         };
+
         let url = text("CORACLE_URL")?.unwrap_or_else(|| DEFAULT_URL.to_owned());
         let mut builder = Coracle::builder().endpoints([url]).tls(TlsOptions {
             ca_file: path("CORACLE_CACERT"),
@@ -57,6 +58,7 @@ impl Builder {
                 timeout.parse().map_err(|error| Error::Invalid(format!("CORACLE_TIMEOUT: {error}")))?;
             builder = builder.deadline(timeout.as_duration());
         }
+
         Ok(match (text("CORACLE_TOKEN")?, text("CORACLE_USER")?, path("CORACLE_TOKEN_FILE")) {
             (Some(token), ..) => builder.bearer(token),
             (None, Some(user), _) => {

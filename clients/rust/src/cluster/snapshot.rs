@@ -31,18 +31,21 @@ pub struct Snapshot {
 impl Snapshot {
     pub(crate) async fn open(client: &Coracle) -> Result<Self, Error> {
         client.lifecycle.check_open()?;
+
         let transport = &client.transport;
         let call = ApiCall::get("/v1/snapshot");
         let end = Instant::now() + client.deadline();
         let mut backoff = Backoff::default();
         let mut connect_failures = ConnectFailures::default();
         let mut others = transport.routes.endpoints.len() - 1;
+
         loop {
             let route = transport.routes.in_use();
             let failure = match transport.open(&call, transport.attempt_timeout + CHECKPOINT_TIMEOUT).await? {
                 Ok((route, response)) => return Ok(Self::from_response(client.clone(), route, response)),
                 Err(failure) => failure,
             };
+
             let mut pause = backoff.next();
             if let AttemptError::Problem { problem, retry_after } = &failure {
                 // These errors are specific to one node, such as a full disk or a version without snapshots.
@@ -60,6 +63,7 @@ impl Snapshot {
                 }
                 pause = pause.max(retry_after.unwrap_or_default());
             }
+
             let pause = connect_failures
                 .next_delay(transport, &failure, pause)
                 .map_err(|last| last.into_error(Effect::None))?;
@@ -78,6 +82,7 @@ impl Snapshot {
         let number = |name| response.headers().get(name)?.to_str().ok()?.parse().ok();
         let revision = number("coracle-revision");
         let raw_bytes = number("coracle-raw-bytes");
+
         let pieces =
             futures::stream::try_unfold((client, response), move |(client, mut response)| async move {
                 let silence = client.deadline().max(client.transport.attempt_timeout);
@@ -89,11 +94,13 @@ impl Snapshot {
                     }
                     Err(_) => format!("no snapshot data arrived for {}", Span::from(silence)),
                 };
+
                 let routes = &client.transport.routes;
                 routes.fail_over(route);
                 let detail = format!("{what} endpoint={}", routes.endpoint(route));
                 Err(Error::Unreachable { detail, effect: Effect::None })
             });
+
         Self { revision: revision.unwrap_or(0), raw_bytes: raw_bytes.unwrap_or(0), chunks: pieces.boxed() }
     }
 }

@@ -137,6 +137,7 @@ async fn read_changes(client: Coracle, _reader: Arc<()>) {
     let mut reports = stream::pending().boxed();
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         tokio::select! {
             biased;
@@ -253,6 +254,7 @@ impl LossChannel {
             member.changed = 0;
             member.doubtful = 0;
         }
+
         let mut ids = state.members.keys();
         match (ids.next(), ids.next()) {
             (Some(id), None) => Some(Scope::One(*id)),

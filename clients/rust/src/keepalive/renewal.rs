@@ -21,6 +21,7 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
     // The credentials of the last accepted renewal, and of the last attempt.
     let mut accepted = transport.rotation.generation();
     let mut tried = accepted;
+
     loop {
         let valid_until = shared.status.borrow().valid_until;
         let sooner = async {
@@ -30,16 +31,19 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
             }
         };
         clock::timeout_at(due.min(valid_until), sooner).await;
+
         let turn =
             transport.renewal_turns.take(shared.ttl.min(valid_until.remaining()), backoff.has_failed());
         let _turn = clock::timeout_at(valid_until, turn).await;
         if valid_until.has_passed() {
             return shared.status.borrow().rejection.unwrap_or(LossReason::OutOfTime);
         }
+
         tried = transport.rotation.generation();
         let timeout = transport.attempt_timeout.min(third).min(valid_until.remaining());
         // The attempt has its own timeout. This one matters only if the machine is suspended meanwhile.
         let renewal = clock::timeout_at(BootInstant::now() + timeout + TICK, renew(shared, timeout)).await;
+
         match renewal.unwrap_or(Err(FAILED)) {
             Ok((response, renewed)) => {
                 backoff.reset();
@@ -98,6 +102,7 @@ async fn renew(
         None => Ok(call),
     };
     let call = call.map_err(|_| FAILED)?;
+
     let response = match shared.client.transport.send_hedged(&call, shared.ttl, timeout).await {
         Ok(Ok(response)) => response,
         Ok(Err(failure)) => {
@@ -114,6 +119,7 @@ async fn renew(
         Err(_) => return Err(FAILED),
     };
     let renewed = response.json().map_err(|_| FAILED)?;
+
     let mut reported = shared.progress.lock().unwrap_or_else(PoisonError::into_inner);
     if *reported == progress {
         *reported = None;

@@ -122,6 +122,7 @@ impl Barrier {
                 .waiting(left.min(MAX_LONG_POLL))
                 .flag("keep", !last)
                 .query_some("after", after);
+
             match self.client.send(call).await {
                 Ok(response) if response.status == StatusCode::ACCEPTED => {
                     after.get_or_insert(response.json::<api::Gate>()?.revision);
@@ -207,6 +208,7 @@ impl Enter {
             RetryLimit::For(self.ttl.unwrap_or(DEFAULT_CLEANUP_TIMEOUT)),
         )
         .await;
+
         let result = self.poll_until(&mut handle, end).await;
         match &result {
             Err(error) if error.error_code() != Some(api::ErrorCode::BarrierBroken) => {
@@ -235,6 +237,7 @@ impl Enter {
             if response.status != StatusCode::ACCEPTED {
                 return response.json();
             }
+
             let entering: api::Entering = response.json()?;
             self.generation = entering.generation;
             handle.set_release_call(

@@ -306,6 +306,7 @@ async fn maintain_membership(join: Join, shared: Arc<MembershipState>, mut membe
             member.session.refused().await;
             rotation.replaced_after(generation).await;
         };
+
         let removal = tokio::select! {
             biased;
             () = wait_for_removal(&join, &member) => Some(LossReason::Revoked),
@@ -313,6 +314,7 @@ async fn maintain_membership(join: Join, shared: Arc<MembershipState>, mut membe
             () = rotated => None,
             reason = publish_updates(&join, &shared, &member) => Some(reason),
         };
+
         shared.joined.send_replace(None);
         let next = match removal {
             Some(reason) => Err(reason),
@@ -391,6 +393,7 @@ async fn rejoin(join: &Join, shared: &MembershipState) -> Result<JoinedMember, L
             }
             Err(error) => error,
         };
+
         if matches!(error, Error::Closed { .. }) {
             return Err(LossReason::Closed);
         }

@@ -183,12 +183,14 @@ impl Acquire {
         let is_candidate = self.claim.routes.name == "elections" && transport.affinity.chosen().is_some();
         let rotation = &transport.rotation;
         let mut waiting_since = is_candidate.then(Instant::now);
+
         loop {
             let generation = rotation.generation();
             let error = match self.attempt(&mut waiting_since).await {
                 Err(error) if self.session.is_none() => error,
                 result => return result,
             };
+
             // A credential rotation has cost the waiter its session or its position. It owned nothing, so it starts over.
             if (is_session_gone(&error) || error.error_code() == Some(ErrorCode::ClaimEnded))
                 && (rotation.generation() != generation || rotation.is_rejected())
@@ -200,6 +202,7 @@ impl Acquire {
             if left.is_zero() || !(error.is_temporary() || is_session_gone(&error)) {
                 return Err(error);
             }
+
             if let Some(callback) = &self.on_error {
                 callback(&error);
             } else {
@@ -216,17 +219,20 @@ impl Acquire {
             Some(session) => (session.clone(), false),
             None => (self.open_session().await?, true),
         };
+
         let name = ClaimName::generate(&self.client);
         let release = self.claim.release(session.id());
         let mut handle =
             ClaimHandle::new(&self.client, name, vec![release], RetryLimit::WhileAlive(session.liveness()))
                 .await;
+
         let end = waiting_since.get_or_insert_with(Instant::now).checked_add(self.wait);
         let result = tokio::select! {
             biased;
             reason = session.wait_for_loss(None) => Err(Error::SessionLost(reason)),
             result = self.wait_for_grant(&mut handle, session.id(), end) => result,
         };
+
         match result {
             Ok(GrantResponse { token, mode, revision }) => {
                 handle.set_release_call(&self.claim.release(session.id()).query("token", token.to_string()));
@@ -279,12 +285,14 @@ impl Acquire {
             if let Some(value) = &self.value {
                 call = call.body(value.bytes.clone(), &value.content_type);
             }
+
             let credentials = self.client.transport.rotation.generation();
             let response = handle.send(call).await?;
             if response.status != StatusCode::ACCEPTED {
                 let revision = response.number_header("coracle-revision");
                 return response.json().map(|granted| GrantResponse { revision, ..granted });
             }
+
             let waiting: Waiting = response.json()?;
             if let Some(callback) = &self.on_waiting {
                 callback(&waiting);
@@ -292,6 +300,7 @@ impl Acquire {
             if end.is_some_and(|end| Instant::now() >= end) {
                 return Err(Error::NotAcquired { name: self.claim.name.clone(), position: waiting.position });
             }
+
             let report_at = self.on_waiting.is_some().then(|| Instant::now() + POSITION_REPORT_INTERVAL);
             let until = end.into_iter().chain(report_at).min();
             tokio::select! {
@@ -408,6 +417,7 @@ impl Locks {
         let call =
             ApiCall::write(Method::POST, "/v1/locks").query("session", session.to_string()).waiting(wait);
         let call = EnclosingSessions::current().apply_to(call.json(locks)?);
+
         let releases =
             locks.items.iter().map(|lock| ClaimTarget::new(&LOCKS, &*lock.name).release(session)).collect();
         let mut handle = ClaimHandle::new(
@@ -417,6 +427,7 @@ impl Locks {
             RetryLimit::For(DEFAULT_CLEANUP_TIMEOUT),
         )
         .await;
+
         let result = handle.send(call).await.and_then(|response| response.json());
         match &result {
             Ok(_) => handle.cancel_cleanup(),

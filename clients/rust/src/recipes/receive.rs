@@ -135,6 +135,7 @@ impl DeliverySource {
         loop {
             let left = end.map_or(MAX_RECEIVE_POLL, |end| end.saturating_duration_since(Instant::now()));
             let is_last_wait = end.is_some() && left <= MAX_RECEIVE_POLL;
+
             // Retries use the same idempotency key, so a lost response yields the same messages again.
             let mut call = self
                 .write_call("receive")
@@ -149,6 +150,7 @@ impl DeliverySource {
             if !left.is_zero() {
                 call = call.waiting(left.min(MAX_RECEIVE_POLL));
             }
+
             wait_for_pending_cleanups(&self.client, &call).await;
             let inbox = self.clone();
             let unseen = unseen.clone();
@@ -158,6 +160,7 @@ impl DeliverySource {
             let linger = if left.is_zero() { LINGER } else { WAITING_RECEIVE_LINGER };
             let response = send_or_undo(&self.client, call, linger, undo).await?;
             let mut batch: T = response.json()?;
+
             // An older server does not report how long it waited, so a delivery may look older than it is.
             let visibility = batch.visibility(options.visibility);
             let is_recent =
@@ -170,6 +173,7 @@ impl DeliverySource {
                 }
                 None => self.renew_and_filter(&mut batch, visibility.or(options.visibility)).await?,
             };
+
             // A last poll that does not wait would give up a kept position.
             if batch.ends_wait() || left.is_zero() || (options.keeps_position && is_last_wait) {
                 return Ok((batch, since));

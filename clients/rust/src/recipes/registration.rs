@@ -112,6 +112,7 @@ impl RegisterRequest {
         let Instance { id, ttl, body, check, give_up_after, stands_by } = self.instance;
         check.as_ref().map_or(Ok(()), HealthCheck::validate)?;
         let check = check.map(|check| (check, watch::Sender::new(CheckState::default())));
+
         let shared = Arc::new(RegistrationShared {
             client: self.client,
             service: self.service,
@@ -126,8 +127,10 @@ impl RegisterRequest {
             generation: Mutex::new(0),
             refusal: Mutex::new(None),
         });
+
         let due = shared.register().await?;
         let rejections = RejectionTracker::new(&shared.client, give_up_after);
+
         let kept = Arc::clone(&shared);
         let guard = shared.client.lifecycle.guard();
         let keeper = tokio::spawn(async move {
@@ -137,6 +140,7 @@ impl RegisterRequest {
                 let shared = Arc::clone(&kept);
                 checks.spawn(check.run(state, move || shared.updated.notify_one()));
             }
+
             tokio::select! {
                 biased;
                 () = kept.client.lifecycle.closing() => {
@@ -147,6 +151,7 @@ impl RegisterRequest {
             }
             drop(guard);
         });
+
         Ok(Registration { shared, task: keeper, runtime: Handle::current() })
     }
 }
@@ -293,8 +298,10 @@ impl RegistrationShared {
         self.apply_check(&mut body.status, &mut body.note);
         body.unverified =
             body.unverified.filter(|_| !matches!(body.status, Some(Status::Passing | Status::Warning)));
+
         let call = ApiCall::write(Method::PUT, self.path()).json(&body)?;
         let call = call.query("ttl", Span::from(self.ttl).to_string());
+
         // A cancelled earlier registration must not arrive later and replace this one.
         wait_for_pending_cleanups(&self.client, &call).await;
         let shared = Arc::clone(self);
@@ -304,6 +311,7 @@ impl RegistrationShared {
         let response = send_or_undo(&self.client, call, LINGER, remove).await?;
         let instance: coracle_api::Instance = response.json()?;
         debug_assert_eq!(instance.liveness, Liveness::Ttl);
+
         *lock(&self.generation) = instance.generation;
         *lock(&self.refusal) = None;
         self.set_state(RegistrationState::Registered);

@@ -329,9 +329,11 @@ impl FrameHandler for TopicFrameHandler {
         {
             return Ok(FrameOutcome::Nothing);
         }
+
         if let Some(after) = frame.resume_after() {
             self.position = TopicResumePosition::After(after.max(seen.unwrap_or(0)));
         }
+
         Ok(FrameOutcome::Update(match frame {
             TopicFrame::Change { revision, after, messages } => {
                 MessageUpdate::Messages { revision, after, messages }

@@ -200,6 +200,7 @@ impl<M> Worker<M> {
         if self.time_limit.is_zero() {
             return Err(Error::Invalid("a worker's time limit must be greater than zero".to_owned()));
         }
+
         let client = &self.source.client;
         client.lifecycle.check_open()?;
         let result = tokio::select! {
@@ -208,6 +209,7 @@ impl<M> Worker<M> {
             error = self.session_lost() => Err(error),
             result = self.work::<B, F, E>(stop, handler) => result,
         };
+
         // The cancelled receive and handlers settle their messages in the background.
         let calls = ["receive", "ack", "nack"].map(|verb| self.source.write_call(verb));
         futures::future::join_all(calls.iter().map(|call| wait_for_pending_cleanups(client, call))).await;
@@ -232,10 +234,12 @@ impl<M> Worker<M> {
             _ = &mut stop => return Ok(()),
             settings = self.outlast(|| Settings::read::<B>(&self.source, self.visibility)) => settings?,
         };
+
         let renewer = Renewer::start(self.source.clone(), settings.visibility);
         let position = WorkerPosition::new(self.source.client.clone(), settings.visibility, self.concurrency);
         let mut running = FuturesUnordered::new();
         let mut receiving = pin!(Fuse::terminated());
+
         let mut result = loop {
             let free = self.concurrency.saturating_sub(running.len());
             tokio::select! {
@@ -258,6 +262,7 @@ impl<M> Worker<M> {
                 },
             }
         };
+
         // Only closing the session withdraws the receive for certain, and that would end the open deliveries. Until then
         // the receive continues, and dropping its deliveries requeues them.
         if !position.has_own_session() {
@@ -277,6 +282,7 @@ impl<M> Worker<M> {
             }
         };
         let is_finished = tokio::time::timeout(self.grace, finish).await.is_ok();
+
         receiving.set(Fuse::terminated());
         drop(running);
         // Otherwise an acknowledgement may be in flight. It has the last handle of the session, which then closes.
@@ -305,12 +311,14 @@ impl<M> Worker<M> {
                 owner: self.owner.clone(),
                 keeps_position: B::KEEPS_POSITION && session.is_some() && position.may_keep(),
             };
+
             let received = tokio::select! {
                 biased;
                 received = self.receive_batch::<B>(&options) => received,
                 // The next receive has a new session.
                 Some(_) = own_lost => return Ok(Vec::new()),
             };
+
             match received.as_ref().err().and_then(Error::error_code) {
                 Some(ErrorCode::UnknownParameter) if options.keeps_position => {
                     position.note_keep_rejected();
@@ -319,6 +327,7 @@ impl<M> Worker<M> {
                 Some(ErrorCode::SessionExpired | ErrorCode::EpochChanged) => position.discard_own_session(),
                 _ => {}
             }
+
             let (batch, since) = received?;
             let items = batch.into_items()?.into_iter();
             Ok(items.map(|(message, terms)| (message, renewer.open(terms, since, own.clone()))).collect())
@@ -363,6 +372,7 @@ impl<M> Worker<M> {
                 Some(reason)
             }
         };
+
         let nack = failure.map(|text| {
             let uncounted = is_out_of_space(&text);
             let delay = if uncounted {
@@ -372,6 +382,7 @@ impl<M> Worker<M> {
             };
             Nack { reason: Some(reason(&text)), delay, uncounted, ..Nack::default() }
         });
+
         match delivery.settle(nack.as_ref()).await {
             Err(error) if error.is_stale_receipt() || self.survives(&error) => self.report(&error),
             settled => settled?,

@@ -96,12 +96,14 @@ impl Buffering {
         if response.has_caught_up && !response.is_limited {
             return FrameRole::Ordinary;
         }
+
         if response.last_frame.replace(Instant::now()).is_some_and(|last| last.elapsed() > UNBUFFERED_PAUSE) {
             self.extra_frames = None;
         }
         let FrameHead { kind, reason, more } = serde_json::from_slice(line).unwrap_or_default();
         let was_in_snapshot = std::mem::replace(&mut response.is_in_snapshot, kind == "snapshot" && more);
         response.has_caught_up |= matches!(&*kind, "synced" | "summary");
+
         if kind == "synced" && std::mem::replace(&mut self.has_synced, true) && response.is_limited {
             FrameRole::Repeated
         } else if kind == "bye" && reason.as_deref() == Some("limit") && response.is_limited {

@@ -109,6 +109,7 @@ impl State {
             self.endpoints.fill(EndpointCluster::Unknown);
             verdict = AffinityDecision::Switched;
         }
+
         // A node that is still joining knows less about its cluster.
         let detail = |it: ClusterIdentity| (it.incarnation.is_some(), it.epoch);
         if verdict == AffinityDecision::Switched
@@ -116,6 +117,7 @@ impl State {
         {
             self.chosen = Some((identity, seen.1.clone()));
         }
+
         self.endpoints[endpoint] = EndpointCluster::Chosen;
         self.missing_since = None;
         self.conflict = None;
@@ -133,6 +135,7 @@ impl State {
         if other.epoch > chosen.epoch {
             return true;
         }
+
         if self.missing_since.is_none() {
             // The chosen cluster has responded since these were seen.
             self.endpoints
@@ -140,6 +143,7 @@ impl State {
                 .filter(|it| **it != EndpointCluster::Chosen)
                 .for_each(|it| *it = EndpointCluster::Unknown);
         }
+
         let missing = now.saturating_duration_since(*self.missing_since.get_or_insert(now));
         let count = self.endpoints.len();
         let seen = &mut self.endpoints[route.index(count)];
@@ -148,6 +152,7 @@ impl State {
         if !matches!(seen, EndpointCluster::Other(_)) {
             *seen = EndpointCluster::Other(route);
         }
+
         let is_replaced = has_tried_all && !self.endpoints.contains(&EndpointCluster::Chosen);
         let is_older = other.epoch < chosen.epoch;
         let was_left = self.left.iter().any(|it| !it.conflicts_with(other));
@@ -171,17 +176,20 @@ impl Transport {
         if let Some((_, value)) = &expected {
             request = request.header(HEADER, value.clone());
         }
+
         let response = self.exchange(route, request).await?;
         let value = response.headers().get(HEADER);
         let Some(seen) = value.and_then(|it| Some((it.to_str().ok()?.parse::<ClusterIdentity>().ok()?, it)))
         else {
             return Ok(response);
         };
+
         let identity = seen.0;
         let was_rejected = response.status() == StatusCode::GONE
             && expected.is_some_and(|(expected, _)| expected.conflicts_with(&identity));
         let verdict = self.affinity.state().observe(route, seen, Instant::now());
         let url = self.routes.endpoint(route);
+
         match verdict {
             AffinityDecision::Same | AffinityDecision::Switched if !was_rejected => Ok(response),
             AffinityDecision::Same | AffinityDecision::Switched => {

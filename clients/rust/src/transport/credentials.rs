@@ -75,6 +75,7 @@ impl Credentials {
                 None
             }
         };
+
         Ok(Self {
             source,
             token: Mutex::new(token.map(|it| (it, None))),
@@ -160,6 +161,7 @@ impl Transport {
         let Some(credentials) = &self.credentials else {
             return self.send_to_chosen_cluster(route, request).await;
         };
+
         let token = match credentials.current() {
             Some(token) => token,
             None if call.is_public() => return self.send_to_chosen_cluster(route, request).await,
@@ -171,11 +173,13 @@ impl Transport {
             }
             None => Box::pin(self.refresh_token(credentials, route, None)).await?,
         };
+
         let spare = (credentials.is_renewable() && !call.is_public()).then(|| request.try_clone()).flatten();
         let response = self.send_to_chosen_cluster(route, request.bearer_auth(&token.0)).await?;
         let Some(spare) = spare.filter(|_| response.status() == StatusCode::UNAUTHORIZED) else {
             return Ok(response);
         };
+
         match Box::pin(self.refresh_token(credentials, route, Some(&token))).await {
             Ok(next) if next == token => Ok(response),
             Err(failure) if !failure.retry().0 => Ok(response),
@@ -221,6 +225,7 @@ impl Transport {
         if let Some(token) = credentials.current().filter(|token| Some(token) != rejected) {
             return Ok(token);
         }
+
         let (token, until) = match &credentials.source {
             CredentialSource::Token(token) => (token.clone(), None),
             // The file may be in the middle of being replaced.
@@ -232,6 +237,7 @@ impl Transport {
                 self.login_token(route, &login).await.inspect_err(|failure| last.note_failure(failure))?
             }
         };
+
         *credentials.lock_token() = Some((token.clone(), until));
         if rejected.is_some_and(|rejected| *rejected != token) {
             self.rotation.note_replaced();

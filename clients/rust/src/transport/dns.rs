@@ -63,6 +63,7 @@ fn start_lookup(name: String, host: &Arc<watch::Sender<DnsEntry>>) {
     if !began {
         return;
     }
+
     let answered = {
         let host = host.clone();
         move |response: io::Result<Vec<SocketAddr>>| {
@@ -73,6 +74,7 @@ fn start_lookup(name: String, host: &Arc<watch::Sender<DnsEntry>>) {
             });
         }
     };
+
     let failed = answered.clone();
     let look_up = move || answered((name.as_str(), 0).to_socket_addrs().map(Vec::from_iter));
     if let Err(error) = std::thread::Builder::new().name("look-up".into()).spawn(look_up) {

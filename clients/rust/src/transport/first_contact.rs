@@ -84,12 +84,14 @@ impl ConnectFailures {
             *self = Self::default();
             return Ok(pause);
         }
+
         let contact = &transport.contact;
         let endpoints = transport.routes.endpoints.len();
         if self.last.len() == endpoints {
             self.last.remove(0);
         }
         self.last.push(failure.clone());
+
         let has_tried_all = self.last.len() == endpoints;
         let is_unfit = |failure: &AttemptError| matches!(failure, AttemptError::Misconfigured { .. });
         let most_useful = self.last.iter().find(|failure| is_unfit(failure)).unwrap_or(failure);
@@ -99,6 +101,7 @@ impl ConnectFailures {
         if contact.is_made() {
             return Ok(pause);
         }
+
         // A connect timeout may only be due to a slow name server.
         let is_silent = self
             .last
@@ -111,6 +114,7 @@ impl ConnectFailures {
         if contact.fails_fast && !is_silent {
             return Err(most_useful.clone());
         }
+
         if !contact.has_reported.swap(true, Relaxed) {
             contact.report(&most_useful.detail());
         }

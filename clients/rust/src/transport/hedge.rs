@@ -33,6 +33,7 @@ impl Transport {
         let mut next = Instant::now() + hedge_delay;
         let mut attempts = FuturesUnordered::from_iter([self.send_once(call, timeout)]);
         let mut begun = 1;
+
         loop {
             let left = timeout.saturating_sub(hedge_delay * begun);
             tokio::select! {

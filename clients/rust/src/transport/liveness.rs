@@ -153,6 +153,7 @@ impl Monitor {
                 sleep_until(due).await;
                 continue;
             }
+
             // The probe has its own connection, so that it never waits behind the client's other requests.
             own_pool = own_pool.or_else(|| self.routes.new_pool().ok());
             let Some(pool) = &own_pool else { return };
@@ -161,6 +162,7 @@ impl Monitor {
                 () = idle => continue,
                 verdict = timeout(PROBE_TIMEOUT, self.judge(pool)) => verdict,
             };
+
             if let Ok(Some((endpoint, pool))) = verdict {
                 let from = self.routes.endpoint(node.route);
                 let to = &self.routes.endpoints[endpoint];
@@ -196,6 +198,7 @@ impl Monitor {
             sleep(VERDICT_DELAY).await;
             (!is_heard()).then_some(found)
         };
+
         tokio::select! {
             biased;
             Some(_) = probe(pool, self.routes.endpoint(self.node.route)) => {
@@ -212,6 +215,7 @@ impl Monitor {
         let endpoints = &self.routes.endpoints;
         let own = self.node.route.index(endpoints.len());
         let others = (0..endpoints.len()).filter(|index| *index != own || endpoints.len() == 1);
+
         let try_endpoint = |index: usize| async move {
             let pool = self.routes.new_pool().ok()?;
             let (status, headers) = probe(&pool, &endpoints[index]).await?;
@@ -222,6 +226,7 @@ impl Monitor {
             (status.is_success() && headers.contains_key("coracle-revision") && !is_foreign)
                 .then_some((index, pool))
         };
+
         let mut probes: FuturesUnordered<_> = others.map(try_endpoint).collect();
         while let Some(found) = probes.next().await {
             if let Some(found) = found {

@@ -126,6 +126,7 @@ impl Transport {
             _ => {}
         }
         drop(state);
+
         let Some(failure) = failure else { return };
         let is_new = if rejection.is_some() || failure.code() == Some(ErrorCode::PermissionDenied) {
             self.reload_credentials()
@@ -136,11 +137,13 @@ impl Transport {
         } else {
             false
         };
+
         let is_replaceable = match rejection {
             Some(AttemptError::Misconfigured { .. }) => self.routes.has_tls_files(),
             Some(_) => self.has_replaceable_identity(),
             None => false,
         };
+
         let mut state = self.rotation.state();
         if is_replaceable && !is_new && matches!(*state, State::Accepted) {
             *state = State::RejectedSince(Instant::now());

@@ -47,6 +47,7 @@ impl Job {
         let (callback, lost) = watch::channel(None);
         let (renewed, until) = watch::channel(since + visibility(&message, requested).unwrap_or_default());
         let (refused, refusal) = watch::channel(None);
+
         // A delivery that is attached to a session lasts as long as that session, and needs no renewal here.
         let keeper = match (&message.receipt, visibility(&message, requested)) {
             (Some(receipt), Some(visibility)) => {
@@ -59,6 +60,7 @@ impl Job {
                     renewed,
                     refused,
                 );
+
                 let source = queue.delivery_source();
                 let receipt = receipt.clone();
                 let guard = source.client.lifecycle.guard();
@@ -78,6 +80,7 @@ impl Job {
             }
             _ => None,
         };
+
         Self { queue, message, revision, lost, until, refusal, renewal_task: keeper, is_settled: false }
     }
 
@@ -150,6 +153,7 @@ impl Job {
             }
         };
         drop(message);
+
         // An acknowledgement is also `removed`. Only the watch of messages in flight reports why the delivery ended.
         let mut in_flight =
             self.queue.watch_messages(Some(MessageState::InFlight)).start_after(removed_at - 1);
@@ -242,11 +246,13 @@ async fn renew_loop(
     let inbox = queue.delivery_source();
     let mut backoff = Backoff::default();
     let transport = &queue.client.transport;
+
     loop {
         clock::sleep_until(due.min(until)).await;
         let requested_at = BootInstant::now();
         let generation = transport.rotation.generation();
         let renewal = inbox.renew_hedged::<ReceiptResults>(vec![receipt.clone()], requested, visibility);
+
         match clock::timeout_at(until, renewal).await {
             Some(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
                 visibility = settled.visibility.map_or(visibility, Span::as_duration);

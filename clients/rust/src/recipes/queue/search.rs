@@ -109,6 +109,7 @@ impl MessageSearch {
             .query_some("group", self.group)
             .query_some("contains", self.contains)
             .query_some("preview", self.preview.map(|bytes| bytes.to_string()));
+
         let mut messages = Vec::new();
         let mut cursor = None;
         while (messages.len() as u64) < self.limit {

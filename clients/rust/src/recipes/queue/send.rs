@@ -128,12 +128,14 @@ impl SendMessage {
             .query_some("generation", self.generation)
             .flag("replace", self.replaces)
             .fences(&self.fences);
+
         if let Some(wait) = self.wait {
             call = call.waiting(wait);
         }
         for (name, value) in headers {
             call = call.message_header(name, value);
         }
+
         call.body(value.bytes.clone(), &value.content_type)
     }
 }

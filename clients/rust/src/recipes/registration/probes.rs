@@ -43,6 +43,7 @@ impl HealthCheck {
         else {
             return Err(Error::Invalid(format!("a health check needs an http or https URL url={url:?}")));
         };
+
         let tls = ReloadableTls::load(tls, url.scheme() == "https")
             .map_err(|error| Error::Tls(error.to_string()))?;
         Ok(Self::new(move || {

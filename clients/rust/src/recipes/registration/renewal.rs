@@ -27,15 +27,18 @@ pub(super) async fn renew_loop(
     let mut correction = None;
     // A registration of unknown effect may have replaced the generation, so a renewal would look like a takeover.
     let mut must_register = false;
+
     loop {
         clock::timeout_at(due, shared.updated.notified()).await;
         let turn = transport.renewal_turns.take(shared.ttl, backoff.has_failed()).await;
         let started = Instant::now();
+
         let pending = lock(&shared.updates).clone();
         let mut updates = InstanceUpdates { status: pending.status.or(correction.take()), ..pending.clone() };
         if updates.status.is_some() {
             shared.apply_check(&mut updates.status, &mut updates.note);
         }
+
         let timeout = transport.attempt_timeout.min(third);
         let sent = BootInstant::now();
         // The attempt has its own timeout. This one matters only if the machine is suspended meanwhile.
@@ -45,6 +48,7 @@ pub(super) async fn renew_loop(
             clock::timeout_at(sent + timeout + TICK, renew(&shared, &updates, timeout)).await
         };
         drop(turn);
+
         let is_draining = *shared.state.borrow() == RegistrationState::Draining;
         let renewal = match renewal.unwrap_or(Err(FAILED)) {
             // The instance's session may belong to the principal of earlier credentials. Registering again takes it
@@ -56,6 +60,7 @@ pub(super) async fn renew_loop(
             }
             renewal => renewal,
         };
+
         let (rejection, pause) = match renewal {
             Ok(renewed) => {
                 backoff.reset();
@@ -98,6 +103,7 @@ pub(super) async fn renew_loop(
             }
             Err(InstanceRenewalError::Failed { pause }) => (None, backoff.next().min(third / 2).max(pause)),
         };
+
         *lock(&shared.refusal) = rejection;
         if let Err(reason) = rejections.check(rejection, started) {
             tracing::warn!(%reason, "a service registration has ended");
@@ -135,9 +141,11 @@ async fn renew(
             Ok(Err(failure)) => failure.into_error(Effect::None),
             Err(error) => error,
         };
+
     if let Some(reason) = error.auth_rejection() {
         return Err(InstanceRenewalError::Rejected(reason));
     }
+
     let problem = error.problem().ok_or(FAILED)?;
     Err(match problem.error_code() {
         ErrorCode::InstanceReplaced if !shared.stands_by => {

@@ -44,6 +44,7 @@ pub(crate) fn apply<I: Clone + PartialEq + DeserializeOwned>(
                 *arriving = Some(all);
                 return Ok(false);
             }
+
             let changed = all != *instances;
             *instances = all;
             Ok(changed)

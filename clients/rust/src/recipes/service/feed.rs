@@ -112,11 +112,13 @@ impl Feed {
             tokio::time::sleep(MIN_DOWNLOAD_INTERVAL).await;
             return self.poll().await;
         }
+
         let client = &self.service.client;
         let call = self.call();
         let frames = || ServiceFrames(WatchFrameHandler::from_snapshot());
         let watch =
             self.watch.get_or_insert_with(|| open_resumable(client.clone(), call, HEARTBEAT, frames()));
+
         let closed = Err(Error::Closed { effect: Effect::None });
         match watch.next().await.unwrap_or(closed)? {
             (WatchUpdate::Snapshot { .. }, _) if client.cluster_identity().is_none() => {
@@ -175,11 +177,13 @@ impl Feed {
             strategy: Option<String>,
             revision: u64,
         }
+
         self.watch = None;
         let mut call = self.call();
         if let Some(after) = self.polled {
             call = call.query("after", after.to_string()).waiting(MAX_LONG_POLL);
         }
+
         let revision = match self.service.client.send(call).await {
             Ok(response) if response.status == StatusCode::NOT_MODIFIED => {
                 response.number_header("coracle-revision").max(self.polled)
@@ -195,6 +199,7 @@ impl Feed {
             }
             Err(error) => return Err(error),
         };
+
         // After an upgrade, the watch takes over.
         self.polled = revision.filter(|_| self.service.client.cluster_identity().is_none());
         Ok(true)

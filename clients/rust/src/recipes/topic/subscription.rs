@@ -167,11 +167,13 @@ impl Consume {
             if self.acks.len() > MAX_ACKS_IN_QUERY {
                 self.flush().await?;
             }
+
             let mut options = self.receive.options.clone();
             // Send pending acknowledgements without a wait, so that a long poll does not delay them.
             if !self.acks.is_empty() {
                 options.wait = Duration::ZERO;
             }
+
             let gap = self.gap.clone();
             let note_gap =
                 move |received: &TopicReceived| gap.send_modify(|gap| *gap = received.gap.or(*gap));
@@ -181,6 +183,7 @@ impl Consume {
                 .delivery_source()
                 .receive(&options, self.acks.clone(), note_gap.clone())
                 .await;
+
             // A rejected receive acknowledges nothing, so keep the receipts on error.
             let (received, _) = result?;
             self.acks.clear();

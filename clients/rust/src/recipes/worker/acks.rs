@@ -47,6 +47,7 @@ impl AckSender {
         let (reply, result) = oneshot::channel();
         let fallback = self.source.ack_later(vec![receipt.clone()]);
         let session = session.map(|session| (session.clone(), session.enter_block()));
+
         if self.enqueue(PendingAck { receipt, reply, fallback, session }) {
             let sender = self.clone();
             tokio::spawn(async move {
@@ -57,6 +58,7 @@ impl AckSender {
             // The task that is sending has a guard, and ends only after this acknowledgement.
             drop(guard);
         }
+
         result.await.unwrap_or(Err(Error::Closed { effect: Effect::Unknown }))
     }
 
@@ -97,12 +99,14 @@ impl AckSender {
             return Vec::new();
         };
         batch.iter_mut().filter_map(|ack| ack.fallback.take()).for_each(CleanupTask::cancel);
+
         let (items, mut failure) = match task.run_for_response().await {
             Ok(response) => {
                 (response.and_then(|it| it.json::<ReceiptResults>().ok()).unwrap_or_default().items, None)
             }
             Err(error) => (Vec::new(), Some(error)),
         };
+
         let result_of = |PendingAck { receipt, reply, session, .. }| {
             drop(session);
             let is_stale = items.iter().any(|item| !item.ok && item.receipt == receipt);

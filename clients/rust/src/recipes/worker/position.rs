@@ -54,6 +54,7 @@ impl WorkerPosition {
             Some(session) if !matches!(session.state(), SessionState::Lost(_)) => return Ok(Some(session)),
             _ => self.discard_own_session(),
         }
+
         let Some(ttl) = self.ttl.filter(|_| next_session <= Instant::now()) else { return Ok(None) };
         match self.client.session().ttl(ttl).open().await {
             Ok(session) => Ok(Some(self.state().own_session.insert(session).clone())),

@@ -59,6 +59,7 @@ impl Renewer {
             opened: Notify::new(),
             acks,
         });
+
         let renewer = Arc::clone(&shared);
         let guard = shared.source.client.lifecycle.guard();
         let task = tokio::spawn(async move {
@@ -69,6 +70,7 @@ impl Renewer {
             }
             drop(guard);
         });
+
         Self { shared, task: task.abort_handle() }
     }
 
@@ -112,20 +114,24 @@ impl RenewerShared {
     async fn renew_loop(&self) {
         let mut backoff = Backoff::default();
         let mut not_before = BootInstant::now();
+
         loop {
             let first_end = self.open().values().filter_map(|delivery| *delivery.end.borrow()).min();
             let Some(first_end) = first_end else {
                 self.opened.notified().await;
                 continue;
             };
+
             let due = BootInstant::now() + first_end.remaining().saturating_sub(self.visibility / 3 * 2);
             // A new delivery can be due earlier.
             if clock::timeout_at(due.max(not_before), self.opened.notified()).await.is_some() {
                 continue;
             }
+
             let receipts: Vec<_> = self.open().keys().cloned().collect();
             let results =
                 futures::future::join_all(receipts.chunks(MAX_BATCH).map(|it| self.renew(it))).await;
+
             let pause = if let Some(error) = results.into_iter().find_map(Result::err) {
                 error.retry_delay(backoff.next().min(self.visibility / 12))
             } else {
@@ -171,11 +177,13 @@ impl OpenDelivery {
                 }
             }
         };
+
         let session_lost = OptionFuture::from(self.session.as_ref().map(|it| it.wait_for_loss(None)));
         let reason = tokio::select! {
             reason = timed_out => reason,
             Some(reason) = session_lost => reason,
         };
+
         self.cancel_requeue();
         Error::ClaimLost { name: self.shared.source.path.clone(), reason }
     }
