@@ -35,6 +35,7 @@ pub async fn events(
 ) -> Result<String> {
     in_order(seen)?;
     versions_are_dense(seen)?;
+
     let now = client.kv().list(PREFIX).keys_only().limit(1000).read_all().await?;
     let last = last_of_each_key(seen);
     ensure!(
@@ -48,6 +49,7 @@ pub async fn events(
         let version = entry.version;
         ensure!((event.revision, event.version) == (revision, version), "the last change differs: {key}");
     }
+
     for node in &cluster.nodes {
         let kept = history(&node.url(), before).await.with_context(|| format!("history of {}", node.name))?;
         if let Some((one, other)) = kept.iter().zip(seen).find(|(one, other)| one != other) {
@@ -55,6 +57,7 @@ pub async fn events(
         }
         ensure!(kept.len() == seen.len(), "{}: {} events kept, {} seen", node.name, kept.len(), seen.len());
     }
+
     Ok(format!(
         "{} events, none missing, doubled or out of order; revisions {} to {}; the same history on {} nodes",
         seen.len(),

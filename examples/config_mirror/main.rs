@@ -140,12 +140,14 @@ async fn kill_the_leader_midway(cluster: &mut Cluster, client: &Coracle, files: 
         ensure!(Instant::now() < end, "a third of the import took longer than 120 s");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+
     leader.kill9();
     let killed = Instant::now();
     let (there, _) = client.kv().list(FILES).count().await?;
     println!("leader    {} killed with kill -9 when {there} of {files} files were imported", leader.name);
     ensure!(there < files, "the import was over before the leader was killed: use a larger tree");
     println!("leader    a new leader responded after {:.1?}", killed.elapsed());
+
     leader.start();
     let restarted = Instant::now();
     // Generous: the import goes on meanwhile, perhaps with debug builds on a busy machine.

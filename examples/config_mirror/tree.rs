@@ -41,9 +41,11 @@ pub fn collect(trees: &[PathBuf], into: &Path, files_max: usize) -> Result<TreeS
             found.push((tree.join(&path), Path::new(&format!("{number}")).join(&name).join(path)));
         }
     }
+
     let all = found.len();
     let wanted = files_max.min(found.len());
     let chosen = |number: &usize| number * wanted / all != (number + 1) * wanted / all;
+
     let mut taken = TreeStats::default();
     for (from, path) in (0..all).filter(chosen).map(|number| &found[number]) {
         let Ok(bytes) = fs::read(from) else { continue };
@@ -51,6 +53,7 @@ pub fn collect(trees: &[PathBuf], into: &Path, files_max: usize) -> Result<TreeS
             taken.too_large += 1;
             continue;
         }
+
         let to = into.join(path);
         fs::create_dir_all(to.parent().context("a file has a folder")?)?;
         fs::write(&to, &bytes)?;

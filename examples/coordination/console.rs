@@ -57,6 +57,7 @@ impl Observations {
         if event.family == "topics" && event.op == "returned" {
             self.returned += 1;
         }
+
         let name = event.owner.as_deref().and_then(|name| name.strip_prefix(PLANT));
         if event.family != "sessions" {
             return;
@@ -140,16 +141,19 @@ impl Console {
             "goods are not what was ordered: {:?}",
             made.symmetric_difference(&expected)
         );
+
         let kept = self.client.topic(GOODS).show().await?.messages;
         ensure!(kept == orders as u64, "the table of goods has {kept} entries");
         for name in living {
             let counted = self.seen.told.get(*name).copied().unwrap_or(0);
             ensure!(counted > 0, "{name} never reported progress");
         }
+
         let registered = self.client.kv().list(PROGRAMS).read_all().await?;
         let registered: Vec<_> = registered.items.iter().filter_map(|entry| entry.key.as_str()).collect();
         let expected: Vec<String> = living.iter().map(|name| format!("{PROGRAMS}{name}")).collect();
         ensure!(registered == expected, "unexpected set of registered workers: {registered:?}");
+
         ensure!(self.seen.returned > 0, "no message of the killed worker was redelivered");
         let counted: usize = self.seen.told.values().sum();
         println!("observed  {counted} progress reports, {} requeued deliveries", self.seen.returned);

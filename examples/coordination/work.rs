@@ -43,6 +43,7 @@ async fn work(
     // What is in hand lives with the session: if this process dies it goes to another at once.
     let receive = client.topic(from).subscription(subscription).receive().session(session.id());
     let mut incoming = receive.consume();
+
     loop {
         let delivery = incoming.next().await?;
         let order = delivery.message().key.clone().context("work without a key")?;
@@ -51,6 +52,7 @@ async fn work(
             let pause = *pace.borrow();
             tokio::time::sleep(pause).await;
         }
+
         // Passed on before it is acknowledged: at least once. The goods are a table, so twice is once.
         let made_by = format!("{} {name}", String::from_utf8_lossy(delivery.bytes()));
         client.topic(to).publish(Value::from(made_by.trim())).key(order).await?;
@@ -64,6 +66,7 @@ async fn settings(client: &Coracle, name: &str) -> Result<watch::Receiver<Durati
     let mut messages = client.topic(SETTINGS).subscribe().from_first();
     let client = client.clone();
     let name = name.to_owned();
+
     let (first, came) = tokio::sync::oneshot::channel();
     tokio::spawn(async move {
         let mut first = Some(first);
@@ -81,6 +84,7 @@ async fn settings(client: &Coracle, name: &str) -> Result<watch::Receiver<Durati
             }
         }
     });
+
     came.await.context("no settings arrived")?;
     Ok(pace)
 }

@@ -113,6 +113,7 @@ impl LockWorkers {
         let received = tokio::time::timeout(SILENCE_MAX, self.heard.recv()).await;
         let (number, report) =
             received.context("no worker reported anything for 30 s")?.context("no workers")?;
+
         match report {
             WorkerReport::Holds(token) | WorkerReport::Began(token) => {
                 self.holding.insert(number, token);

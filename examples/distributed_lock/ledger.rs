@@ -25,6 +25,7 @@ pub fn parse(text: &str) -> Result<Ledger> {
         let mut words = line.split(' ');
         let token = words.next().and_then(|word| word.parse().ok()).with_context(at)?;
         let worker = words.next().with_context(at)?.to_owned();
+
         match (words.next().with_context(at)?, sections.last_mut()) {
             ("begin", last) => {
                 ensure!(last.is_none_or(|last| last.token < token), "tokens do not increase at {}", at());

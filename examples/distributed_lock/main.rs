@@ -121,16 +121,19 @@ async fn pause_a_holder(crew: &mut LockWorkers) -> Result<()> {
         let (holder, token) = crew.next_holder().await?;
         crew.pause(holder, token)?;
         let paused = Instant::now();
+
         // The next holder's first line is what raises the fence of the file.
         let (_, next_token) = crew.next_holder_above(token).await?;
         let passed_on = paused.elapsed();
         tokio::time::sleep_until((paused + TTL + TTL / 4).into()).await;
         crew.resume(holder)?;
         let pause = paused.elapsed();
+
         // The session was last renewed up to a third of its ttl before the signal.
         if crew.has_finished(token) || passed_on < TTL / 2 {
             continue;
         }
+
         println!(
             "paused    worker {holder}, holding token {token}, for {pause:.1?}: {next_token} was granted meanwhile"
         );

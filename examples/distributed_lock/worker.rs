@@ -40,6 +40,7 @@ pub async fn run() -> Result<()> {
 async fn section(client: &Coracle, file: &mut Appender, lock: &ClaimGuard, name: &str) -> Result<bool> {
     let token = lock.token();
     say(&format!("holds {token}"))?;
+
     let lines = (1..=LINES).map(|line| format!("{name} line {line} of {LINES}"));
     let texts = [format!("{name} begin")].into_iter().chain(lines).chain([format!("{name} end")]);
     for (number, text) in texts.enumerate() {
@@ -52,6 +53,7 @@ async fn section(client: &Coracle, file: &mut Appender, lock: &ClaimGuard, name:
         }
         tokio::time::sleep(PAUSE).await;
     }
+
     match guarded_put(client, lock).await {
         Ok(()) => Ok(true),
         // The pause came after the last line: the section is whole, the key is not ours to change.

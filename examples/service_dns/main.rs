@@ -108,6 +108,7 @@ impl Site {
                 ensure!(status == 200, "a request was lost: HAProxy returned {status}");
                 *shares.entry(body).or_default() += 1;
             }
+
             if listed == live && shares.keys().eq(self.backends.keys()) {
                 return Ok(shares);
             }

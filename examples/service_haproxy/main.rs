@@ -184,6 +184,7 @@ impl Stage {
                     Err(error) => failed = Some(error),
                 }
             }
+
             let starting = ids.len() == 3;
             if let Some(error) = failed.take().filter(|_| !starting) {
                 return Err(error.context(format!("a request failed while traffic moved to {ids:?}")));
@@ -191,6 +192,7 @@ impl Stage {
             if answered.keys().eq(ids) && answered.values().sum::<usize>() == 8 * ids.len() {
                 return Ok(round - began);
             }
+
             if began.elapsed() > Duration::from_secs(30) {
                 bail!("responses came from {answered:?} after {:?}, not from {ids:?}", began.elapsed());
             }

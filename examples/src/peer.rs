@@ -115,6 +115,7 @@ pub async fn serve(port: u16, body: impl Fn() -> String) -> Result<()> {
                     _ => return,
                 }
             }
+
             let length = body.len();
             let answer = format!(
                 "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {length}\r\n\
