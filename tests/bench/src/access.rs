@@ -65,6 +65,7 @@ impl Access {
         let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
         let key = KeyPair::generate()?;
         let node = CertificateParams::new(["127.0.0.1".to_owned()])?.signed_by(&key, &authority)?;
+
         fs::create_dir_all(directory)?;
         let mut arguments = Vec::new();
         for (name, pem, flags) in [
@@ -76,6 +77,7 @@ impl Access {
             fs::write(&file, pem)?;
             arguments.extend(flags.iter().map(|flag| format!("{flag}={}", file.display())));
         }
+
         let mut roots = RootCertStore::empty();
         roots.add(authority.der().clone())?;
         #[allow(deprecated, reason = "the server uses ring, too (ADR 0007)")]

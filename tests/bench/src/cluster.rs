@@ -108,6 +108,7 @@ impl Program {
         let (clients, peers) = ports.split_at(nodes);
         let (peers, third) = peers.split_at(nodes);
         let mut cluster = Cluster { kind: self.kind, nodes: Vec::new(), proxies: JoinSet::new() };
+
         // The third port of a node is ZooKeeper's election port, or else that of its proxy.
         let mut advertised = peers;
         if self.delay == Some(Delay::Network) {
@@ -117,6 +118,7 @@ impl Program {
                 cluster.proxies.spawn(delay::proxy(listener, peer));
             }
         }
+
         let (access, secured) =
             if self.door == SecurityMode::Tls { Access::tls(directory)? } else { Default::default() };
         for (number, &client) in clients.iter().enumerate() {
@@ -125,6 +127,7 @@ impl Program {
             fs::create_dir_all(&data)?;
             let log = directory.join(format!("{name}.log"));
             let output = File::create(&log)?;
+
             let program = if self.kind == ServiceKind::ZooKeeper { Path::new("java") } else { &self.path };
             let mut command = if self.delay == Some(Delay::Disk) {
                 delay::with_slow_fsync(program)
@@ -140,12 +143,14 @@ impl Program {
                     zookeeper_arguments(&mut command, &self.path, &data, client, [peers, third], number)?;
                 }
             }
+
             command.args(&secured).args(&self.arguments);
             command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
             let process =
                 command.spawn().with_context(|| format!("start {}", command.get_program().display()))?;
             cluster.nodes.push(Node { process, host: format!("127.0.0.1:{client}"), log });
         }
+
         access.use_at(&cluster.hosts());
         cluster
             .wait_until_serving(0)
@@ -362,9 +367,11 @@ fn zookeeper_arguments(
                 .expect("writing to a String cannot fail");
         }
     }
+
     let file = data.join("zoo.cfg");
     fs::write(&file, settings)?;
     fs::write(data.join("myid"), (number + 1).to_string())?;
+
     // Its dependencies are in the same directory.
     let jars = jar.parent().context("the jar path has no parent directory")?.join("*");
     command.arg("-Xmx1g").arg("-cp").arg(jars);

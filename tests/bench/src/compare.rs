@@ -80,6 +80,7 @@ async fn perform(
         let data = campaign.directory.join(format!("{number}-{}", stage.nodes));
         clusters.push((program, program.start(stage.nodes, &data).await?));
     }
+
     let mut subjects: Vec<Subject> = Vec::new();
     for (number, (program, cluster)) in clusters.iter().enumerate() {
         let others = clusters.iter().enumerate().filter(|(other, _)| *other != number);
@@ -88,6 +89,7 @@ async fn perform(
             bystanders: others.flat_map(|(_, (_, cluster))| cluster.pids()).collect(),
             threads: campaign.threads,
         };
+
         let version = program.version()?;
         for &connections in program.connections() {
             let service = program.side(connections);
@@ -96,6 +98,7 @@ async fn perform(
             subjects.push(Subject::new(program.kind, connections, cluster.hosts(), watched.clone(), setting));
         }
     }
+
     for subject in subjects.iter_mut().filter(|subject| subject.kind == ServiceKind::ZooKeeper) {
         let shape = Shape { clients: 64, keys: 10_000, value_bytes: 256, sessions: 1 };
         let workload = Workload::Mixed;
@@ -103,6 +106,7 @@ async fn perform(
         let window = JAVA_WARMUP;
         subject.measure(&Plan { workload, shape, warmup, window, rate: None }, 0).await?;
     }
+
     let mut records = Vec::new();
     for plan in &stage.plans {
         for pair in 1..=campaign.pairs {

@@ -94,6 +94,7 @@ impl service::Service for Coracle {
             stream: None,
             deliveries: Deliveries::default(),
         };
+
         if workload.needs_session() {
             client.open_session(SESSION_TTL).await?;
         }

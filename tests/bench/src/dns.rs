@@ -152,22 +152,26 @@ impl Dns {
     async fn compare(&self, sides: &[Side], window: Duration) -> Result<()> {
         println!("| Records | Server | Queries per second | CPU per query | Failed | Coracle ÷ this |");
         println!("|---|---|--:|--:|--:|--:|");
+
         for (name, kind) in RECORD_TYPES {
             let mut results = vec![(Vec::new(), Vec::new(), 0); sides.len()];
             for _ in 0..self.rounds {
                 for (side, (rates, costs, failed)) in sides.iter().zip(&mut results) {
                     self.offer(side.address, kind, WARMUP).await?;
+
                     let before = side.processes.read()?.servers;
                     let began = Instant::now();
                     let tally = self.offer(side.address, kind, window).await?;
                     let cpu = side.processes.read()?.servers.saturating_sub(before);
                     let answered = tally.answered.to_f64();
+
                     ensure!(tally.answered > 0, "{} answered no {name} query with all instances", side.title);
                     rates.push(answered / began.elapsed().as_secs_f64());
                     costs.push(cpu.as_secs_f64() * 1e6 / answered);
                     *failed += tally.failed;
                 }
             }
+
             for (side, (rates, costs, failed)) in sides.iter().zip(&results) {
                 let rate = grouped(median(rates));
                 let cost = median(costs);
@@ -182,11 +186,13 @@ impl Dns {
     async fn offer(&self, server: SocketAddr, kind: u8, window: Duration) -> Result<Tally> {
         let queries: Vec<_> = (0..self.services).map(|service| query(service, kind)).collect();
         let end = Instant::now() + window;
+
         let client = async |number: u16| {
             let socket = UdpSocket::bind("127.0.0.1:0").await?;
             socket.connect(server).await?;
             let mut tally = Tally::default();
             let mut response = [0; 1232];
+
             for query in queries.iter().cycle().skip(number.into()).take_while(|_| Instant::now() < end) {
                 socket.send(query).await?;
                 // A late response to an earlier query has another ID.
@@ -205,6 +211,7 @@ impl Dns {
             }
             anyhow::Ok(tally)
         };
+
         let tallies = try_join_all((0..self.clients).map(client)).await?;
         let sum = |count: fn(&Tally) -> u64| tallies.iter().map(count).sum();
         Ok(Tally { answered: sum(|it| it.answered), failed: sum(|it| it.failed) })

@@ -153,6 +153,7 @@ impl service::Service for Etcd {
             revision: 0,
             ownership: Vec::new(),
         };
+
         if workload.needs_session() {
             client.open_session(SESSION_TTL).await?;
         }

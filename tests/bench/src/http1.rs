@@ -221,6 +221,7 @@ pub fn parse_head(bytes: &[u8]) -> Result<Option<Extent>> {
         ensure!(bytes.len() <= HEAD_BYTES_MAX, "response headers are too long");
         return Ok(None);
     };
+
     let status = match bytes {
         [
             b'H',
@@ -239,6 +240,7 @@ pub fn parse_head(bytes: &[u8]) -> Result<Option<Extent>> {
         ] => u16::from(a - b'0') * 100 + u16::from(b - b'0') * 10 + u16::from(c - b'0'),
         _ => bail!("not an HTTP/1.1 response"),
     };
+
     let mut body = None;
     for line in bytes[..end].split(|&byte| byte == b'\n').skip(1) {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
@@ -250,6 +252,7 @@ pub fn parse_head(bytes: &[u8]) -> Result<Option<Extent>> {
             bail!("expected a complete response, but got a stream");
         }
     }
+
     let body = match (status, body) {
         (204 | 304, _) => 0,
         (_, Some(length)) => length,

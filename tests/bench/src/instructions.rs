@@ -81,17 +81,20 @@ pub async fn run(options: Instructions) -> Result<()> {
     let Some((_, requests)) = OPERATIONS.iter().find(|(name, _)| *name == wanted) else {
         bail!("unknown operation; `coracle-bench instructions` lists them operation={wanted}");
     };
+
     let (program, arguments) = options.command.split_first().context("no command")?;
     let data = tempfile::tempdir()?;
     // Valgrind takes seconds to start. On 127.0.0.1, another program could take the free port meanwhile.
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     let own_address = Ipv4Addr::new(127, 128 | high, middle, low);
     let address = TcpListener::bind((own_address, 0))?.local_addr()?.to_string();
+
     let mut command = Command::new(program);
     command.args(arguments);
     command.args(["serve", "--threads=1", "--peer-listen=127.0.0.1:0", "--request-timeout=1m"]);
     command.arg(format!("--listen={address}")).arg("--data").arg(data.path());
     let mut node = Node(command.spawn().with_context(|| format!("start {program}"))?);
+
     while node.0.try_wait()?.is_none() {
         if let Ok(connection) = Connection::open(&address).await {
             return send_all(connection, *requests, options.count).await;

@@ -251,6 +251,7 @@ async fn dispatch(command: Command) -> Result<()> {
                 }
                 programs.push(theirs);
             }
+
             programs.insert(0, ours);
             run_clusters(&programs, &compare.load, &compare.programs, compare.pairs).await
         }
@@ -321,12 +322,14 @@ async fn run_against(run: Run) -> Result<()> {
         run.service.door() == SecurityMode::Plain,
         "--service closed and --service tls cannot be used with --url"
     );
+
     if let Ok(token) = std::env::var("CORACLE_TOKEN")
         && kind == ServiceKind::Coracle
         && !token.is_empty()
     {
         Access::token(&token)?.use_at(&hosts);
     }
+
     let connections = *run.load.connections.first().context("no connections")?;
     let setting = Setting {
         campaign: record::now(),
@@ -338,6 +341,7 @@ async fn run_against(run: Run) -> Result<()> {
     };
     let watched = Watched { servers: run.pids, bystanders: Vec::new(), threads: run.load.threads };
     let mut subject = Subject::new(kind, connections, hosts, watched, setting);
+
     let mut file = run.load.file()?;
     for stage in run.load.stages(subject.hosts.len())? {
         ensure!(stage.nodes == subject.hosts.len(), "the running service has {} nodes", subject.hosts.len());

@@ -126,9 +126,11 @@ fn summary(record: &Record) -> String {
         record.noise.foreign,
         record.noise.bystander,
     );
+
     for (error, count) in &record.errors {
         writeln!(text, "  {count} × {error}").expect("writing to a String cannot fail");
     }
+
     if !record.threads.is_empty() {
         writeln!(text, "  {:<18} {:>8}  sleeps/op  µs/op by node", "thread", "µs/op")
             .expect("writing to a String cannot fail");

@@ -87,10 +87,12 @@ async fn observe(
     let mut connection = Connection::dial(&host).await?;
     let mut before = metrics(&mut connection).await?;
     let mut sampled_at = began.elapsed();
+
     while !ended.get() {
         sleep(EVERY).await;
         let now = metrics(&mut connection).await?;
         let to = began.elapsed();
+
         let grown = |name: &str| {
             now.get(name).copied().unwrap_or_default() - before.get(name).copied().unwrap_or_default()
         };
@@ -105,6 +107,7 @@ async fn observe(
         if grown("coracle_compact_revision") > 0.0 {
             happened(BackgroundWork::Compaction, sampled_at);
         }
+
         before = now;
         sampled_at = to;
     }

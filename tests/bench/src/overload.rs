@@ -150,6 +150,7 @@ fn report(
     );
     let good = puts.good().to_f64() / seconds;
     println!("goodput {}/s: {:.0} % of the peak (target: at least 80 %)", grouped(good), 100.0 * good / peak);
+
     println!("\n| Response | Count | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|");
     for (title, answers) in [
         ("put", &*puts),
@@ -163,6 +164,7 @@ fn report(
             println!("| {title}: connection lost | {} | | | | |", answers.lost);
         }
     }
+
     match puts.by_status.get(&503) {
         Some(refused) => println!(
             "\n503 after p99 {:.1} ms (target: at most 50 ms); {} of {} without Retry-After",
@@ -172,6 +174,7 @@ fn report(
         ),
         None => println!("\nno request was rejected: raise --connections above the servers' request limit"),
     }
+
     let [before, after] = edges;
     let cores =
         |time: fn(&Reading) -> Duration| time(after).saturating_sub(time(before)).as_secs_f64() / seconds;
@@ -237,6 +240,7 @@ async fn renew_and_release(
     ensure!(answer.status == 201, "POST /v1/sessions returned status {}", answer.status);
     let session: serde_json::Value = serde_json::from_slice(answer.body)?;
     let session = session["id"].as_str().context("session response has no id")?.to_owned();
+
     let mut held = false;
     let others = RefCell::default();
     while !shared_state.ended.get() {
@@ -247,6 +251,7 @@ async fn renew_and_release(
             &shared_state.renewals,
         )
         .await?;
+
         if held {
             let path = format_args!("/v1/locks/overload-{number}/release?session={session}");
             held =

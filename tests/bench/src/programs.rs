@@ -83,6 +83,7 @@ impl ProgramOptions {
             }
             ServiceName::Nats => existing(&self.nats).context("install the Debian package nats-server")?,
         };
+
         let arguments =
             if service.kind() == ServiceKind::Coracle { self.coracle_arguments.clone() } else { Vec::new() };
         let connections = connections.to_vec();

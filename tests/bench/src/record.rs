@@ -110,6 +110,7 @@ impl Record {
         let servers = (after.servers.saturating_sub(before.servers)).as_secs_f64();
         let generator = (after.generator.saturating_sub(before.generator)).as_secs_f64();
         let at = |quantile| tally.latencies.value_at_quantile(quantile);
+
         Ok(Self {
             campaign: context.campaign.clone(),
             date: now(),

@@ -127,6 +127,7 @@ fn heading(records: &[&Record], first: &Record) -> String {
         let values: Vec<f64> = records.iter().map(|record| of(record)).collect();
         format!("{:.0} % ({:.0} … {:.0})", median(&values), smallest(&values), largest(&values))
     };
+
     format!(
         "Measured {dates}; commit {commits}; {versions}.\n\n\
          - Machine: {cpu}, {cores} cores shared with the load generator, {memory} GiB, Linux {kernel}, {filesystem}.\n\
@@ -168,6 +169,7 @@ fn cell(side: &[&Record]) -> String {
     if side.is_empty() {
         return "–".to_owned();
     }
+
     let middle = |of: &dyn Fn(&Record) -> f64| {
         let values: Vec<f64> = side.iter().map(|record| of(record)).collect();
         median(&values)
@@ -178,6 +180,7 @@ fn cell(side: &[&Record]) -> String {
         millis(middle(&|record| record.latency_us.p50.to_f64())),
         millis(middle(&|record| record.latency_us.p99.to_f64())),
     );
+
     if side.iter().all(|record| record.server_cpu_us.is_some()) {
         let servers = middle(&|record| record.server_cpu_us.unwrap_or_default());
         let generator = middle(&|record| record.generator_cpu_us);
@@ -187,6 +190,7 @@ fn cell(side: &[&Record]) -> String {
             write!(text, ", servers {cores:.2} cores").expect("writing to a String cannot fail");
         }
     }
+
     let errors: u64 = side.iter().map(|record| record.error_count()).sum();
     if errors > 0 {
         write!(text, ", **{errors} errors**").expect("writing to a String cannot fail");

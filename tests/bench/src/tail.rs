@@ -62,9 +62,11 @@ struct Sample {
 pub async fn run(options: Tail) -> Result<()> {
     ensure!(options.programs.nodes >= 3, "pausing a follower requires at least three nodes");
     ensure!(options.share.is_finite() && options.share > 0.0, "the share must be positive");
+
     let program = options.programs.program(crate::ServiceName::Coracle, &[])?;
     let directory = options.programs.directory()?;
     let mut cluster = program.start(options.programs.nodes, directory.path()).await?;
+
     let shape = Shape {
         clients: options.clients,
         keys: options.sizes.keys,
@@ -78,6 +80,7 @@ pub async fn run(options: Tail) -> Result<()> {
         grouped(peak),
         grouped(rate)
     );
+
     measure_background_work(&options, &program, &mut cluster, directory.path(), rate).await?;
     measure_paused_follower(&options, &cluster, rate).await?;
     if options.programs.keep {
@@ -111,9 +114,11 @@ async fn measure_background_work(
     sleep(SETTLE).await;
     let opened = load.began.elapsed();
     let before = watched.read()?;
+
     let observer = Observer::start(&hosts, load.began);
     let half = Duration::from_secs(options.seconds) / 2;
     sleep(half).await;
+
     let from = load.began.elapsed();
     let newcomer = cluster.join(program, directory).await?;
     let figures = observed::metrics(&mut Connection::dial(&newcomer).await?).await?;
@@ -123,6 +128,7 @@ async fn measure_background_work(
     } else {
         println!("the new member needed no snapshot because the log was still complete; increase --seconds");
     }
+
     cluster.remove_last().await?;
     let gone = load.began.elapsed();
     println!(
@@ -131,11 +137,13 @@ async fn measure_background_work(
         to.as_secs_f64(),
         gone.as_secs_f64()
     );
+
     sleep(half.saturating_sub(to.saturating_sub(from))).await;
     let closed = load.began.elapsed();
     let after = watched.read()?;
     let spans = observer.stop().await?;
     let samples = load.stop().await?;
+
     let inside: Vec<Sample> =
         samples.into_iter().filter(|sample| (opened..closed).contains(&sample.due)).collect();
     report(&inside, &spans, closed.saturating_sub(opened))?;
@@ -160,19 +168,23 @@ async fn measure_paused_follower(options: &Tail, cluster: &Cluster, rate: f64) -
         .filter(|(number, _)| *number != follower)
         .map(|(_, host)| host.clone())
         .collect();
+
     let load = Load::start(&others, options, rate).await?;
     let stall = Duration::from_secs(options.stall);
     sleep(SETTLE).await;
     let opened = load.began.elapsed();
     sleep(stall).await;
+
     let stopped = load.began.elapsed();
     cluster.signal(follower, Signal::STOP)?;
     sleep(stall).await;
     cluster.signal(follower, Signal::CONT)?;
     let continued = load.began.elapsed();
+
     sleep(BACK).await;
     let closed = load.began.elapsed();
     let samples = load.stop().await?;
+
     println!(
         "\n| Phase (clients of the other two nodes) | Operations | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|"
     );
@@ -186,6 +198,7 @@ async fn measure_paused_follower(options: &Tail, cluster: &Cluster, rate: f64) -
         println!("| {title} | {}", cells(&latencies));
         p99.push(latencies.value_at_quantile(0.99).to_f64());
     }
+
     println!(
         "p99 while it stands still ÷ before: {:.1} (must: 2); when it is back: {:.1}",
         p99[1] / p99[0],
@@ -201,6 +214,7 @@ fn report(samples: &[Sample], spans: &[Span], length: Duration) -> Result<()> {
         "\n| During | Share of time | Occurrences | Operations | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|---|---|"
     );
     println!("| whole run | 100 % | | {}", cells(&whole));
+
     let mut worst = (whole.value_at_quantile(0.99).to_f64() / p50, "whole run");
     for what in BackgroundWork::ALL {
         let windows: Vec<&Span> = spans.iter().filter(|span| span.what == what).collect();
@@ -214,9 +228,11 @@ fn report(samples: &[Sample], spans: &[Span], length: Duration) -> Result<()> {
             worst = (ratio, what.title());
         }
     }
+
     let any = union(spans.iter().map(|span| (span.from, span.to)).collect());
     let calm = histogram(samples.iter().filter(|sample| !holds(&any, sample.due)))?;
     println!("| no background work | | | {}", cells(&calm));
+
     if let Some(slowest) = samples.iter().max_by_key(|sample| sample.us) {
         println!("the slowest operation was scheduled {:.1} s into the run", slowest.due.as_secs_f64());
     }

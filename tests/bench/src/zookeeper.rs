@@ -77,6 +77,7 @@ impl service::Service for ZooKeeper {
             ownership: String::new(),
             version: 0,
         };
+
         let lock = client.lock.clone();
         for parent in ["/bench", "/bench/cas", "/locks", &lock] {
             match client.link.create(parent, b"", PERSISTENT).await? {
@@ -84,6 +85,7 @@ impl service::Service for ZooKeeper {
                 Err(code) => bail!("create {parent}: {code}"),
             }
         }
+
         if workload == Workload::StaleGet {
             client.read(true).await?;
         }

@@ -51,9 +51,11 @@ impl Client {
         let outdated = self.turn.is_multiple_of(OUTDATED_EVERY);
         let mut value = Vec::with_capacity(self.shape.value_bytes);
         fill_value(&mut value, &self.turn.to_string(), self.shape.value_bytes);
+
         let otherwise = Message::default().message(1, &Message::default().bytes(1, self.key.as_bytes()));
         let txn = self.put_if(self.revision - u64::from(outdated), &value).message(3, &otherwise);
         let answer = self.channel.unary(&self.methods.txn, txn.as_bytes()).await?;
+
         let succeeded = protobuf::number(&answer, 2)? == 1;
         let response = protobuf::bytes(&answer, 3)?;
         if outdated {
@@ -66,6 +68,7 @@ impl Client {
             );
             return self.ledger.borrow_mut().read(floor, header_revision(&answer)?);
         }
+
         ensure!(succeeded, "an update from the newest revision was rejected");
         ensure!(protobuf::field(response, 2)?.is_some(), "update response has no put result");
         self.revision = self.wrote(floor, &answer)?;

@@ -53,6 +53,7 @@ impl Ledger {
             self.revisions.windows(2).all(|two| two[0] != two[1]),
             "two writes returned the same revision"
         );
+
         let Some(first) = self.keys.keys().min() else {
             return Ok(());
         };
@@ -63,6 +64,7 @@ impl Ledger {
         let end = after(last);
         let limit = (PAGE_BYTES / (value_bytes + 64)).max(1) as u64;
         let method = channel.method("/etcdserverpb.KV/Range")?;
+
         loop {
             let range = Message::default().bytes(1, &from).bytes(2, &end).number(3, limit);
             let answer = channel.unary(&method, range.as_bytes()).await?;
@@ -73,6 +75,7 @@ impl Ledger {
                 ensure!(*key >= *from, "a range returned keys out of order");
                 from = after(key);
                 empty = false;
+
                 let Some(revision) = self.keys.remove(key) else { continue };
                 ensure!(
                     protobuf::number(entry, 3)? == revision,
@@ -81,6 +84,7 @@ impl Ledger {
                 let whole = is_value_of(protobuf::bytes(entry, 5)?, std::str::from_utf8(key)?, value_bytes);
                 ensure!(whole, "a key's value differs from what was written");
             }
+
             if empty || protobuf::number(&answer, 3)? == 0 {
                 ensure!(self.keys.is_empty(), "written keys are missing count={}", self.keys.len());
                 return Ok(());

@@ -24,6 +24,7 @@ pub async fn deadlines(count: u32, within: Duration) -> Result<String> {
     let leader = cluster.leader().await;
     let node = &cluster.nodes[leader];
     let mut connection = Connection::open(&node.address()).await?;
+
     let due = Instant::now() + within;
     let since_epoch = (SystemTime::now() + within).duration_since(SystemTime::UNIX_EPOCH)?;
     let expires_at = api::Instant::from_unix_ms(since_epoch.as_millis().try_into()?);
@@ -33,10 +34,12 @@ pub async fn deadlines(count: u32, within: Duration) -> Result<String> {
         let then: Vec<Value> = (first..count).take(BATCH).map(put).collect();
         connection.call("POST /v1/txn", &json!({ "then": then }).to_string()).await?;
     }
+
     sleep_until(due).await;
     let mut connection = Connection::open(&node.address()).await?;
     let session: Value = serde_json::from_str(&connection.call("POST /v1/sessions?ttl=1h", "").await?)?;
     let session = session["id"].as_str().unwrap_or_default();
+
     let mut latencies = Vec::new();
     while connection.call("GET /v1/kv?prefix=burst/&limit=1&keys_only=true", "").await?.contains("burst/") {
         for verb in ["acquire", "release"] {
@@ -46,6 +49,7 @@ pub async fn deadlines(count: u32, within: Duration) -> Result<String> {
         }
         sleep(Duration::from_millis(5)).await;
     }
+
     ensure!(!latencies.is_empty(), "the keys were gone before the first lock request");
     latencies.sort_unstable();
     let calls = latencies.len();
@@ -66,6 +70,7 @@ pub async fn timers(count: u32, within: Duration) -> Result<String> {
     let leader = cluster.leader().await;
     let address = cluster.nodes[leader].address();
     let mut connection = Connection::open(&address).await?;
+
     let due = Instant::now() + within;
     let delay_until =
         |time: Instant| format!("{}ms", time.saturating_duration_since(Instant::now()).as_millis());
@@ -77,12 +82,14 @@ pub async fn timers(count: u32, within: Duration) -> Result<String> {
             .await?;
     }
     ensure!(Instant::now() < due, "sending the messages took longer than {within:?}");
+
     connection
         .call(&format!("POST /v1/queues/other/messages?delay={}", delay_until(due + LATER)), "later")
         .await?;
     let received = connection.call("POST /v1/queues/other/receive?wait=10m", "").await?;
     let late = (due + LATER).elapsed();
     ensure!(received.contains("later"), "{received}");
+
     let burst: Value = serde_json::from_str(&connection.call("GET /v1/queues/burst", "").await?)?;
     Ok(format!(
         "{count} messages: another queue's message was {late:.0?} late, with {} still delayed",

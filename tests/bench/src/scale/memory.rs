@@ -49,6 +49,7 @@ impl MemoryUsage {
 pub async fn measure(count: u32) -> Result<String> {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+
     let mut lines = String::new();
     for (name, request, bytes) in STORED {
         let mut cluster = Cluster::start(1).await;
@@ -57,6 +58,7 @@ pub async fn measure(count: u32) -> Result<String> {
         if lines.is_empty() {
             writeln!(lines, "an empty node: {} MiB resident", empty.1 >> 20)?;
         }
+
         let numbered = |n: u32| request.replace('#', &format!("{n:06}"));
         let body = "x".repeat(bytes);
         repeat(node, count, numbered, &body).await?;
@@ -64,6 +66,7 @@ pub async fn measure(count: u32) -> Result<String> {
         repeat(node, count, |n| numbered(count + n), &body).await?;
         let MemoryUsage(quota, written) = half.since(node, count).await;
         let total = node.resident_bytes() >> 20;
+
         node.terminate().await;
         node.restart().await;
         let MemoryUsage(_, restarted) = empty.since(node, 2 * count).await;
@@ -72,6 +75,7 @@ pub async fn measure(count: u32) -> Result<String> {
             "{name}: {quota} B of quota, {written} B resident, {restarted} B after a restart, {total} MiB in total"
         )?;
     }
+
     for kind in [ConnectionKind::Idle, ConnectionKind::Watch, ConnectionKind::Waiter] {
         let MemoryUsage(quota, resident) = kind.measure(count / FEWER).await?;
         writeln!(lines, "connection, {kind:?}: {quota} B of quota, {resident} B resident")?;
@@ -94,6 +98,7 @@ impl ConnectionKind {
         let node = &cluster.nodes[0];
         let first = node.http().post("/v1/locks/one/acquire?ttl=1h", "").expect(200).await.revision();
         let before = MemoryUsage::by(node).await;
+
         let mut open = Vec::new();
         for number in 0..count {
             let request = match self {
@@ -109,6 +114,7 @@ impl ConnectionKind {
             }
             open.push(connection);
         }
+
         if matches!(self, Self::Waiter) {
             wait::until("all waiters are queued", TIMEOUT, || async {
                 let revision = node.state().await?.0;
@@ -117,6 +123,7 @@ impl ConnectionKind {
             })
             .await;
         }
+
         Ok(before.since(node, count).await)
     }
 }

@@ -20,6 +20,7 @@ pub fn svg(results: &Results) -> String {
     let bar = |outcome: &Outcome| Some((outcome.row.title(results.stored), advantage(outcome)?));
     let bars: Vec<(String, f64)> = results.outcomes.iter().filter_map(bar).collect();
     let scale = BAR_LENGTH / bars.iter().map(|(_, factor)| *factor).fold(1.0, f64::max).min(FACTOR_MAX);
+
     let mut shapes = String::new();
     let mut y = TOP;
     for (title, factor) in bars {
@@ -34,6 +35,7 @@ pub fn svg(results: &Results) -> String {
 <text x="{label_start:.0}" y="{baseline}">{factor:.1}×</text>"##
         )
         .expect("writing to a String cannot fail");
+
         if factor > FACTOR_MAX {
             let gap = LEFT + length - 20.0;
             writeln!(shapes, r##"<path d="M{gap:.0} {y}m0 -2l-8 22" stroke="#fff" stroke-width="5"/>"##)
@@ -41,6 +43,7 @@ pub fn svg(results: &Results) -> String {
         }
         y += ROW_HEIGHT;
     }
+
     let etcd = LEFT + scale;
     let height = y + 12.0;
     format!(

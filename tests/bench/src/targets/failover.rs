@@ -33,6 +33,7 @@ pub async fn measure(options: &Targets) -> Result<Vec<Outcome>> {
             options.programs.nodes >= 3,
             "the failover rows need --nodes 3 or more; select others with --rows"
         );
+
         let mut outcomes: Vec<_> =
             rows.iter().map(|&row| Outcome::new(row, Vec::new(), Vec::new())).collect();
         for round in 0..options.rounds * FAILOVERS_PER_ROUND {
@@ -45,11 +46,13 @@ pub async fn measure(options: &Targets) -> Result<Vec<Outcome>> {
                 let measured = timeout(OUTAGE_MAX, outages(&cluster, signal, clients)).await;
                 // Without a quorum, a graceful stop would only wait for its timeout.
                 (0..options.programs.nodes).try_for_each(|node| cluster.signal(node, Signal::KILL))?;
+
                 let measured = measured.context("timed out").flatten().context(name.clone())?;
                 eprintln!("{name}: no writes for {measured:.1?}");
                 options.programs.kept(directory.path());
                 times.push(measured);
             }
+
             for (outcome, ours) in outcomes.iter_mut().zip(&times[0]) {
                 outcome.coracle.push(ours.as_secs_f64());
                 outcome.etcd.push(times[1][0].as_secs_f64());

@@ -44,6 +44,7 @@ struct Loaded {
 
 pub async fn measure(options: &Targets, directory: &Path) -> Result<Vec<Outcome>> {
     ensure!(options.overwrites >= options.rounds as usize, "--overwrites must be at least --rounds");
+
     let mut nodes = Vec::new();
     for (service, name) in [(ServiceName::Coracle, "coracle"), (ServiceName::Etcd, "etcd")] {
         let cluster = options.program(service, &[])?.start(1, &directory.join(name)).await?;
@@ -55,6 +56,7 @@ pub async fn measure(options: &Targets, directory: &Path) -> Result<Vec<Outcome>
         nodes.push(node);
     }
     tokio::time::sleep(REST).await;
+
     let mut outcomes = Vec::new();
     for row in options.rows_of(Group::History) {
         let mut outcome = Outcome::new(row, Vec::new(), Vec::new());
@@ -67,6 +69,7 @@ pub async fn measure(options: &Targets, directory: &Path) -> Result<Vec<Outcome>
                 if let Err(error) = read.context("the round timed out").flatten() {
                     outcome.invalid.get_or_insert(format!("{:?}: {error:#}", node.cluster.kind));
                 }
+
                 let after = watched.read()?;
                 let cpu = after.servers.saturating_sub(before.servers);
                 let noise = Noise::between(&before, &after);

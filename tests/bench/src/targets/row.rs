@@ -205,6 +205,7 @@ impl Row {
             | Self::FailoverFollowerClient
             | Self::SilentLeader => return None,
         };
+
         let shape = match self {
             // More keys would exceed the quota, or take long to prepare.
             Self::LargePut => Shape { clients, keys: 100, value_bytes: 256 << 10, ..base.shape },
