@@ -132,17 +132,20 @@ impl Client {
         let request = Rc::new(request);
         let mut time_limit = time_limit;
         let mut is_in_doubt = false;
+
         loop {
             let idempotency = Some(key.clone());
             let request = request.clone();
             let keyed = async move |app, caller| request(app, Caller { idempotency, ..caller }).await;
             let call = self.call(subject, &what, time_limit, keyed).await;
+
             is_in_doubt |= matches!(call.result, CallResult::Unknown);
             if !call.is_retryable() {
                 self.stray_requests
                     .update(|strays| strays + u32::from(is_in_doubt && call.failure().is_some()));
                 return Call { sent_at: request_time, ..call };
             }
+
             time_limit += Duration::from_millis(100);
             self.rng.sleep_millis(10..=200).await;
         }
@@ -160,6 +163,7 @@ impl Client {
         }
         let machine = self.cluster.machine_at(self.turn.get());
         self.trace(subject, format_args!("sends to {}: {what}", machine.host.name));
+
         let (answers, inbox) = unbounded_channel();
         let cluster = self.cluster.clone();
         let out = ResponseSender { answers, cluster: self.cluster.clone() };
@@ -171,12 +175,14 @@ impl Client {
                 last.answers.closed().await;
                 sleep(last.cluster.conditions.client_latency()).await;
             };
+
             tokio::select! {
                 biased;
                 () = is_gone => {}
                 ended = request(app, caller, out) => ended.unwrap_or_else(|fault| last.send(Err(fault))),
             }
         });
+
         Stream { client: self, subject: subject.into(), inbox, next: None }
     }
 }
@@ -220,6 +226,7 @@ impl<T: Debug> Stream<'_, T> {
         sleep_until(next.as_ref().map_or_else(|| Instant::now() + Duration::from_millis(5), |(at, _)| *at))
             .await;
         let answer = next.take().map(|(_, answer)| answer);
+
         match &answer {
             Some(Ok(answer)) => client.trace(subject, format_args!("receives {answer:?}")),
             Some(Err(fault)) => {
@@ -227,6 +234,7 @@ impl<T: Debug> Stream<'_, T> {
             }
             None => client.trace(subject, "has no connection"),
         }
+
         // A cluster without any write stays on its older build.
         let is_served = |answer: &Result<T, ApiError>| {
             answer.as_ref().err().is_none_or(|it| it.code == ErrorCode::NotImplemented)

@@ -51,6 +51,7 @@ impl Cluster {
             ledger: RefCell::default(),
             bug: plan.bug,
         });
+
         let weather = Conditions::new(rng.derive("callers"));
         let (operator, machines, addresses, leaders, may_lose_history) = Default::default();
         let cluster = Rc::new(Self {
@@ -64,6 +65,7 @@ impl Cluster {
             leaders,
             may_lose_history,
         });
+
         let hosts: Vec<_> =
             (0..cluster.plan.initial_members).map(|_| cluster.host(cluster.plan.build)).collect();
         let members = hosts.iter().map(|host| machine::member(&host.name, host.address.get())).collect();

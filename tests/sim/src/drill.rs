@@ -83,12 +83,14 @@ impl Drill {
         if cluster.machines().len() < 3 {
             return Ok(());
         }
+
         // All connections open, and the nodes forget the delays of earlier faults.
         sleep(Duration::from_secs(4)).await;
         let leader =
             cluster.leader().ok_or_else(|| cluster.stuck("C14", "a healthy cluster has no leader"))?;
         let mut followers = cluster.machines();
         followers.retain(|machine| !Rc::ptr_eq(machine, &leader));
+
         trace::record("FAULT", "", format_args!("{self:?} begins, and {} leads", leader.name));
         trace::count("drills", 1);
         let roles = Roles { leader, followers };

@@ -91,6 +91,7 @@ impl HistoryQuery {
         if revision < self.upto {
             return Err(HistoryError::Future(revision));
         }
+
         let result = match &self.kind {
             QueryKind::Forward => return self.forward(node).await.map(HistoryResult::Changes),
             QueryKind::Records(prefix) => {
@@ -109,6 +110,7 @@ impl HistoryQuery {
                 HistoryResult::Revision(node.revision_at(*time).await?.min(self.upto))
             }
         };
+
         // These reads end at the compact revision without an error.
         let compacted = node.read(Store::compact_revision);
         if self.after < compacted { Err(HistoryError::Compacted(compacted)) } else { Ok(result) }

@@ -83,6 +83,7 @@ impl Ledger {
         if self.is_abandoned {
             return Ok(());
         }
+
         let index = usize::try_from(entry.log_id.index).expect("runs are short");
         let term = entry.log_id.leader_id.term;
         if let Some(first) = self.entries.get(index) {
@@ -108,6 +109,7 @@ impl Ledger {
                 "",
                 "entry {index} produced a different state on {node} than it did at {at:?}: {command:?}"
             );
+
             let ours = (store.compact_revision(), store.tail_start());
             let theirs = (first.compacted, first.tail_start);
             ensure!(
@@ -118,6 +120,7 @@ impl Ledger {
             );
             return Ok(());
         }
+
         ensure!(
             index == self.entries.len(),
             "C2",
@@ -127,6 +130,7 @@ impl Ledger {
         let ahead =
             Time::from_millis(store.now().0.saturating_sub(START_TIME.0)).saturating_sub(trace::now());
         ensure!(ahead < AHEAD, "T1", "", "log time is {ahead:?} ahead of the true time at entry {index}");
+
         let mut command = None;
         match &entry.payload {
             EntryPayload::Normal(payload) => command = Command::decode(&payload.command).ok(),
@@ -149,6 +153,7 @@ impl Ledger {
             hash: store.hash(),
             payload: entry.payload.clone(),
         });
+
         if index.is_multiple_of(INVARIANTS_EVERY) {
             check_invariants(node, store)?;
         }

@@ -82,6 +82,7 @@ fn run(options: &Run) -> bool {
     let seeds = from..from.saturating_add(options.runs.unwrap_or(u64::MAX));
     let threads = options.threads.get();
     println!("seeds from {from}, threads: {threads}");
+
     let began = Instant::now();
     let mut last_printed = Instant::now();
     let search = Search { seeds, overrides: options.wishes.clone(), threads, is_twice: options.twice };
@@ -96,8 +97,10 @@ fn run(options: &Run) -> bool {
         let is_late = options.time.is_some_and(|time| began.elapsed() >= time.as_duration());
         stop_if(is_late || !(options.keep_going || totals.violations.is_empty()))
     });
+
     totals.counts.iter().for_each(|(what, count)| println!("{count:>10} {what}"));
     print_rate(&totals, began);
+
     if let Some(seed) = totals.violations.keys().next().filter(|_| !options.keep_going) {
         println!("\nminimizing seed {seed}; `cargo sim tell {seed}` with the same options reproduces this\n");
         print_trace(Plan::generate(*seed, &options.wishes), false);

@@ -14,6 +14,7 @@ const TRIES: u64 = 4;
 pub fn minimize(mut plan: Plan) -> Plan {
     let broken = |plan: &Plan| simulate(plan).violation().map(|violation| violation.rule);
     let Some(rule) = broken(&plan) else { return plan };
+
     let mut attempt = |change: &dyn Fn(&mut Plan)| {
         let mut shorter = plan.clone();
         change(&mut shorter);
@@ -24,6 +25,7 @@ pub fn minimize(mut plan: Plan) -> Plan {
         }
         (plan.loads.len(), plan.faults.len())
     };
+
     attempt(&|plan| plan.drill = None);
     let mut size = attempt(&|plan| plan.has_few_callers = true);
     loop {
@@ -38,6 +40,7 @@ pub fn minimize(mut plan: Plan) -> Plan {
             break;
         }
     }
+
     attempt(&|plan| {
         let idle =
             plan.faults.first().map_or(Time::ZERO, |first| first.at.saturating_sub(Time::from_secs(3)));

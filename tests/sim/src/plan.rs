@@ -110,6 +110,7 @@ impl Plan {
         let is_older = rng.chance(0.2) || overrides.faults.iter().any(is_upgrade);
         let build =
             if is_older { FeatureLevel(rng.draw(1..FeatureLevel::NEWEST.0)) } else { FeatureLevel::NEWEST };
+
         let kinds = some(
             &rng,
             fault::ALL.iter().filter(|kind| !is_upgrade(kind)),
@@ -117,6 +118,7 @@ impl Plan {
             &overrides.faults,
         );
         let upgrade = fault::ALL.iter().find(is_upgrade).filter(|_| build < FeatureLevel::NEWEST);
+
         // Some clusters get faults during bootstrap; others have a quiet period first.
         let first = rng.pick(&[0, 2000, 2000, 6000]);
         let mut at = Time::ZERO;
@@ -133,6 +135,7 @@ impl Plan {
         };
         let mut faults: Vec<PlannedFault> = kinds.map(plan).collect();
         faults.sort_by_key(|fault| fault.at);
+
         let loads = some(&rng, load::ALL.iter(), rng.draw(1..=3), &overrides.loads);
         let plan = Self {
             seed,
@@ -161,6 +164,7 @@ impl Plan {
             drill: rng.chance(0.5).then(|| Drill::pick(&rng)),
             bug: overrides.bug,
         };
+
         match &overrides.drills {
             Some(drills) => plan.with_only(rng.pick(drills), rng.pick(&[3, 3, 4, 5, 5])),
             None => plan,

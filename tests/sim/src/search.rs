@@ -43,6 +43,7 @@ impl Search {
         let seeds = Mutex::new(self.seeds.clone());
         let is_over = AtomicBool::new(false);
         let next = || if is_over.load(Ordering::Relaxed) { None } else { seeds.lock().unwrap().next() };
+
         let mut totals = Totals::default();
         thread::scope(|scope| {
             let (ended, lives) = mpsc::channel();
@@ -52,6 +53,7 @@ impl Search {
                 };
                 thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work).expect("a thread");
             }
+
             for (seed, RunResult { lasted, trace: story }) in lives {
                 totals.runs += 1;
                 totals.simulated += lasted;

@@ -94,12 +94,14 @@ impl Cluster {
         if allowed.is_outdated.replace(stats.is_full) {
             allowed.upto.set(ledger.revision());
         }
+
         ensure!(
             stats.damaged_blocks == 0 || allowed.is_damaged.get() || machine.disk().failed() > 0,
             "C9",
             "",
             "{name} cannot read a history file that no fault has damaged"
         );
+
         let Some((after, upto)) = node.archive().holes().pop() else { return Ok(false) };
         // After a restart, a node lacks the files that it had deleted, until it applies their compaction again.
         ensure!(

@@ -184,6 +184,7 @@ impl Machine {
             rng.sleep_millis(0..=200).await;
             until(|| self.held_down.get() == 0).await;
             trace::record(name, "", "starts");
+
             self.is_excused.set(self.excuses.get() > 0);
             let process =
                 Process::new(cluster.world.clone(), self.host.clone(), rng.derive(&run.to_string()));
@@ -193,6 +194,7 @@ impl Machine {
             if self.process.borrow().is_none() {
                 continue;
             }
+
             let has_crashed = process.disk.has_crashed();
             self.allowed_holes.note_failure(&process.disk);
             self.end_process();

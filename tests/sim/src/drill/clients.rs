@@ -103,6 +103,7 @@ impl Holder {
                 node.renew(self.0, app.deadline()).await.map(|_| is_suspect)
             });
             let renewed = timeout(RENEWAL_TIMEOUT, renew).await.ok().and_then(Result::ok);
+
             ensure!(
                 renewed != Some(Err(RenewError::Expired)),
                 "S6",
@@ -115,6 +116,7 @@ impl Holder {
                 "",
                 "a session has become suspect although its holder kept trying"
             );
+
             if renewed.is_some_and(|renewed| renewed.is_ok()) {
                 sleep(TTL / 3).await;
             } else {

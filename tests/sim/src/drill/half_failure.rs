@@ -76,6 +76,7 @@ impl HalfFailure {
                     Traffic::LargePackets => Impairment::LargePacketLoss,
                     Traffic::Throttled => Impairment::Rate(THROTTLED_BYTES_PER_SECOND),
                 };
+
                 let own = victim.host.address.get();
                 for other in cluster.machines().iter().map(|it| it.host.address.get()).filter(|it| *it != own)
                 {
@@ -195,6 +196,7 @@ async fn is_current_or_rejects(cluster: &Cluster, machine: &Machine) -> Verdict 
             "{} keeps its waits, although it is {MAX_LAG:?} behind",
             machine.name
         );
+
         if status.is_some_and(|it| it.outage.is_some()) {
             let result = timeout(Duration::from_millis(1), clients::write(machine, 1)).await;
             let is_rejected = result == Ok(Ok(Err(Unavailable::NoLeader)));
@@ -207,6 +209,7 @@ async fn is_current_or_rejects(cluster: &Cluster, machine: &Machine) -> Verdict 
                 machine.name
             );
         }
+
         tokio::time::sleep_until(deadline.min(Instant::now() + 10 * PAUSE)).await;
     }
 }

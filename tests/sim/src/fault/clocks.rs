@@ -23,6 +23,7 @@ pub async fn corrected_clocks(injection: &FaultContext) {
     if conditions.sets_clocks.replace(true) {
         return;
     }
+
     until(|| {
         conditions.faults.get() == 1 && conditions.faults_begun.get() as usize == cluster.plan.faults.len()
     })
@@ -32,6 +33,7 @@ pub async fn corrected_clocks(injection: &FaultContext) {
     if cluster.recovers().await.is_err() || !can_correct() {
         return;
     }
+
     rng.sleep_millis(1_000..=2_000).await;
     for ahead in [1_000 * rng.pick(&[-3 * 3_600, -4, 4, 3 * 3_600]), 0] {
         trace_fault(format_args!("all wall clocks are {ahead:+} ms off"));
@@ -41,6 +43,7 @@ pub async fn corrected_clocks(injection: &FaultContext) {
             rng.sleep_millis(1_000..=2_000).await;
             injection.let_lead(&injection.victim()).await;
         }
+
         tokio::time::sleep(FOLLOWS_AFTER).await;
         let now = START_TIME.0 + u64::try_from(trace::now().as_millis()).expect("runs are short");
         let shown = cluster.leader().and_then(|leader| leader.inspect(Node::calendar_time));

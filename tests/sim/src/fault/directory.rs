@@ -61,6 +61,7 @@ impl FaultContext {
     async fn swap_disk(&self, is_copy: bool) {
         let Some(_operator) = self.operator().await else { return };
         let Some((victim, disk)) = self.outdated(is_copy).await else { return };
+
         // The worst case: some members miss entries that the victim acknowledges, and only they are up when it returns.
         let others = if self.rng.chance(0.5) { self.others(&victim) } else { Vec::new() };
         let (behind, ahead) = others.split_at(others.len() / 2);
@@ -70,6 +71,7 @@ impl FaultContext {
             machine.hold_down();
         }
         self.rng.sleep_millis(200..=2000).await;
+
         victim.hold_down();
         victim.host.disk.replace(disk);
         trace_fault(format_args!(
@@ -79,6 +81,7 @@ impl FaultContext {
         ));
         trace::count("members: started on an outdated directory", 1);
         behind.iter().chain([&victim]).for_each(|machine| machine.allow_start());
+
         let replaced = async {
             futures::future::join_all(ahead.iter().map(|machine| self.keep_down(machine, "is killed"))).await;
             self.rng.sleep_millis(200..=2000).await;

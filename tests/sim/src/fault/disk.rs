@@ -78,10 +78,12 @@ pub async fn damaged_history(injection: &FaultContext) {
     if files.is_empty() {
         return;
     }
+
     let path = rng.pick(&files);
     let mut bytes = disk.contents(&path).unwrap_or_default();
     injection.cluster.allow_history_loss();
     victim.allowed_holes.note_damage();
+
     let is_down = rng.chance(0.5);
     let what = match rng.draw(0..4) {
         0 if is_down => {
@@ -105,6 +107,7 @@ pub async fn damaged_history(injection: &FaultContext) {
             "has flipped bits"
         }
     };
+
     trace_fault(format_args!("{} on {} {what}", path.display(), victim.host.name));
     rng.sleep_millis(1..=200).await;
     if is_down {

@@ -77,9 +77,11 @@ pub async fn slow_takeover(injection: &FaultContext) {
         for machine in injection.cluster.machines() {
             machine.host.slow_down_disk(SLOW_FSYNC, muted.lasts);
         }
+
         let principal = Principal("probe".into());
         let write = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
         drop(leader.operate(async move |node: Node, app: App| node.propose(&write, app.deadline()).await));
+
         // The entry has been sent, and no follower has synced it yet.
         sleep(SLOW_FSYNC / 2).await;
         for follower in &followers {
@@ -89,6 +91,7 @@ pub async fn slow_takeover(injection: &FaultContext) {
             "{} cannot send to any peer for {:?}, right after a write",
             leader.host.name, muted.lasts
         ));
+
         let end = Instant::now() + muted.lasts;
         if injection.next_winner(term).await.is_some() {
             // A new leader holds clients back for up to two seconds while it waits for its first entry.

@@ -56,6 +56,7 @@ pub async fn unmounted_disks(injection: &FaultContext) {
     if survivor.start.is_none() {
         return;
     }
+
     let mut empty = injection.others(&survivor);
     empty.retain(|_| injection.rng.chance(0.7));
     let is_down = injection.rng.chance(0.5);
@@ -63,15 +64,18 @@ pub async fn unmounted_disks(injection: &FaultContext) {
         trace_fault(format_args!("{} is killed", survivor.name));
         survivor.hold_down();
     }
+
     let mut disks = Vec::new();
     for machine in &empty {
         trace_fault(format_args!("{} starts without its disk", machine.name));
         disks.push(restart_on(machine, SimDisk::new(injection.rng.any())));
     }
+
     let started = until(|| empty.iter().any(|machine| machine.status().is_some()));
     if timeout(injection.lasts + Duration::from_secs(2), started).await.is_ok() {
         trace::report_violation(Violation::new("M1", "", "a node without its disk has become a member"));
     }
+
     trace_fault("the disks are back");
     for (machine, disk) in empty.iter().zip(disks) {
         restart_on(machine, disk);

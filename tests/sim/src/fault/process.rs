@@ -98,6 +98,7 @@ pub async fn clock_jump(injection: &FaultContext) {
     if are_few() || injection.cluster.machines().iter().any(|machine| machine.host.clock_ahead.get() != 0) {
         return;
     }
+
     let victim = injection.victim();
     let host = &victim.host;
     // A first leader that hears only one right clock and one that is behind cannot tell which is which.
@@ -107,6 +108,7 @@ pub async fn clock_jump(injection: &FaultContext) {
     let seconds = sign * injection.rng.pick(&[2, 60, 3 * 3600, 30 * 86_400]);
     host.clock_ahead.set(1000 * seconds);
     let what = format!("the wall clock of {} is {seconds:+}s off", host.name);
+
     // Log time can leap only when a node begins to lead.
     let lead = async {
         if injection.rng.chance(0.7) {
@@ -128,6 +130,7 @@ pub async fn upgrade(injection: &FaultContext) {
     let holds = rng.chance(0.3);
     let mut upgraded = Vec::new();
     let is_older = |machine: &Rc<Machine>| machine.host.build.get() < FeatureLevel::NEWEST;
+
     for machine in injection.cluster.machines() {
         if injection.may_mix_builds() && is_older(&machine) {
             // The level must wait for the last older build, even while that is down.
@@ -139,6 +142,7 @@ pub async fn upgrade(injection: &FaultContext) {
             upgraded.push(machine);
         }
     }
+
     if holds && !upgraded.is_empty() {
         // Long enough for the level to rise, if it would.
         rng.sleep_millis(1000..=2000).await;

@@ -99,6 +99,7 @@ fn check_data_kept(ledger: &Ledger, made: &RestoreReport, store: &Store) -> Verd
     if last.is_none_or(|last| (last.revision, last.time) != (made.revision, made.time)) {
         return Ok(());
     }
+
     for (key, record) in ledger.records(&Selection::All, made.revision) {
         let event =
             Event { key: key.clone(), record: Some(record.clone()), previous: None, cause: Cause::Command };
@@ -115,6 +116,7 @@ fn check_data_kept(ledger: &Ledger, made: &RestoreReport, store: &Store) -> Verd
                     && record.session().is_none()
             }
         };
+
         ensure!(
             !remains || store.get(&key) == Some(&record),
             "R1",

@@ -28,6 +28,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         write(&producer, 1).await?;
         producer.rng.sleep_millis(100..=300).await;
     }
+
     let produce = async {
         while load_context.is_running() {
             let send = async |app, caller| {
@@ -53,15 +54,18 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         }
         Ok(())
     };
+
     let work_slowly = async |client: &Client| {
         client.rng.sleep_millis(200..=1_000).await;
         work(client).await.map(|_| Some(()))
     };
+
     futures::try_join!(
         produce,
         repeat(&load_context, &locker, take_lock),
         repeat(&load_context, &worker, work_slowly)
     )?;
+
     while work(&worker).await? {}
     check(&load_context)
 }
@@ -125,6 +129,7 @@ fn check(load_context: &LoadContext) -> Verdict {
             entry.command
         );
     }
+
     let sent = ledger
         .entries
         .iter()

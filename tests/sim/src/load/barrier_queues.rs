@@ -137,6 +137,7 @@ async fn produce(
         let is_bound = rng.chance(0.4);
         let item = Message { item: name.map(Into::into), ..message(value.clone()) };
         let what = format!("{value:?} id={name:?} with_session={is_bound}");
+
         let wanted = move || {
             let attach = if is_bound { session::private(Epoch::FIRST, ttl).0 } else { Attach::None };
             Send {
@@ -147,6 +148,7 @@ async fn produce(
                 replaces: None,
             }
         };
+
         if is_bound && rng.chance(0.5) {
             let hold = HoldOptions { ttl, expire_at_once: rng.chance(0.5) };
             let mut stream = client.stream(NAME, format!("hold {what}"), async move |app, caller, out| {
@@ -175,6 +177,7 @@ async fn produce(
             let call = attempt(client, NAME, format!("send {what}"), AT_ONCE, request).await;
             notes.borrow_mut().sends.push((value, call));
         }
+
         rng.sleep_millis(0..=1200).await;
     }
 }

@@ -164,6 +164,7 @@ fn check_arrival_count(
     let rejections: Vec<_> =
         claim_attempt.requests.iter().filter_map(|request| Some(request.rejection()?.1)).collect();
     let is_known_again = claim_attempt.manner.key.is_some() || claim_attempt.manner.is_named();
+
     for (n, logged_claim) in logged_claims
         .iter()
         .filter(|logged_claim| logged_claim.granted.is_some() && claim_attempt.means(logged_claim))
@@ -180,6 +181,7 @@ fn check_arrival_count(
             NAME,
             "{logged_claim} passed, but its generation was reported as broken"
         );
+
         // A request that arrives after its own client has left finds nothing, and its response is never received.
         let is_refused = claim_attempt.requests.iter().all(|request| {
             request
@@ -233,6 +235,7 @@ impl ClaimKind for Barrier {
                 left => Ok(Some(left?.outcome)),
             }
         };
+
         let call =
             client.call_until_decided(NAME, format!("leave with {proof}"), wait + CALL_TIMEOUT, leave).await;
         if let Some(generation) = call

@@ -103,6 +103,7 @@ pub async fn visits<K: ClaimKind>(
         claim_attempts
     };
     let claim_attempts = load_context.callers(subject, 3..=5, caller).await;
+
     let deadline = trace::now() + Duration::from_millis(TTL + 3000);
     loop {
         let left = logged_claims(&load_context.ledger(), subject)
@@ -131,6 +132,7 @@ async fn program<K: ClaimKind>(
     if rng.chance(0.75) {
         return vec![ClaimAttempt::perform(load_context, kind, client, None).await];
     }
+
     let ttl = rng.draw(1000..=TTL);
     let open = async move |app: App, caller| {
         // Each request generates an ID, as over HTTP. The node uses it to determine whether the ttl started with this
@@ -143,6 +145,7 @@ async fn program<K: ClaimKind>(
     let opened =
         client.call_until_decided(subject, format!("open a session for {ttl}ms"), CALL_TIMEOUT, open).await;
     let Some(&(id, knows_claims)) = opened.success() else { return Vec::new() };
+
     // Two tasks can share a session only if their claims are named.
     let has_names = knows_claims && rng.chance(0.6);
     // A release without a name or a token that arrives late would end the next hold of its session.
@@ -158,11 +161,13 @@ async fn program<K: ClaimKind>(
         }
         claim_attempts
     };
+
     let claim_attempts = tokio::select! {
         biased;
         claim_attempts = join_all((0..=u8::from(has_names)).map(task)) => claim_attempts,
         never = renew(client, subject, id, ttl) => never,
     };
+
     if rng.chance(0.6) {
         let close = async move |app, caller| session::close(&app, caller, id).await.map(drop);
         client.call(subject, format!("close {id}"), CALL_TIMEOUT, close).await;

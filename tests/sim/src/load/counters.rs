@@ -29,6 +29,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
     let adders =
         load_context.checking_callers("adder", 1..=4, async |client| add(&load_context, &client).await);
     let (additions, reads) = try_join(adders, read(&load_context)).await?;
+
     let mut undone: BTreeMap<_, _> = additions.iter().flatten().map(|it| (&it.key.key, it)).collect();
     let mut sum = 0;
     let mut sums = BTreeMap::new();
@@ -37,11 +38,13 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         let Some(Addition { key, delta, calls }) = key.and_then(|it| undone.remove(&it.key)) else {
             continue;
         };
+
         let key = &key.key;
         let previous = sum;
         let at = entry.revision;
         sum += delta;
         sums.insert(at, sum);
+
         ensure!(
             calls.iter().any(|call| call.failure().is_none()),
             "C5",
@@ -63,6 +66,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
             });
         }
     }
+
     for (key, addition) in undone {
         ensure!(!addition.is_done(), "C1", NAME, "{key} was acknowledged, but is not in the log");
     }
@@ -91,6 +95,7 @@ async fn add(load_context: &LoadContext, client: &Client) -> Result<Vec<Addition
                 all.len() - 1
             }
         };
+
         let addition = &mut all[which];
         if addition.is_done() && rng.chance(0.2) {
             let call = ask(client, IdempotencyKey { fingerprint: 1, ..addition.key.clone() }, 1000).await;

@@ -86,6 +86,7 @@ async fn follow(
     let scope = WatchScope { selection: ELECTIONS.selection(NAME)?, snapshot: WatchSnapshotKind::Records };
     let begin = WatchStart { after, snapshot: true, ..WatchStart::default() };
     let (_, mut stream) = app.watch_keys(caller, scope, begin, Freshness::default()).await?;
+
     while let Some(frame) = stream.next(Instant::now() + PROMPT).await {
         match frame {
             WatchFrame::Snapshot { revision, items: SnapshotItems::Records(records), .. } => {

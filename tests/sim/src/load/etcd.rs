@@ -86,6 +86,7 @@ async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<L
         if call.success().is_none() {
             continue;
         }
+
         let mut lease =
             Lease::new(load_context, RULES, SUBJECT, id, ttl, call.sent_at + Duration::from_millis(ttl.0));
         while load_context.is_running() && !lease.is_over && rng.chance(0.92) {
@@ -153,6 +154,7 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         let line = load_context.ledger().records(&Selection::Prefix(format!("k{LOCK}/").into()), at);
         line.into_iter().min_by_key(|(_, record)| record.create_revision)
     };
+
     let wait =
         async move |app, caller| concurrency::wait(&app, caller, LOCK.as_bytes(), Some(id), None).await;
     let call = client.call(SUBJECT, format!("lock as {id}"), rng.millis(1..=3000), wait).await;
@@ -173,6 +175,7 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         );
         return Ok(());
     };
+
     let first = oldest(at).map(|(key, record)| (key, record.create_revision));
     ensure!(
         first == Some((place.key.clone(), place.created)),
@@ -181,6 +184,7 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         "{place:?} was granted the lock at revision {at}, but the oldest waiter was {first:?}"
     );
     load_context.count(if at > place.created { "etcd: locked after a wait" } else { "etcd: locked" });
+
     rng.sleep_millis(0..=300).await;
     let unlock = async move |app, caller| concurrency::change(&app, caller, &place, None).await;
     client.call(SUBJECT, format!("unlock as {id}"), random_timeout(rng), unlock).await;
@@ -198,16 +202,19 @@ async fn read(load_context: &LoadContext, client: &Client) -> Verdict {
             _ => None,
         };
         let at = at.map(|at| at.max(Revision(1)));
+
         let query = RangeQuery { at, ..RangeQuery::all(all()) };
         let range = async move |app, caller| kv::range(&app, &caller, &query, false).await;
         let call = client.call(SUBJECT, format!("range at {at:?}"), random_timeout(&client.rng), range).await;
         let Some((found, revision)) = call.success() else { continue };
+
         ensure!(
             *revision >= newest,
             "C3",
             SUBJECT,
             "a range returned revision {revision}, expected at least {newest}"
         );
+
         let real = load_context.ledger().records(&all().selection(), at.unwrap_or(*revision));
         let real: Vec<_> = real.into_iter().map(|(key, record)| (key, Record::clone(&record))).collect();
         ensure!(found.items == real, "C4", SUBJECT, "a range returned {found:?}, expected {real:?}");

@@ -41,6 +41,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         rate: rate.map(RateChange::To),
         dedup_while_waiting: None,
     };
+
     let config = Config { visibility: Millis(1_000), max_deliveries: 0, ..Config::default() };
     let configure = async move |app, caller| {
         app::configure(&app, caller, NAME, config.clone(), flow, true).await.map(drop)
@@ -48,6 +49,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
     if !call_once_supported(&load_context, NAME, format!("{flow:?}"), configure).await {
         return Ok(());
     }
+
     futures::join!(
         load_context.callers("tenant", 2..=4, async |client| produce(&load_context, &client).await),
         load_context.callers("server", 2..=4, async |client| {
@@ -56,6 +58,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
             }
         }),
     );
+
     let limits = (per_group as usize, in_total as usize);
     let mut model = Model { limits, rate: rate.map(RateModel::new), ..Model::default() };
     let ledger = load_context.ledger();
@@ -98,12 +101,14 @@ pub async fn work(client: &Client, name: &'static str) {
             awaited(app::receive(&app, caller, options, request).await?).await?.outcome.delivered.messages;
         Ok(messages.iter().map(|it| Receipt { id: it.id, delivery: it.delivery }).collect::<Vec<_>>())
     };
+
     let receipts =
         attempt(client, name, "receive", wait, receive).await.success().cloned().unwrap_or_default();
     rng.sleep_millis(10..=300).await;
     if receipts.is_empty() || rng.chance(0.05) {
         return;
     }
+
     let receipts = Receipts { queue: name.into(), receipts, all: false };
     let is_done = rng.chance(0.85);
     let settle = async move |app, caller| {
@@ -135,6 +140,7 @@ impl Model {
         if let Some((Operation::Send(send), Some(Outcome::Sent(sent)))) = on_queue(entry, NAME) {
             self.groups.extend(sent.iter().map(|it| (it.id, send.messages[0].group.clone())));
         }
+
         for event in entry.change.iter().flat_map(|change| &change.events) {
             let Some((moved, MessageStateKind::InFlight)) = queue::state_transition(event) else { continue };
             if let Some(id) = moved.item.filter(|_| moved.name == NAME && moved.op == "left") {
@@ -145,6 +151,7 @@ impl Model {
             self.groups.remove(&id);
         }
         self.receivers = self.receivers + ours("waiting").count() - ours("left").count();
+
         self.in_flight.extend(ids("received"));
         let served: Vec<Group> = ids("received").map(|id| self.groups[&id].clone()).collect();
         if let Some(rate) = self.rate.as_mut().filter(|_| !served.is_empty()) {
@@ -153,6 +160,7 @@ impl Model {
             ensure!(rate.earliest(now, count) == now, "F3", NAME, "{count} deliveries exceed the rate");
             rate.record(now, count);
         }
+
         self.check_limits()?;
         self.check_turns(load_context, &served)
     }

@@ -54,6 +54,7 @@ async fn read(load_context: &LoadContext) -> Verdict {
                 awaited(group::wait(&app, &caller, NAME, least, wait.into(), Some(SLOTS)).await?).await?;
             Ok(found.map(|found| GroupObservation::new(found.revision, &found.value)))
         };
+
         let call =
             client.call(NAME, format!("wait {wait:?} for {least}"), wait + CALL_TIMEOUT, request).await;
         if let CallResult::Success(Some(observed)) = call.result {
@@ -69,9 +70,11 @@ async fn read(load_context: &LoadContext) -> Verdict {
         }
         client.rng.sleep_millis(10..=400).await;
     }
+
     let ledger = load_context.ledger();
     let logged_claims = claims::logged_claims(&ledger, NAME);
     all.iter().try_for_each(|observed| observed.is_true(&logged_claims))?;
+
     for (before, after) in all.iter().zip(all.iter().skip(1)) {
         for ((slot, from), (_, to)) in before.slots.iter().zip(&after.slots).filter(|(was, is)| was != is) {
             let has_to = !after.members.contains_key(from) || !before.members.contains_key(to);

@@ -63,6 +63,7 @@ pub async fn compact(load_context: &LoadContext, subject: &str) -> Verdict {
     let client = load_context.client("compactor");
     let pace = client.rng.pick(&[500, 3000]);
     let lags = client.rng.pick(&[[0, 3, 30], [0, 3, 30], [30, 100, 300]]);
+
     while load_context.is_running() {
         client.rng.sleep_millis(0..=pace).await;
         let target = Revision(load_context.ledger().revision().0.saturating_sub(client.rng.pick(&lags)));
@@ -70,6 +71,7 @@ pub async fn compact(load_context: &LoadContext, subject: &str) -> Verdict {
             async move |app, caller| cluster::compact(&app, caller, CompactionTarget::UpTo(target)).await;
         let call =
             client.call(subject, format!("compact to {target}"), random_timeout(&client.rng), request).await;
+
         if let Some(done) = call.success() {
             let reported = done.outcome;
             let real = load_context.ledger().compacted();
@@ -82,6 +84,7 @@ pub async fn compact(load_context: &LoadContext, subject: &str) -> Verdict {
             load_context.count("keys: compacted by a client");
         }
     }
+
     let mut before = Revision(0);
     let mut requested = Revision(0);
     for entry in &load_context.ledger().entries {

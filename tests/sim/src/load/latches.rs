@@ -39,6 +39,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         load_context.callers("opener", 2..=3, async |client| repeat(client, false).await),
         load_context.callers("awaiter", 1..=3, async |client| repeat(client, true).await),
     );
+
     let ledger = load_context.ledger();
     let mut courses = count_histories(&ledger);
     for (name, call) in changes.iter().flatten() {
@@ -51,6 +52,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
             "the count at revision {revision} was reported as {left}, expected {real:?}"
         );
     }
+
     waits
         .iter()
         .flatten()
@@ -125,6 +127,7 @@ fn check_call(load_context: &LoadContext, (name, call): &LatchCall, course: &Cou
     let Call { sent_at: request_time, answered_at: answered, .. } = *call;
     let since =
         |time: Time| &course[course.partition_point(|(entry, _)| entry.at < time).saturating_sub(1)..];
+
     if let Some((returned, _)) = call.success() {
         let was_so = since(request_time).iter().any(|(entry, left)| entry.at <= answered && left == returned);
         let rule = if *returned == 0 { "B1" } else { "B2" };
@@ -136,6 +139,7 @@ fn check_call(load_context: &LoadContext, (name, call): &LatchCall, course: &Cou
         );
         load_context.count(if *returned == 0 { "latches: found open" } else { "latches: found closed" });
     }
+
     // By then the request is waiting at its node and cannot miss even a brief opening.
     let settled = request_time + PROMPT / 2;
     if let Some((opening, _)) = since(settled).iter().find(|(_, left)| *left == 0) {

@@ -46,6 +46,7 @@ pub async fn attempt<T: Debug + 'static>(
         let keyed = async move |app, caller| request(app, Caller { idempotency, ..caller }).await;
         client.call(subject, format!("{what}{again}"), time_limit, keyed).await
     };
+
     let mut call = once("").await;
     while call.is_retryable() && key.is_some() && rng.chance(0.8) {
         let next = once(", again").await;
@@ -110,6 +111,7 @@ pub fn sent_once(
     let ledger = load_context.ledger();
     let logged: Vec<_> =
         ledger.entries.iter().filter_map(|it| Some((first_body(it)?, it.revision))).collect();
+
     for (body, Call { result: send_result, .. }) in sends {
         let found: Vec<_> = logged.iter().filter(|it| it.0 == *body).map(|it| it.1).collect();
         let agrees = match send_result {

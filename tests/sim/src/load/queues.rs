@@ -75,6 +75,7 @@ async fn send(load_context: &LoadContext, client: &Client, kind: Kind) -> Vec<Se
         // A ttl that ends within the delay is rejected.
         let outlasting = |it: Message| Message { ttl: it.ttl.map(|ttl| Millis(it.delay.0 + ttl.0)), ..it };
         let messages: Vec<_> = (0..rng.pick(&[1, 1, 1, 3])).map(draw).map(outlasting).collect();
+
         let first = messages[0].value.clone();
         let what = format!("send {messages:?}");
         let send =

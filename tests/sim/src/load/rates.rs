@@ -53,6 +53,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
     load_context
         .checking_callers("taker", 2..=4, async |client| take(&load_context, &client, rate).await)
         .await?;
+
     let mut model = RateModel::new(rate);
     for entry in &load_context.ledger().entries {
         let Some((
@@ -62,6 +63,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         else {
             continue;
         };
+
         let now = entry.time.0;
         let earliest = model.earliest(now, take.tokens);
         ensure!(
@@ -71,6 +73,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
             "at {:?}, {take:?} gave {taken:?}, but its tokens are available at {earliest}",
             entry.at
         );
+
         if taken.allowed {
             model.record(now, take.tokens);
         }

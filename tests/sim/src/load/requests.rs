@@ -101,6 +101,7 @@ impl<'a> Reader<'a> {
             ),
             _ => ("C3", "reads: linearizable", newest_before(Duration::ZERO), Freshness::default()),
         };
+
         let request = async move |app: App, caller| {
             in_time(subject, caller, async |caller| {
                 app.prepare_read(&caller, &Selection::All, freshness).await
@@ -111,6 +112,7 @@ impl<'a> Reader<'a> {
         let call =
             client.call(subject, format!("{what} ({how})"), random_timeout(&client.rng), request).await;
         let CallResult::Success((found, revision)) = call.result else { return Ok(None) };
+
         let name = &client.name;
         ensure!(
             revision >= least,
@@ -146,6 +148,7 @@ impl<T: Debug + 'static> Write<T> {
         let author = Principal(format!("{subject}{}", client.key().key).into());
         let principal = author.clone();
         let is_repeated = client.rng.chance(0.4);
+
         let signed = async move |app, caller| {
             let caller = Caller { principal: principal.clone(), ..caller };
             match in_time(subject, caller, async |caller| request(app, caller).await).await {
@@ -154,11 +157,13 @@ impl<T: Debug + 'static> Write<T> {
                 result => result.map(Some),
             }
         };
+
         let Call { sent_at, answered_at, result } = if is_repeated {
             client.call_until_decided(subject, what, random_timeout(&client.rng), signed).await
         } else {
             client.call(subject, what, random_timeout(&client.rng), signed).await
         };
+
         let is_forgotten = matches!(result, CallResult::Success(None));
         let result = match result {
             CallResult::Success(Some(reply)) => CallResult::Success(reply),
@@ -176,6 +181,7 @@ impl<T: Debug + 'static> Write<T> {
         let since = &ledger.entries[ledger.entries.partition_point(|entry| entry.at < call.sent_at)..];
         let is_own = |entry: &&Entry| entry.command.as_ref().is_some_and(|it| it.principal == *author);
         let own = || since.iter().filter(is_own);
+
         let mut effects = own().filter(|entry| entry.reply.result.is_ok() && !entry.reply.replayed);
         let effect = effects.next();
         let made = effect.map(|entry| entry.revision);
@@ -191,6 +197,7 @@ impl<T: Debug + 'static> Write<T> {
             subject,
             "a write with a forgotten reply is not in the log: {call:?}"
         );
+
         if let Some(done) = call.success() {
             ensure!(
                 made == Some(done.revision),
@@ -199,6 +206,7 @@ impl<T: Debug + 'static> Write<T> {
                 "an acknowledged write is in the log at {made:?}: {call:?}"
             );
         }
+
         if let Some(fault) = call.failure() {
             // A failure applies to one attempt only. An earlier attempt of the same call may still arrive.
             ensure!(

@@ -38,6 +38,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         ..Config::default()
     };
     Queue::configure(&load_context, QUEUE, config).await;
+
     let definition = Definition {
         timing: rng.pick(&[
             Timing::Every(Millis(INTERVAL)),
@@ -54,11 +55,13 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         max_attempts: None,
         priority: None,
     };
+
     let put = |definition: Definition| {
         async move |app, caller| app::put(&app, caller, NAME, definition.clone()).await.map(drop)
     };
     let is_defined =
         call_once_supported(&load_context, NAME, format!("{definition:?}"), put(definition.clone())).await;
+
     let redefine = async {
         while is_defined && load_context.is_running() {
             let changed = Definition { value: body(&owner, owner.rng.any()), ..definition.clone() };
@@ -66,6 +69,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
             owner.rng.sleep_millis(100..=3_000).await;
         }
     };
+
     let consume = async {
         let worker = load_context.client("runner");
         while load_context.is_running() {
@@ -74,6 +78,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
                 worker.rng.sleep_millis(1_000..=6_000).await;
             }
         }
+
         let end = trace::now();
         // A next time far in the future is left from clocks that were fast.
         let is_behind = |next: u64| {
@@ -85,12 +90,14 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         }
         Ok(())
     };
+
     futures::join!(redefine, consume).1?;
     if check_times(&load_context, &definition)?.is_some() {
         // The replicas are compared next, so they must come to rest.
         let delete = async |app, caller| app::delete_prefix(&app, &caller, NAME).await.map(drop);
         call_until_success(&owner, NAME, "delete", delete).await;
     }
+
     for entry in &load_context.ledger().entries {
         for (op, counter) in [
             ("fired", "schedules: fired"),
@@ -112,6 +119,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
     let mut just_missed = None;
     // That time, once the schedule has been redefined after a rewind.
     let mut omitted = None;
+
     for entry in &load_context.ledger().entries {
         let now = entry.calendar_time.0;
         let sent = described(entry, "sent").filter(|it| it.name == QUEUE).count();
@@ -121,6 +129,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
             }
             _ => None,
         };
+
         let mut expected_sends = 0;
         match step {
             Some((Operation::Put { name, times, .. }, Outcome::Put(true))) if &*name == NAME => {
@@ -147,6 +156,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
                     NAME,
                     "at {now}, a step for {due} applied, but {next:?} is next"
                 );
+
                 match action {
                     Action::Fire(..) => {
                         ensure!(fired.insert(due), "J1", NAME, "at {now}, {due} fires again");
@@ -175,6 +185,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
             }
             _ => {}
         }
+
         ensure!(
             sent == expected_sends,
             "J1",

@@ -96,6 +96,7 @@ async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<
     let note = rng.pick(&NOTES);
     let unverified = rng.chance(0.5).then_some(true);
     let (note, unverified) = if has_notes(load_context) { (note, unverified) } else { (None, None) };
+
     let request = async move |app, caller| {
         let note = note.map(Into::into);
         let attach = Attach::Private(OpenSession::new(generate_session_id(Epoch::FIRST), ttl));
@@ -114,10 +115,12 @@ async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<
             snapshot.instance.session().zip(snapshot.valid_for).expect("the instance has a ttl");
         Ok((snapshot.instance.generation, session, valid_for.as_duration()))
     };
+
     let call = client
         .call_until_decided(NAME, format!("register {id} for {}ms", ttl.0), random_timeout(rng), request)
         .await;
     let (generation, session, valid_for) = *call.success()?;
+
     let mut lease = Lease::new(load_context, RULES, NAME, session, ttl, call.sent_at + valid_for);
     // The model checks whether it was really replaced.
     lease.may_be_ended = true;

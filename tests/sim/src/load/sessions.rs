@@ -48,6 +48,7 @@ async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<L
     while load_context.is_running() {
         rng.sleep_millis(0..=300).await;
         let Some(mut lease) = open(load_context, client).await else { continue };
+
         while load_context.is_running() && !lease.is_over {
             rng.sleep_millis(0..=300).await;
             match rng.draw(0..20) {
@@ -62,6 +63,7 @@ async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<L
                 _ => renew(client, &mut lease, random_timeout(rng)).await?,
             }
         }
+
         if lease.is_over {
             attach(client, &mut lease).await?;
             renew(client, &mut lease, random_timeout(rng)).await?;
@@ -148,10 +150,12 @@ async fn attach(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         deadline: None,
         keeps_value: None,
     };
+
     let request = async move |app, caller| Ok(kv::put(&app, caller, put).await?.revision);
     let call = client
         .call(&client.name, format!("attach {key:?} to {id}"), random_timeout(&client.rng), request)
         .await;
+
     if let Some(at) = call.success() {
         let found = lease.scene.ledger().records(&Selection::Key(key), *at);
         ensure!(
@@ -204,6 +208,7 @@ async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         }
         Ok(())
     };
+
     let mut stream = client.stream(&client.name, format_args!("hold {id} closes={closes}"), request);
     let end = sent_at + client.rng.millis(0..=4000);
     while let Ok(Some(update)) = timeout(end.saturating_sub(trace::now()), stream.next()).await {
@@ -229,6 +234,7 @@ async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
             Err(_) => {}
         }
     }
+
     lease.may_be_ended |= closes;
     lease.tried = trace::now();
     Ok(())

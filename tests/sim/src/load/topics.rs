@@ -81,6 +81,7 @@ async fn publish(load_context: &LoadContext, client: &Client) -> Vec<Sending> {
         let topic = rng.pick(&TOPICS);
         let messages = (0..rng.pick(&[1, 1, 3])).map(draft).collect::<Vec<_>>();
         let first = messages[0].body.clone();
+
         let what =
             format!("publish {} to {topic}, first {first:?} key={:?}", messages.len(), messages[0].key);
         let publish = Publish { topic: topic.into(), messages, expect_last_seq: None };

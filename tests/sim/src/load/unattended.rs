@@ -42,16 +42,19 @@ pub async fn run(load_context: LoadContext) -> Verdict {
     if !call_once_supported(&load_context, NAME, "schedule", put).await {
         return Ok(());
     }
+
     let span = |millis| Millis(rng.pick(&[0, millis]));
     let config = Config { lock_delay: span(500), min_hold: span(1_200), ..Config::default() };
     let configure = async move |app, caller| lock::configure(&app, caller, NAME, config).await.map(drop);
     call_until_success(&owner, NAME, "configure", configure).await;
+
     futures::try_join!(
         load_context
             .checking_callers("locker", 2..=3, async |it| repeat(&load_context, &it, take_lock).await),
         load_context.checking_callers("worker", 1..=2, async |it| repeat(&load_context, &it, run_job).await),
         repeat(&load_context, &owner, pause_briefly),
     )?;
+
     let delete = async |app, caller| schedule::delete_prefix(&app, &caller, NAME).await.map(drop);
     call_until_success(&owner, NAME, "delete", delete).await;
     Ok(())

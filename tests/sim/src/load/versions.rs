@@ -54,6 +54,7 @@ async fn edit(load_context: &LoadContext, client: &Client) {
     let value = Value::from(format!("{:x}", rng.any()).into_bytes());
     let revision =
         load_context.ledger().revision_before(crate::trace::now().saturating_sub(rng.millis(0..=1500)));
+
     let what = match choice {
         0..=1 => format!("keep {keep} versions"),
         2 => format!("purge {scope:?}"),
@@ -61,6 +62,7 @@ async fn edit(load_context: &LoadContext, client: &Client) {
         8..=10 => format!("delete {target:?}"),
         _ => format!("put {target:?} = {value:?}"),
     };
+
     let precondition = Precondition::None;
     let return_previous = false;
     let request = async move |app: App, caller| -> Result<Revision, ApiError> {
@@ -90,6 +92,7 @@ async fn edit(load_context: &LoadContext, client: &Client) {
             }
         })
     };
+
     let call = client.call(PREFIX, what, random_timeout(rng), request).await;
     if call.failure().is_some_and(|error| error.code == ErrorCode::Compacted) {
         load_context.count("versions: rollback to a removed version rejected");
@@ -111,6 +114,7 @@ async fn read(load_context: &LoadContext) -> Verdict {
             }
         };
         let Some((found, at)) = reader.read(format!("versions of {target:?}"), list).await? else { continue };
+
         let state = |it: &KeyVersion| (it.revision, it.record.as_ref().map(|record| record.value.clone()));
         let found: Vec<_> = found.iter().map(state).collect();
         let ledger = load_context.ledger();
@@ -122,6 +126,7 @@ async fn read(load_context: &LoadContext) -> Verdict {
             })
             .collect();
         expected.reverse();
+
         ensure!(
             expected.starts_with(&found),
             "V1",

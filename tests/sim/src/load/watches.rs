@@ -76,6 +76,7 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart)
     let freshness = freshness(rng);
     let heartbeat = Duration::from_millis(rng.pick(&[200, 5000]));
     let slowness = rng.chance(0.2).then(|| rng.millis(100..=1500));
+
     let request = async move |app: App, caller, out: ResponseSender<Frame>| {
         let (_, mut stream) = app.watch_keys(&caller, scope, begin, freshness).await?;
         while let Some(frame) = stream.next(Instant::now() + heartbeat).await {
@@ -84,6 +85,7 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart)
         }
         Ok(())
     };
+
     let mut stream = client.stream(subject, format_args!("watch {begin:?}"), request);
     let opened = trace::now();
     let mut last_received = trace::now();
@@ -102,6 +104,7 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart)
                 client.name
             );
         }
+
         match next {
             Ok(Some(Ok(frame))) => {
                 last_received = trace::now();
@@ -129,9 +132,11 @@ async fn poll(client: &Client, mut position: Position<'_>) -> Verdict {
                 Some(quiet) => quiet.wait().await,
                 None => Ok((true, app.revision())),
             };
+
         let what = format!("poll for changes after {}", position.after);
         let call = client.call(position.subject, what, wait + random_timeout(rng), request).await;
         position.is_not_behind(call.sent_at)?;
+
         if let Some(&(has_changed, revision)) = call.success() {
             let revision = revision.max(position.after);
             if has_changed {

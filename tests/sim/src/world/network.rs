@@ -150,6 +150,7 @@ impl Network {
         let harms = |at| {
             harms.iter().filter(move |(on, harm, until)| applies(*on, *harm) && at < *until).map(|it| it.1)
         };
+
         let is_lost = |harm| match harm {
             Impairment::Loss(part) => rng.chance(part),
             Impairment::BlockedConnections => true,
@@ -161,17 +162,20 @@ impl Network {
                 false
             }
         };
+
         let mut resend = RESEND;
         while harms(sent).any(is_lost) {
             sent += resend;
             resend *= 2;
         }
+
         let delay: u64 =
             harms(sent).map(|harm| if let Impairment::Delay(most) = harm { most } else { 0 }).sum();
         let fixed =
             harms(sent).map(|harm| if let Impairment::Latency(millis) = harm { millis } else { 0 }).max();
         let arrival =
             sent + *distance + Duration::from_millis(fixed.unwrap_or(0)) + rng.millis(0..=*latency + delay);
+
         *last_arrival = arrival.max(*last_arrival);
         arrival
     }

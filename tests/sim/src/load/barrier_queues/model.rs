@@ -87,6 +87,7 @@ impl Model {
         for (session, _) in ended(entry) {
             self.items.retain(|item| item.session != Some(session));
         }
+
         if let Some((deadline, since)) = self.barrier.deadline.zip(self.since)
             && advances(entry)
             && since.after(deadline.after) <= entry.time
@@ -97,6 +98,7 @@ impl Model {
                 ControlAction::Open
             });
         }
+
         match act {
             Some(ControlAction::Signal(_)) => self.is_signalled = true,
             Some(ControlAction::Break(..)) if self.is_signalled || !self.items.is_empty() => {
@@ -105,6 +107,7 @@ impl Model {
             }
             _ => {}
         }
+
         let is_released = described(entry, "released").any(|it| it.name == NAME);
         if !self.items.is_empty() && (act == Some(ControlAction::Open) || self.holds()) {
             ensure!(is_released, "B2", NAME, "generation {} is complete but was not released", self.number);
@@ -118,6 +121,7 @@ impl Model {
                 self.number
             );
         }
+
         self.since = self.items.first().and(self.since.or(Some(entry.time)));
         Ok(())
     }

@@ -55,10 +55,12 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
             let_go: Time::MAX,
             released: None,
         };
+
         let (Some(proof), _connection) = claim_attempt.ask(kind, client).await else { return claim_attempt };
         if proof.token.is_some() {
             kind.work(client, &claim_attempt.wish, proof).await;
         }
+
         let leaves_it_to_the_node = proof.token.is_none() || claim_attempt.manner.ends_on_disconnect();
         let vanishes = rng.chance(if leaves_it_to_the_node { 0.5 } else { 0.04 });
         if !vanishes || session.is_some() {

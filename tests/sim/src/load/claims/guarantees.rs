@@ -45,6 +45,7 @@ pub fn check_guarantees<T>(
             request.heard().iter().try_for_each(|word| case.is_true(word))?;
             case.is_prompt()?;
             case.is_rightly_refused()?;
+
             let until = case.wants_until();
             for &at in places.iter().filter(|at| request.sent <= logged_claims[**at].end()) {
                 let until =
@@ -53,6 +54,7 @@ pub fn check_guarantees<T>(
             }
         }
     }
+
     for (logged_claim, wanted) in
         logged_claims.iter().zip(wanted).filter(|(logged_claim, _)| !logged_claim.is_transferred)
     {
@@ -103,11 +105,13 @@ impl<T> Case<'_, T> {
             let since = if word.token.is_some() { logged_claim.granted } else { Some(logged_claim.came) };
             logged_claim.session == word.session && since.is_some_and(|since| since.at <= word.at)
         };
+
         // Once the node has closed this connection, another connection may be the last one and end the session.
         let sent_away = request.end.get().filter(|_| visit.requests.len() > 1).map_or(Time::MAX, |end| end.0);
         let closed = request.closed.get().min(sent_away);
         let hung_up = if visit.manner.ends_on_disconnect() { closed } else { Time::MAX };
         let relied = word.until.min(visit.let_go).min(hung_up);
+
         for name in visit.wish.names {
             let mut logged_claims = self
                 .stays
@@ -127,6 +131,7 @@ impl<T> Case<'_, T> {
             let logged_claim = logged_claim.ok_or_else(|| {
                 Violation::new(told, subject, format!("the report {word:?} is not in the log"))
             })?;
+
             let Some(end) = logged_claim.ended.filter(|_| *lasts) else { continue };
             ensure!(
                 request.sent <= end.at,
@@ -134,6 +139,7 @@ impl<T> Case<'_, T> {
                 subject,
                 "{word:?} was reported after {logged_claim} had ended"
             );
+
             // Without requester tracking, closing one connection ends a claim held by another. Without a name, a late
             // request for the session's previous claim may withdraw this one.
             let is_safe = visit.has_requesters || visit.requests.len() == 1;
@@ -148,6 +154,7 @@ impl<T> Case<'_, T> {
                 );
             }
         }
+
         self.scene.count(match word.token {
             None => "claims: queue position reported",
             Some(_) if request.sent > visit.requests[0].sent => "claims: grant reported to a retry",

@@ -37,6 +37,7 @@ pub fn logged_claims<'a>(ledger: &'a Ledger, prefix: &str) -> Vec<LoggedClaim<'a
                 continue;
             };
             let EventDescription { name, item: id, op, token, .. } = described;
+
             let find = |logged_claims: &[LoggedClaim], session| {
                 let is_open = |logged_claim: &LoggedClaim| {
                     logged_claim.ended.is_none_or(|end| end.revision == entry.revision)
@@ -45,6 +46,7 @@ pub fn logged_claims<'a>(ledger: &'a Ledger, prefix: &str) -> Vec<LoggedClaim<'a
                     .iter()
                     .rposition(|it| (it.session, &it.name, &it.id) == (session, &name, &id) && is_open(it))
             };
+
             let [before, after] = [&event.previous, &event.record].map(|record| record.as_ref()?.session());
             if let Some(at) =
                 before.filter(|_| before != after).and_then(|session| find(&logged_claims, session))
@@ -52,6 +54,7 @@ pub fn logged_claims<'a>(ledger: &'a Ledger, prefix: &str) -> Vec<LoggedClaim<'a
                 logged_claims[at].ended = Some(entry);
                 logged_claims[at].was_taken = event.cause == Cause::Broken || after.is_some();
             }
+
             let Some(session) = after else { continue };
             let at = find(&logged_claims, session).unwrap_or_else(|| {
                 logged_claims.push(LoggedClaim::new(name, id, session, entry));

@@ -181,6 +181,7 @@ impl ServedRequest {
             self.report(session, token, self.received + valid.waited + valid.valid_for.as_duration());
             return Ok(());
         };
+
         let mut stream = app.hold(caller, hold, &time_limit, app.admit_stream()?, claim).await?.outcome;
         let mut token = None;
         while let Some(frames) = stream.next().await {

@@ -30,6 +30,7 @@ pub async fn watch(load_context: &LoadContext, client: &Client) -> Verdict {
         if rng.chance(0.2) {
             known[rng.draw(0..known.len())].after = load_context.ledger().any_revision(rng);
         }
+
         let progress_interval = rng.millis(20..=500);
         let together = rng.pick(&[0, 1 << 20]);
         let pause = rng.millis(0..=30);
@@ -39,11 +40,13 @@ pub async fn watch(load_context: &LoadContext, client: &Client) -> Verdict {
             max_batch_bytes: together,
             ..WatcherOptions::all_of(keys)
         });
+
         let request = async move |app: App, caller: Caller, out: ResponseSender<EtcdWatchUpdate>| {
             let mut watches = WatchSet::open(&app, Some(Duration::from_millis(700)))?;
             for (id, wanted) in (0..).zip(wanted) {
                 watches.add(&caller, id, wanted).await?;
             }
+
             let mut progress_interval = interval(progress_interval);
             progress_interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
@@ -55,6 +58,7 @@ pub async fn watch(load_context: &LoadContext, client: &Client) -> Verdict {
                 tokio::time::sleep(pause).await;
             }
         };
+
         let mut stream = client.stream(SUBJECT, "watch", request);
         let mut ended = [false; 2];
         let follow = async {
@@ -93,6 +97,7 @@ fn check_response(
                 _ => None,
             });
             let real = floors.fold(ledger.compacted().next(), Revision::max);
+
             let after = watch.after;
             ensure!(
                 after.next() < *oldest && *oldest <= real,
@@ -100,6 +105,7 @@ fn check_response(
                 SUBJECT,
                 "a watch at revision {after} received {told:?}, but history starts at {real}"
             );
+
             watch.after = Revision(oldest.0 - 1);
             ended[place(*id)] = true;
             load_context.count("etcd: watches canceled by compaction");
@@ -124,6 +130,7 @@ impl WatchProgress {
             .flat_map(|change| change.events.iter().map(|event| (change.revision, event.clone())))
             .filter(|(_, event)| selection.contains(&event.key))
             .collect();
+
         // A compacted revision is rebuilt from the keys, in key order and without previous values. It must be the
         // watch's next one, apart from revisions without events, which a watch passes silently.
         let is_rebuilt = || {
@@ -134,6 +141,7 @@ impl WatchProgress {
             rebuilt.sort_by(|a, b| a.1.key.cmp(&b.1.key));
             real.iter().all(|(at, _)| *at == upto) && upto <= ledger.compacted() && events == rebuilt
         };
+
         ensure!(
             upto >= after && (events == real || is_rebuilt()),
             rule,

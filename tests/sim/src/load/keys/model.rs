@@ -20,12 +20,14 @@ pub fn check(load_context: &LoadContext, folder: Folder) -> Verdict {
             .filter(|event| ours.matches(event))
             .map(|event| (&event.key, (event.previous.as_deref(), event.record.as_deref())))
             .collect();
+
         let requested =
             entry.command.as_ref().filter(|it| it.principal.0.starts_with(folder.0) && !entry.reply.replayed);
         let Some(command) = requested else {
             ensure!(events.is_empty(), "C1", folder.0, "keys changed without a client's write in {entry:?}");
             continue;
         };
+
         let mut draft = Draft { keys: keys.clone(), revision: entry.revision };
         let answer = draft.act(&command.action);
         let rule = if matches!(command.action, Action::Transaction(_)) { "C6" } else { "C5" };
@@ -35,10 +37,12 @@ pub fn check(load_context: &LoadContext, folder: Folder) -> Verdict {
             folder.0,
             "the model expects the reply {answer:?} for {entry:?}"
         );
+
         if answer.is_err() {
             load_context.count("keys: rejected by a precondition");
             draft.keys.clone_from(&keys);
         }
+
         let all: BTreeSet<_> = keys.keys().chain(draft.keys.keys()).collect();
         let both = all.into_iter().map(|key| (key, (keys.get(key), draft.keys.get(key))));
         let changed: BTreeMap<_, _> = both.filter(|(_, (was, is))| was != is).collect();
@@ -128,6 +132,7 @@ impl Draft {
             Comparison::Less => order.is_lt(),
             Comparison::Greater => order.is_gt(),
         };
+
         match condition {
             Condition::Exists(key, expected) => self.keys.contains_key(key) == *expected,
             Condition::ModRevision { key, comparison: how, than } => {

@@ -65,6 +65,7 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
     let limit = rng.draw(1..=3);
     let order = rng.pick(&[Order::Ascending, Order::Descending]);
     let mut returned: Vec<(Key, _)> = Vec::new();
+
     loop {
         let requested = keys.clone();
         let last = returned.last().map(|(key, _)| key.clone());
@@ -78,6 +79,7 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
             Ok(((page.rows, page.more), page.revision))
         };
         let Some(((rows, more), revision)) = as_of(reader, at, what, read_fn).await? else { return Ok(()) };
+
         let mut real = reader.scene.ledger().records(&keys.selection(), revision);
         if order == Order::Descending {
             real.reverse();
@@ -87,6 +89,7 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
             KeyListRow::Key(key, record) => Some((key, record)),
             KeyListRow::Folder(_) => None,
         }));
+
         let is_exact = returned == real[..due] && more == (due < real.len());
         ensure!(
             is_exact,
@@ -94,6 +97,7 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
             FOLDER.0,
             "pages at revision {revision} returned {returned:?} with more={more}, but the keys were {real:?}"
         );
+
         if !more {
             reader.scene.count("keys: listed to the last page");
             return Ok(());
@@ -118,6 +122,7 @@ async fn as_of<T: Debug + 'static>(
         ((read_fn(&app).await, before), app.revision())
     });
     let Some(((found, before), newest)) = read.await? else { return Ok(None) };
+
     let ledger = reader.scene.ledger();
     let at = at.unwrap_or(newest);
     let is_right = match &found {
@@ -136,6 +141,7 @@ async fn as_of<T: Debug + 'static>(
         }
         Err(_) => at > before,
     };
+
     ensure!(is_right, "C9", FOLDER.0, "a node at revision {newest} responded to `{what}` with {found:?}");
     Ok(found.ok())
 }

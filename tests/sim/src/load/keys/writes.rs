@@ -25,6 +25,7 @@ pub async fn write(scene: &LoadContext, folder: Folder) -> Verdict {
         writes
     };
     let writes = scene.callers("writer", 1..=4, work).await;
+
     let ledger = scene.ledger();
     for (write, action) in writes.iter().flatten() {
         let Some(entry) = write.effect(&ledger)? else { continue };
@@ -33,6 +34,7 @@ pub async fn write(scene: &LoadContext, folder: Folder) -> Verdict {
         if write.call.success().is_some_and(|done| done.replayed) && entry.revision <= ledger.compacted() {
             compacted.remove_values();
         }
+
         let is_same = entry.command.as_ref().is_some_and(|command| command.action == *action)
             && returned.is_none_or(|returned| {
                 [&entry.reply, &compacted].iter().any(|it| it.result.as_ref() == Ok(returned))
@@ -79,10 +81,12 @@ impl WriteGenerator<'_> {
             2..=4 => Precondition::Matches(self.revision_of(&key)),
             _ => Precondition::None,
         };
+
         let return_previous = self.rng.chance(0.3);
         if self.rng.chance(0.2) {
             return Operation::Delete(Delete { key, precondition, return_previous });
         }
+
         let value = self.rng.draw(0..1_000_000).to_string().into_bytes().into();
         let content_type = ContentType::Text;
         let attach = Attach::None;

@@ -11,6 +11,7 @@ impl<S: Source> Workers<'_, S> {
         let ledger = self.scene.ledger();
         let name = self.source.name();
         let got = self.got.borrow();
+
         let mut handed = Vec::new();
         let mut settled = Vec::new();
         let mut taken_back = Vec::new();
@@ -25,6 +26,7 @@ impl<S: Source> Workers<'_, S> {
                 }
             }
         }
+
         for (n, (job, on_stream)) in got.iter().enumerate() {
             let is_logged = handed.iter().any(|(_, it)| (it.receipt, &it.body) == (job.receipt, &job.body));
             ensure!(is_logged, "Q2", name, "a worker received {job:?}, which no entry delivered");
@@ -43,6 +45,7 @@ impl<S: Source> Workers<'_, S> {
                 "workers: messages in responses"
             });
         }
+
         for settlement in self.settled.borrow().iter() {
             let missing = || {
                 Violation::new(
@@ -53,6 +56,7 @@ impl<S: Source> Workers<'_, S> {
             };
             settled.swap_remove(settled.iter().position(|it| it == settlement).ok_or_else(missing)?);
         }
+
         let sent_receipts = self.sent_receipts.borrow();
         for (entry, job) in
             handed.iter().filter(|(_, job)| job.is_plain && !sent_receipts.contains(&job.receipt))

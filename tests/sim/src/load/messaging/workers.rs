@@ -147,6 +147,7 @@ impl<'a, S: Source> Workers<'a, S> {
                     at_most_once: self.source.may_lose() && rng.chance(0.05),
                     ack: None,
                 };
+
                 if rng.chance(if self.source.is_exclusive() { 0.5 } else { 0.08 }) {
                     // A second stream with the same key continues the first stream's session.
                     let key = client.key();
@@ -182,6 +183,7 @@ impl<'a, S: Source> Workers<'a, S> {
             at_most_once: false,
             ack: None,
         };
+
         let ack = async |receipt| {
             let ack = async move |app, caller| source.settle(&app, caller, receipt, Settle::Ack).await;
             client.call_until_decided(source.name(), format!("Ack {receipt:?}"), CALL_TIMEOUT, ack).await;
@@ -197,6 +199,7 @@ impl<'a, S: Source> Workers<'a, S> {
                 sleep(CALL_TIMEOUT / 2).await;
             }
         };
+
         let why = tokio::select! {
             biased;
             () = is_empty => return Ok(()),
@@ -262,10 +265,12 @@ impl<'a, S: Source> Workers<'a, S> {
             )
             .await;
         }
+
         if rng.chance(0.1) {
             rng.sleep_millis(0..=900).await;
             self.settle(client, receipt, Settle::Renew(rng.pick(&[None, Some(Millis(1500))]))).await;
         }
+
         rng.sleep_millis(if rng.chance(0.05) { 800..=1600 } else { 0..=30 }).await;
         let nack = Nack {
             delay: Millis(rng.pick(&[0, 0, 300])),

@@ -167,6 +167,7 @@ impl<'a> Replay<'a> {
                 let mut assigned = model.assigned(ticket);
                 let (receiver, _) = model.called[&ticket];
                 model.called.remove(&ticket);
+
                 for delivery in &got.messages {
                     let at = assigned
                         .iter()
@@ -243,6 +244,7 @@ impl<'a> Replay<'a> {
     ) -> Verdict {
         self.settle(&wanted.acks, acked, Model::finish)?;
         self.model.assign();
+
         let session = match &wanted.attach {
             Attach::Session(id) => Some(*id),
             Attach::Private(open) => Some(open.id),
@@ -255,6 +257,7 @@ impl<'a> Replay<'a> {
             }
             self.deliver(delivery, receiver)?;
         }
+
         if got.len() < wanted.terms.max as usize {
             let ready = self.model.take(receiver);
             ensure!(ready.is_none(), "Q5", NAME, "a receiver had capacity but did not get {ready:?}");
@@ -268,6 +271,7 @@ impl<'a> Replay<'a> {
         let id = got.id;
         let visibility = terms.visibility.or((!terms.bound).then_some(model.config.visibility));
         let until = visibility.filter(|_| !terms.at_most_once).map(|span| model.now.after(span));
+
         let kept = model.kept(id);
         ensure!(
             got.value == kept.sent.value,
@@ -292,6 +296,7 @@ impl<'a> Replay<'a> {
             kept.deliveries,
             got.deliveries
         );
+
         kept.state =
             State::InFlight { delivery: got.delivery, until, session: session.filter(|_| terms.bound) };
         if terms.at_most_once {

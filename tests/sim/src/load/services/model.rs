@@ -59,6 +59,7 @@ pub fn check(load_context: &LoadContext) -> Verdict {
         } else if entry.command.as_ref().is_some_and(|command| command.action == Action::Advance) {
             table.rows.retain(|_, row| row.leaves.is_none_or(|at| at > entry.time));
         }
+
         for event in entry.change.iter().flat_map(|change| &change.events) {
             if let Some((id, _, is)) = instance_change(event) {
                 real.remove(&*id);
@@ -76,6 +77,7 @@ pub fn check(load_context: &LoadContext) -> Verdict {
                 load_context.count("services: lost");
             }
         }
+
         ensure!(
             real == table.rows,
             rule,

@@ -56,6 +56,7 @@ async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
         count,
         exclude: BTreeSet::from([excluded.into()]),
     };
+
     let read_fn = async move |app| match service::pick(&app, NAME, &query_filter, pick_request, None)
         .and_then(awaited)
         .await
@@ -65,6 +66,7 @@ async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
     };
     let what = format!("pick {count} by {strategy:?} in {:?}, not {excluded}", filter.zone);
     let Some((picked, at)) = reader.read(what, read_fn).await? else { return Ok(()) };
+
     let mut left = instances(reader, &Filter { healthy: true, ..filter }, at);
     left.remove(excluded);
     ensure!(
@@ -75,6 +77,7 @@ async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
         picked.len(),
         left.keys()
     );
+
     for it in picked {
         let real = left.remove(&*it.id);
         ensure!(

@@ -131,6 +131,7 @@ impl<'a> Lease<'a> {
                 subject,
                 "session {session} was abandoned at {tried:?}, but was still alive at {alive:?}"
             );
+
             if let Some((at, cause)) = end {
                 let is_due = if cause == Cause::SessionExpired { at >= *until } else { self.may_be_ended };
                 ensure!(

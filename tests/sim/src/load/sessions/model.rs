@@ -39,6 +39,7 @@ pub fn check(load_context: &LoadContext) -> Verdict {
                 ended.insert(id, session.on_expire);
             }
         }
+
         for event in change.events.iter().filter(|event| !is_leased(&event.key)) {
             let key = &event.key;
             let owner = owners.remove(&event.key);
@@ -55,6 +56,7 @@ pub fn check(load_context: &LoadContext) -> Verdict {
             }
             owners.extend(event.record.as_ref().and_then(|record| Some((key.clone(), record.session()?))));
         }
+
         for (key, owner) in &owners {
             ensure!(
                 living.contains_key(owner),

@@ -52,6 +52,7 @@ pub fn replay(
         is_excused: !message.is_loss,
     });
     let mut cursor = Cursor { scene, subscription, letters: letters.collect(), consumer: None };
+
     // The first deliverable message, and the time at which it became first.
     let mut first = (None, Time::ZERO);
     for entry in &scene.ledger().entries {
@@ -104,11 +105,13 @@ impl Cursor<'_> {
         if let Some((Operation::Receive(request), Some(Outcome::Received(got)))) = on_topics(entry) {
             self.receive(entry, &request, &got)?;
         }
+
         for it in self.letters.iter_mut().filter(|_| advances(entry)) {
             if matches!(it.state, State::Out { until: Some(at), .. } | State::Delayed(at) if at <= now) {
                 it.fail(&Nack::default(), most, now);
             }
         }
+
         for (id, was_closed) in ended(entry) {
             let how = Nack {
                 uncounted: was_closed && entry.level >= FeatureLevel::UNIQUE_TOKENS,
@@ -155,12 +158,14 @@ impl Cursor<'_> {
             self.consumer
         );
         self.consumer = session.filter(|_| self.subscription.is_exclusive());
+
         let until =
             request.visibility.or(session.is_none().then_some(VISIBILITY)).map(|span| entry.time.after(span));
         // A pattern's cursor may be in the middle of a revision, and a gap starts at the cursor.
         let gap = got.gap.map(|(from, to)| (from.saturating_sub(is_pattern(subject).into()), to));
         let mut deliveries = got.deliveries.iter();
         let mut room = request.max;
+
         for it in self.letters.iter_mut().take_while(|it| it.message.revision <= entry.revision) {
             let body = &it.message.body;
             if !it.message.is_kept_at(entry.revision) {
@@ -195,6 +200,7 @@ impl Cursor<'_> {
                 });
             }
         }
+
         let extra = deliveries.next().map(|it| &it.message.body);
         ensure!(extra.is_none(), "P2", NAME, "a worker received the unexpected message {extra:?}");
         Ok(())

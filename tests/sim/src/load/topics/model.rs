@@ -76,6 +76,7 @@ impl Model {
             Some((Operation::Publish(publish), Some(outcome))) => self.publish(entry, publish, &outcome)?,
             _ => {}
         }
+
         for dropped in described(entry, "dropped").filter(|it| TOPICS.contains(&&*it.name)) {
             let topic = &*dropped.name;
             let seq = dropped.item.and_then(|seq| seq.parse().ok());
@@ -115,6 +116,7 @@ impl Model {
             NAME,
             "a publish to {topic} returned {outcome:?}, expected {expected:?}"
         );
+
         self.messages.extend((last + 1..).zip(messages).map(|(seq, it)| Published {
             seq,
             revision,
@@ -125,6 +127,7 @@ impl Model {
             key: it.key,
             time: entry.time,
         }));
+
         let mut kept = Vec::new();
         for it in self.messages.iter_mut().rev().filter(|it| it.topic == topic && it.gone.is_none()) {
             if bounds.max_per_key.is_some() && it.key.is_some() && kept.contains(&it.key) {

@@ -45,16 +45,19 @@ impl Reader {
         let rng = &client.rng;
         let subject = client.rng.pick(&SUBJECTS);
         let mut reader = Self { name: client.name.clone(), subject, news: Vec::new(), listened: Vec::new() };
+
         while load_context.is_running() {
             let after = reader.news.last().map_or(0, |(_, news)| news.after);
             let freshness = Freshness { stale: rng.chance(0.3), ..Freshness::default() };
             let what = format!("{subject} after={after} stale={}", freshness.stale);
+
             if rng.chance(0.5) {
                 let slowness = Duration::from_millis(rng.pick(&[0, 0, 700]));
                 let began = trace::now();
                 let request = async move |app, caller, out| {
                     follow(&app, &caller, (subject, after), freshness, slowness, out).await
                 };
+
                 let mut stream = client.stream(NAME, format!("follow {what}"), request);
                 let end = Instant::now() + rng.millis(5..=4000);
                 while let Ok(Some(Ok(news))) = timeout_at(end, stream.next()).await {
@@ -75,6 +78,7 @@ impl Reader {
                     let complete = (!page.more).then_some(page.revision);
                     Ok(ReadBatch { gap: page.gap, messages: numbered(page.found), after, complete })
                 };
+
                 let call = attempt(client, NAME, format!("read {what} wait={wait}"), wait, request).await;
                 reader.news.extend(call.success().map(|news| (call.answered_at, news.clone())));
                 reader.listened.push((call.sent_at, call.answered_at));
@@ -90,6 +94,7 @@ impl Reader {
         let all = model.of(subject);
         let mut ahead = &all[..];
         let mut gaps = Vec::new();
+
         for (at, news) in &self.news {
             if let Some(gap) = news.gap {
                 // A gap does not advance the reader's position, so the next request may report it again.
@@ -103,6 +108,7 @@ impl Reader {
                 gaps.push(gap);
                 load_context.count("topics: gaps reported to readers");
             }
+
             let mut passed = Vec::<&Published>::new();
             for (seq, body) in &news.messages {
                 let skipped = ahead.iter().take_while(|it| (it.seq, &it.body) != (*seq, body)).count();
@@ -117,6 +123,7 @@ impl Reader {
                 ahead = &ahead[skipped + 1..];
                 load_context.count("topics: messages read");
             }
+
             passed.extend(
                 ahead.iter().copied().take_while(|it| {
                     it.position(subject) <= news.after || Some(it.revision) <= news.complete

@@ -17,6 +17,7 @@ pub async fn acquire(spec: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(
     let name = spec.names[0].into();
     let owner = "".into();
     let meta = "".into();
+
     match spec.terms {
         Terms::Lock(mode) if spec.names.len() > 1 => {
             let locks = spec.names.iter().map(|&name| (name.into(), mode)).collect();
@@ -94,9 +95,11 @@ impl HolderAction {
             Priority(_) => HoldKind::Election,
         };
         let hold = HoldRef { kind, name: name.into(), session, token };
+
         let token = token.unwrap_or_default();
         let value = Value::from(token.to_string().as_bytes());
         let content_type = ContentType::Text;
+
         match (self, of) {
             (Self::Renew, _) => holder::renew(app, &caller, &hold).await.map(drop),
             (Self::Release, Lock(_)) => lock::release(app, caller, lock).await.map(drop),

@@ -62,9 +62,11 @@ pub fn check(
             Some(_) => "wait queues: granted after a wait",
         });
     }
+
     for at in logged_claims.iter().flat_map(LoggedClaim::turns).collect::<BTreeSet<_>>() {
         is_in_order(rules, &claims.iter().filter(|claim| claim.stay.is_there(at)).collect::<Vec<_>>(), at)?;
     }
+
     for claim_attempt in claim_attempts.iter().filter(|claim_attempt| claim_attempt.has_requesters) {
         let requested = claim_attempt.wish.terms;
         for Claim { stay, terms } in
@@ -83,6 +85,7 @@ pub fn check(
             );
         }
     }
+
     tokens_rise(subject, logged_claims)?;
     tokens_fence(load_context, subject, logged_claims)
 }
@@ -96,6 +99,7 @@ fn is_in_order(ClaimRules { subject, prompt, .. }: &ClaimRules, claims: &[&Claim
         let mut line = claims.iter().filter(|it| it.stay.name == claim.stay.name && it.stay.waits(at));
         line.all(|other| claim.rank() <= other.rank())
     };
+
     for claim @ Claim { stay, .. } in claims {
         // The claim is on one lock, or on several that are acquired together.
         let mut parts = claims.iter().filter(|part| part.stay.came.revision == stay.came.revision);
@@ -142,6 +146,7 @@ fn tokens_fence(load_context: &LoadContext, subject: &str, logged_claims: &[Logg
         let Some((rule, name, session, token)) = shown(entry).filter(|it| it.1.starts_with(subject)) else {
             continue;
         };
+
         let is_refused = matches!(entry.reply.result, Err(Rejection::Program(_)));
         let (is_good, is_done) = if let Some(Fence(_)) = entry.operation() {
             let greatest: &mut Revision = fences.entry(name.clone()).or_default();
@@ -153,6 +158,7 @@ fn tokens_fence(load_context: &LoadContext, subject: &str, logged_claims: &[Logg
                 logged_claims.iter().filter(|it| it.token == token && *it.name == *name && it.holds(before));
             (holds.any(|hold| session.is_none_or(|session| session == hold.session)), entry.change.is_some())
         };
+
         let at = entry.at;
         ensure!(
             is_good || !is_done,

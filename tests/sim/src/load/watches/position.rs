@@ -97,6 +97,7 @@ impl<'a> Position<'a> {
         ensure!(at >= after, "W1", subject, "{} received revision {at} after {after}", self.name);
         ensure!(at != after, "W2", subject, "{} received revision {at} twice", self.name);
         self.pass("W4", Revision(at.0 - 1))?;
+
         let ledger = scene.ledger();
         let real = ledger.touching(&self.keys, self.after).next().map(|(_, change)| change);
         ensure!(
@@ -113,6 +114,7 @@ impl<'a> Position<'a> {
             "{} received {received:?}, expected {real:?}",
             self.name
         );
+
         self.after = at;
         scene.count("watches: changes received");
         Ok(())
