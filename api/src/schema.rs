@@ -120,24 +120,6 @@ impl<I: JsonSchema> JsonSchema for WatchFrame<I> {
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let revision = || json_schema!({ "type": "integer", "minimum": 0 });
-        let frame =
-            |kind: &str, description: &str, fields: &[(&str, Schema)], optional: &[(&str, Schema)]| {
-                let mut schema = json_schema!({
-                    "description": description,
-                    "type": "object",
-                    "properties": { "type": { "const": kind } },
-                    "required": ["type"],
-                });
-                for (name, member) in fields.iter().chain(optional) {
-                    schema.as_object_mut().expect("a frame is an object")["properties"][name] =
-                        member.clone().to_value();
-                }
-
-                let required = std::iter::once("type").chain(fields.iter().map(|(name, _)| *name));
-                schema.insert("required".to_owned(), required.collect::<Vec<_>>().into());
-                schema
-            };
-
         let flag = json_schema!({ "type": "boolean" });
         let at = [("revision", revision())];
         let items = ("items", generator.subschema_for::<Vec<I>>());
@@ -197,4 +179,21 @@ impl<I: JsonSchema> JsonSchema for WatchFrame<I> {
 
         json_schema!({ "description": "One frame of a watch, sent as one line of JSON.", "oneOf": frames })
     }
+}
+
+/// Returns the schema of the watch frames whose `type` is `kind`.
+fn frame(kind: &str, description: &str, fields: &[(&str, Schema)], optional: &[(&str, Schema)]) -> Schema {
+    let mut schema = json_schema!({
+        "description": description,
+        "type": "object",
+        "properties": { "type": { "const": kind } },
+        "required": ["type"],
+    });
+    for (name, member) in fields.iter().chain(optional) {
+        schema.as_object_mut().expect("a frame is an object")["properties"][name] = member.clone().to_value();
+    }
+
+    let required = std::iter::once("type").chain(fields.iter().map(|(name, _)| *name));
+    schema.insert("required".to_owned(), required.collect::<Vec<_>>().into());
+    schema
 }
