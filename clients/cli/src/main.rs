@@ -119,58 +119,72 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
             clap_complete::generate(shell, &mut Args::definition(), "coracle", &mut script);
             Ok(std::io::stdout().write_all(&script)?)
         }
-        command => {
-            if command.may_run_child() {
-                support::child_env::record_connection(connection);
-            }
-            supervisor::signal_thread::start(command.may_run_child())?;
-            let runtime =
-                tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-
-            let changes_members = matches!(
-                command,
-                Command::Cluster(
-                    commands::cluster::ClusterCommand::Replace { .. }
-                        | commands::cluster::ClusterCommand::Delete { .. }
-                )
-            );
-            let result = runtime.block_on(dispatch(connection, command));
-            let usable = runtime.block_on(support::auth_hints::listable_prefixes_hint(connection, &result));
-            // Give the client time to release what was dropped, but do not let a hanging DNS lookup block the exit.
-            runtime.shutdown_timeout(std::time::Duration::from_secs(1));
-
-            if let Err(Failure::Client(error @ Error::Unreachable { .. })) = &result {
-                report!("coracle: {error}");
-                connection.print_unreachable_hints();
-                return Err(Failure::Exit(support::exit::UNAVAILABLE));
-            }
-            if let Err(Failure::Client(error)) = &result
-                && error.error_code() == Some(ErrorCode::NoLeader)
-                && !connection.stale
-                && !error.problem().is_some_and(|problem| problem.extra.contains_key("reason"))
-            {
-                report!("coracle: {error}");
-                if changes_members {
-                    report!("coracle: {}", commands::cluster::replace::WITHOUT_LEADER);
-                } else {
-                    report!(
-                        "coracle: to read without a leader, add --stale, which shows the responding node's local state"
-                    );
-                }
-                return Err(Failure::Exit(support::exit::UNAVAILABLE));
-            }
-            if let Err(Failure::Client(error)) = &result
-                && let Some(advice) =
-                    error.problem().and_then(|problem| connection.credentials.error_hint(problem))
-            {
-                report!("coracle: {error}");
-                report!("coracle: {advice}");
-                if let Some(prefixes) = usable {
-                    report!("coracle: {prefixes}");
-                }
-                return Err(Failure::Exit(support::exit::NOT_ALLOWED));
-            }
-            result
-        }
+        command => execute_async(connection, command),
     }
+}
+
+/// Runs a command that needs the async runtime.
+fn execute_async(connection: &Connection, command: Command) -> Result<(), Failure> {
+    if command.may_run_child() {
+        support::child_env::record_connection(connection);
+    }
+    supervisor::signal_thread::start(command.may_run_child())?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+
+    let changes_members = matches!(
+        command,
+        Command::Cluster(
+            commands::cluster::ClusterCommand::Replace { .. }
+                | commands::cluster::ClusterCommand::Delete { .. }
+        )
+    );
+    let result = runtime.block_on(dispatch(connection, command));
+    let prefixes_hint = runtime.block_on(support::auth_hints::listable_prefixes_hint(connection, &result));
+    // Give the client time to release what was dropped, but do not let a hanging DNS lookup block the exit.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+
+    result.map_err(|failure| match failure {
+        Failure::Client(error) => explain_error(connection, error, changes_members, prefixes_hint),
+        other => other,
+    })
+}
+
+/// Reports `error` with advice, if there is any. Otherwise returns it unreported.
+fn explain_error(
+    connection: &Connection,
+    error: Error,
+    changes_members: bool,
+    prefixes_hint: Option<String>,
+) -> Failure {
+    if let Error::Unreachable { .. } = error {
+        report!("coracle: {error}");
+        connection.print_unreachable_hints();
+        return Failure::Exit(support::exit::UNAVAILABLE);
+    }
+
+    if error.error_code() == Some(ErrorCode::NoLeader)
+        && !connection.stale
+        && !error.problem().is_some_and(|problem| problem.extra.contains_key("reason"))
+    {
+        report!("coracle: {error}");
+        if changes_members {
+            report!("coracle: {}", commands::cluster::replace::WITHOUT_LEADER);
+        } else {
+            report!(
+                "coracle: to read without a leader, add --stale, which shows the responding node's local state"
+            );
+        }
+        return Failure::Exit(support::exit::UNAVAILABLE);
+    }
+
+    if let Some(advice) = error.problem().and_then(|problem| connection.credentials.error_hint(problem)) {
+        report!("coracle: {error}");
+        report!("coracle: {advice}");
+        if let Some(prefixes) = prefixes_hint {
+            report!("coracle: {prefixes}");
+        }
+        return Failure::Exit(support::exit::NOT_ALLOWED);
+    }
+
+    Failure::Client(error)
 }

@@ -106,32 +106,14 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
         } else if let Some(committed) = &committed {
             step.outcome(txn::has_changed(committed, entry))
         } else {
-            match step.run().await {
-                Ok(outcome) => outcome,
-                // Without a transaction, a part of the access may have changed, which must not pass as success.
-                Err(error) if args.skips(&error) && !entry.section.is_access() => {
-                    step = skip(entry, &error.to_string());
-                    Outcome::Skipped
-                }
-                Err(error) => {
-                    report!("coracle: {}", entry.locate("stopped here; the objects before it were applied"));
-                    return Err(error.into());
-                }
-            }
+            run_step(entry, &mut step, &args).await?
         };
 
         if let Some(warning) = step.warning_if_unchanged.as_ref().filter(|_| outcome == Outcome::Unchanged) {
             report!("coracle: warning: {}", entry.locate(warning));
         }
         if is_text {
-            let note = match (args.dry_run, step.has_secret && outcome != Outcome::Created) {
-                (true, true) => " (dry run, secret not compared)",
-                (true, false) => " (dry run)",
-                (false, _) => "",
-            };
-            let outcome = crate::support::output::json_name(outcome);
-            // A closed pipe must not end the command halfway with success.
-            let _ = write!(std::io::stdout(), "{entry} {outcome}{note}\n{}", step.diff());
+            print_outcome(entry, &step, outcome, args.dry_run);
         }
         let section = entry.section;
         let name = &entry.name;
@@ -142,6 +124,33 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
         return Ok(());
     }
     output.list(&results, &["RESULT"], |it| vec![it["result"].as_str().unwrap_or_default().to_owned()])
+}
+
+/// Writes one object. After an error that `--best-effort` ignores, `step` is marked as skipped.
+async fn run_step(entry: &Entry, step: &mut Step<'_>, args: &ApplyArgs) -> Result<Outcome, Failure> {
+    match step.run().await {
+        Ok(outcome) => Ok(outcome),
+        // Without a transaction, a part of the access may have changed, which must not pass as success.
+        Err(error) if args.skips(&error) && !entry.section.is_access() => {
+            *step = skip(entry, &error.to_string());
+            Ok(Outcome::Skipped)
+        }
+        Err(error) => {
+            report!("coracle: {}", entry.locate("stopped here; the objects before it were applied"));
+            Err(error.into())
+        }
+    }
+}
+
+fn print_outcome(entry: &Entry, step: &Step<'_>, outcome: Outcome, is_dry_run: bool) {
+    let note = match (is_dry_run, step.has_secret && outcome != Outcome::Created) {
+        (true, true) => " (dry run, secret not compared)",
+        (true, false) => " (dry run)",
+        (false, _) => "",
+    };
+    let outcome = crate::support::output::json_name(outcome);
+    // A closed pipe must not end the command halfway with success.
+    let _ = write!(std::io::stdout(), "{entry} {outcome}{note}\n{}", step.diff());
 }
 
 /// Plans all entries, and reports the first mistake in each. Also returns the request that writes the roles, users and

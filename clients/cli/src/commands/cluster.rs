@@ -90,18 +90,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
         ClusterCommand::Status => status(connection).await,
         ClusterCommand::Members => members::list(connection).await,
         ClusterCommand::Join { name, peer, client_url } => {
-            let member = MemberAdd { name, peer, client_url };
-            let added = connection.client()?.cluster().add(&member).await?;
-            let line = members::join_command_for(connection, &added.members, &member);
-
-            let displayed = [
-                ("id", added.id.clone()),
-                ("cluster", added.cluster_id.clone()),
-                ("start it there", line.clone()),
-            ];
-            let mut item = serde_json::to_value(&added)?;
-            item["command"] = line.into();
-            connection.output().item(&item, &displayed)
+            join(connection, MemberAdd { name, peer, client_url }).await
         }
         ClusterCommand::Replace { member } => replace::run(connection, &member).await,
         ClusterCommand::Delete { member } => {
@@ -126,6 +115,17 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
         ClusterCommand::Set(set) => settings::run(connection, set).await,
         ClusterCommand::Health => health::run(connection).await,
     }
+}
+
+async fn join(connection: &Connection, member: MemberAdd) -> Result<(), Failure> {
+    let added = connection.client()?.cluster().add(&member).await?;
+    let line = members::join_command_for(connection, &added.members, &member);
+
+    let displayed =
+        [("id", added.id.clone()), ("cluster", added.cluster_id.clone()), ("start it there", line.clone())];
+    let mut item = serde_json::to_value(&added)?;
+    item["command"] = line.into();
+    connection.output().item(&item, &displayed)
 }
 
 async fn status(connection: &Connection) -> Result<(), Failure> {

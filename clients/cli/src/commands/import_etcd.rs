@@ -102,6 +102,7 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
             "there is no curl command for this: its writes depend on what it reads".into(),
         ));
     }
+
     let source = ImportSource::from_args(&args.source, &args.access, connection)?;
     let prefix = bytes(&args.prefix);
     let here = GatewayClient::for_coracle(connection.client()?);
@@ -110,33 +111,18 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
     if contents.keys.is_empty() {
         warn_no_keys(prefix);
     }
+
     let mut left_behind = LeftBehind::default();
     let access =
         access::read(&source, std::mem::take(&mut contents.access), args.users, &mut left_behind).await?;
     let v2 = v2::read(&source, prefix, args.v2, &mut left_behind).await?;
     let v2 = v2::V2Plan::build(v2, &here).await?;
+
     let keys = contents.keys.len();
     let source_revision = contents.revision;
     let plan = ImportPlan::build(contents, &here, prefix).await?;
+    check_plan(&plan, &v2, &args)?;
 
-    report_keys("skipped, because its lease has expired in the source", &plan.lease_ended);
-    report_keys("too large for a request of 1.5 MiB", &plan.too_large);
-    if !plan.too_large.is_empty() && !args.skip_too_large {
-        report!(
-            "coracle: nothing was imported; use --skip-too-large to skip the {} oversized key(s)",
-            plan.too_large.len()
-        );
-        return Err(Failure::Exit(ERROR));
-    }
-    let conflicts = plan.conflicts.len() + v2.conflicts.len();
-    if conflicts > 0 && !args.overwrite {
-        report_keys("already exists with a different value or lease", &plan.conflicts);
-        report_keys("already exists in the v2 API with a different value", &v2.conflicts);
-        report!(
-            "coracle: nothing was imported; use --overwrite to replace the {conflicts} conflicting key(s)"
-        );
-        return Err(Failure::Exit(CONDITION_FAILED));
-    }
     if before <= source_revision {
         here.bump_revision(source_revision.saturating_add(1), args.dry_run).await?;
     }
@@ -151,12 +137,14 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
     } else {
         (v2.write(&here, &mut left_behind).await?, access::write(&here, &access, &mut left_behind).await?)
     };
+
     if let Some(now) = source.revision(prefix).await.filter(|now| *now > source_revision) {
         let reason = format!("etcd has been written to since it was read: read={source_revision} now={now}");
         left_behind.add_unnamed("later writes", reason);
     }
     left_behind.add("keys", "they are too large", plan.too_large.iter().map(|key| readable(key)));
     left_behind.report();
+
     let too_large = plan.too_large.len();
     let lease_ended = plan.lease_ended.len();
     let summary = EtcdImportSummary {
@@ -177,6 +165,30 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
         left_behind,
     };
     connection.output().item(&summary, &summary.fields())
+}
+
+/// Reports the keys that cannot be imported as they are. Fails unless `args` allow skipping or overwriting them.
+fn check_plan(plan: &ImportPlan, v2: &v2::V2Plan, args: &ImportEtcdArgs) -> Result<(), Failure> {
+    report_keys("skipped, because its lease has expired in the source", &plan.lease_ended);
+    report_keys("too large for a request of 1.5 MiB", &plan.too_large);
+    if !plan.too_large.is_empty() && !args.skip_too_large {
+        report!(
+            "coracle: nothing was imported; use --skip-too-large to skip the {} oversized key(s)",
+            plan.too_large.len()
+        );
+        return Err(Failure::Exit(ERROR));
+    }
+
+    let conflicts = plan.conflicts.len() + v2.conflicts.len();
+    if conflicts > 0 && !args.overwrite {
+        report_keys("already exists with a different value or lease", &plan.conflicts);
+        report_keys("already exists in the v2 API with a different value", &v2.conflicts);
+        report!(
+            "coracle: nothing was imported; use --overwrite to replace the {conflicts} conflicting key(s)"
+        );
+        return Err(Failure::Exit(CONDITION_FAILED));
+    }
+    Ok(())
 }
 
 impl EtcdImportSummary {

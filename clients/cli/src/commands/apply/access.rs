@@ -4,6 +4,7 @@
 //! `txn`.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use coracle_client::api::auth::{AuthTxn, RoleSpec, Secret, TokenConfig, TokenInfo, UserConfig};
 use coracle_client::api::{ErrorCode, Span};
@@ -90,15 +91,7 @@ pub async fn token<'a>(
     txn: &mut AuthTxn,
 ) -> Planned<'a> {
     let (mut wanted, file): (TokenConfig, _) = entry.parse_with_file("token", "secret_file")?;
-    let file = file
-        .ok_or_else(|| Usage("secret_file is required; `coracle token generate` prints a secret".into()))?;
-    let secret = TokenFile::read(&file).map_err(|why| Usage(format!("secret_file: {why}")))?.token;
-    if secrets.contains(&secret) {
-        return Err(Usage("secret_file: another token has the same secret".into()));
-    }
-    secrets.push(secret.clone());
-    wanted.token = Some(secret);
-
+    wanted.token = Some(read_secret(file.as_deref(), secrets)?);
     effective::check_token(wanted.clone()).map_err(Usage)?;
     // With the API's default, a deployment that never changes would fail after 90 days.
     if wanted.ttl.is_none() && !wanted.permanent {
@@ -116,13 +109,7 @@ pub async fn token<'a>(
     }
 
     let stored = found(auth.token_info(&entry.name).await)?;
-    let before = stored.as_ref().map(|it| {
-        let ttl = it
-            .expires
-            .map(|end| Span::from_millis_saturating(end.unix_ms().saturating_sub(it.made.unix_ms())));
-        let expired = it.expires.filter(|end| !age(*end).is_zero());
-        json!({"roles": it.roles, "user": it.user, "ttl": ttl, "expired": expired})
-    });
+    let before = stored.as_ref().map(token_settings);
     let after = json!({"roles": roles, "user": user, "ttl": wanted.ttl, "expired": null});
     let warning = stored.as_ref().and_then(expiry_warning);
 
@@ -140,6 +127,27 @@ pub async fn token<'a>(
     let mut step = Step::new(before, after, write)?.with_secret(true);
     step.warning_if_unchanged = warning;
     Ok(step)
+}
+
+/// Reads a token's secret, and adds it to `secrets`, which must not have it yet.
+fn read_secret(file: Option<&Path>, secrets: &mut Vec<Secret>) -> Result<Secret, Failure> {
+    let file = file
+        .ok_or_else(|| Usage("secret_file is required; `coracle token generate` prints a secret".into()))?;
+    let secret = TokenFile::read(file).map_err(|why| Usage(format!("secret_file: {why}")))?.token;
+    if secrets.contains(&secret) {
+        return Err(Usage("secret_file: another token has the same secret".into()));
+    }
+
+    secrets.push(secret.clone());
+    Ok(secret)
+}
+
+fn token_settings(token: &TokenInfo) -> serde_json::Value {
+    let ttl = token
+        .expires
+        .map(|end| Span::from_millis_saturating(end.unix_ms().saturating_sub(token.made.unix_ms())));
+    let expired = token.expires.filter(|end| !age(*end).is_zero());
+    json!({"roles": token.roles, "user": token.user, "ttl": ttl, "expired": expired})
 }
 
 /// Warns when the server starts to warn the token's clients: in its last week, but only in the last third of its lifetime.

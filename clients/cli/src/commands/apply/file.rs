@@ -135,16 +135,7 @@ pub fn read(file: &Path) -> Result<Vec<Entry>, Failure> {
         .replace("\r\n", "\n")
         .replace('\r', "\n");
     let source = Source { file, line_ends: text.match_indices('\n').map(|(at, _)| at).collect() };
-
-    // The parser's own message quotes the line, which may have a secret.
-    let root = DeTable::parse(&text).map_err(|error| {
-        let span = error.span().unwrap_or_default();
-        let line = text.lines().nth(source.line(&span) - 1).unwrap_or_default();
-        let is_pasted =
-            line.contains(|it: char| "“”‘’\u{200b}".contains(it) || (it.is_whitespace() && !it.is_ascii()));
-        let hint = if is_pasted { "; the line has a non-ASCII space or typographic quotes" } else { "" };
-        source.error(&span, &format!("invalid TOML: {}{hint}", error.message()))
-    })?;
+    let root = source.parse(&text)?;
 
     let mut entries: Vec<Entry> = Vec::new();
     for (key, objects) in root.get_ref() {
@@ -199,6 +190,18 @@ impl Source<'_> {
 
     fn error(&self, span: &Range<usize>, message: &str) -> Failure {
         Failure::Usage(format!("{}:{}: {message}", self.file.display(), self.line(span)))
+    }
+
+    fn parse<'t>(&self, text: &'t str) -> Result<Spanned<DeTable<'t>>, Failure> {
+        // The parser's own message quotes the line, which may have a secret.
+        DeTable::parse(text).map_err(|error| {
+            let span = error.span().unwrap_or_default();
+            let line = text.lines().nth(self.line(&span) - 1).unwrap_or_default();
+            let is_pasted = line
+                .contains(|it: char| "“”‘’\u{200b}".contains(it) || (it.is_whitespace() && !it.is_ascii()));
+            let hint = if is_pasted { "; the line has a non-ASCII space or typographic quotes" } else { "" };
+            self.error(&span, &format!("invalid TOML: {}{hint}", error.message()))
+        })
     }
 
     fn to_json(

@@ -222,32 +222,48 @@ async fn rotate(
     };
 
     if let Some((path, draft)) = in_place.as_ref().zip(draft.as_ref()) {
-        // The applications that read the file may run as another user.
-        let old = path.metadata()?;
-        let kept = chown(draft, Some(old.uid()), Some(old.gid()))
-            .and_then(|()| set_permissions(draft, old.permissions()));
-        if let Err(error) = kept {
-            file.iter().for_each(TokenFile::discard);
-            let path = path.display();
-            return Err(Failure::Other(format!(
-                "cannot keep the owner and mode of {path}: {error}; use --save FILE"
-            )));
-        }
+        copy_owner_and_mode(path, draft, file.as_ref())?;
     }
 
     rotation.token = file.as_ref().map(|it| it.token.clone());
     let rotated = auth.rotate_token(&rotation).await;
     let rotated = rotated.inspect_err(|error| file.iter().for_each(|file| file.discard_after(error)))?;
     if let Some((path, draft)) = in_place.as_ref().zip(draft.as_ref()) {
-        std::fs::rename(draft, path).map_err(|error| {
-            let path = path.display();
-            let draft = draft.display();
-            Failure::Other(format!(
-                "the token was rotated, but {path} cannot be replaced: {error}; the new secret is in {draft}"
-            ))
-        })?;
+        replace_token_file(path, draft)?;
     }
 
+    report_expiry(connection, &rotated).await?;
+    print_new(connection, rotated, file.is_some())
+}
+
+/// Gives `draft` the owner and mode of `path`. Discards `file` if they cannot be set.
+fn copy_owner_and_mode(path: &Path, draft: &Path, file: Option<&TokenFile<'_>>) -> Result<(), Failure> {
+    // The applications that read the file may run as another user.
+    let old = path.metadata()?;
+    let kept = chown(draft, Some(old.uid()), Some(old.gid()))
+        .and_then(|()| set_permissions(draft, old.permissions()));
+    if let Err(error) = kept {
+        file.into_iter().for_each(TokenFile::discard);
+        let path = path.display();
+        return Err(Failure::Other(format!(
+            "cannot keep the owner and mode of {path}: {error}; use --save FILE"
+        )));
+    }
+    Ok(())
+}
+
+fn replace_token_file(path: &Path, draft: &Path) -> Result<(), Failure> {
+    std::fs::rename(draft, path).map_err(|error| {
+        let path = path.display();
+        let draft = draft.display();
+        Failure::Other(format!(
+            "the token was rotated, but {path} cannot be replaced: {error}; the new secret is in {draft}"
+        ))
+    })
+}
+
+/// Reports when the old secret expires, and warns if the rotation has not extended the token's lifetime.
+async fn report_expiry(connection: &Connection, rotated: &TokenInfo) -> Result<(), Failure> {
     if let Some(end) = rotated.previous_expires {
         report!("coracle: the old secret stays valid until {end}");
     }
@@ -260,8 +276,7 @@ async fn rotate(
             "coracle: warning: the token still expires at {end}. Rotation restarts its lifetime only with the rule `write own-token`"
         );
     }
-
-    print_new(connection, rotated, file.is_some())
+    Ok(())
 }
 
 /// Returns the tokens from `list`, each with its most recent use on any member.

@@ -30,36 +30,20 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
     if connection.curl {
         return script::show(connection, script::HEALTH, &[], &[]);
     }
+
     let client = connection.client()?;
     let members = client.cluster().members().await?;
     let own = match client.cluster_identity() {
         Some(identity) => Some(identity),
         None => identity(&client, client.cluster().info().await.ok().as_ref()),
     };
+
     let advertised = members.iter().map(|member| member.client_url.trim_end_matches('/'));
     let given = connection.url.split(',').map(|url| url.trim().trim_end_matches('/'));
     let urls: BTreeSet<&str> = advertised.chain(given).filter(|url| !url.is_empty()).collect();
     let probes = futures::future::join_all(urls.into_iter().map(|url| probe(connection, url, own))).await;
 
-    let mut healths = Vec::new();
-    for member in &members {
-        let mut of_this_cluster = probes.iter().filter(|a| a.other_cluster.is_none());
-        let by_id =
-            of_this_cluster.find(|a| a.status.as_ref().is_ok_and(|status| status.member_id == member.id));
-        let by_url = || probes.iter().find(|a| a.url == member.client_url.trim_end_matches('/'));
-        healths.push(match by_id.or_else(by_url) {
-            Some(probe) => probe.health(member),
-            None => MemberHealth {
-                name: member.name.clone(),
-                url: String::new(),
-                ready: false,
-                problem: Some("none of the known URLs reaches this member".to_owned()),
-                milliseconds: 0,
-                revision: None,
-                leader: None,
-            },
-        });
-    }
+    let mut healths: Vec<_> = members.iter().map(|member| member_health(member, &probes)).collect();
     for probe in &probes {
         let Some(other) = probe.other_cluster else { continue };
         let own = own.map(|own| own.to_string()).unwrap_or_default();
@@ -73,26 +57,46 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
             healths.push(probe.row(name, None));
         }
     }
-    connection.output().list(
-        &healths,
-        &["NAME", "READY", "MS", "REVISION", "LEADER", "URL", "PROBLEM"],
-        |h| {
-            vec![
-                h.name.clone(),
-                h.ready.to_string(),
-                h.milliseconds.to_string(),
-                h.revision.map(|revision| revision.to_string()).unwrap_or_default(),
-                h.leader.clone().unwrap_or_default(),
-                h.url.clone(),
-                h.problem.clone().unwrap_or_default(),
-            ]
-        },
-    )?;
+
+    let header = ["NAME", "READY", "MS", "REVISION", "LEADER", "URL", "PROBLEM"];
+    connection.output().list(&healths, &header, table_row)?;
     if healths.iter().all(|health| health.problem.is_none()) {
         Ok(())
     } else {
         Err(Failure::Exit(UNAVAILABLE))
     }
+}
+
+/// Returns the result of the probe that reached `member`, or else of the probe of its advertised URL.
+fn member_health(member: &Member, probes: &[HealthProbe]) -> MemberHealth {
+    let mut of_this_cluster = probes.iter().filter(|a| a.other_cluster.is_none());
+    let by_id = of_this_cluster.find(|a| a.status.as_ref().is_ok_and(|status| status.member_id == member.id));
+    let by_url = || probes.iter().find(|a| a.url == member.client_url.trim_end_matches('/'));
+
+    match by_id.or_else(by_url) {
+        Some(probe) => probe.health(member),
+        None => MemberHealth {
+            name: member.name.clone(),
+            url: String::new(),
+            ready: false,
+            problem: Some("none of the known URLs reaches this member".to_owned()),
+            milliseconds: 0,
+            revision: None,
+            leader: None,
+        },
+    }
+}
+
+fn table_row(health: &MemberHealth) -> Vec<String> {
+    vec![
+        health.name.clone(),
+        health.ready.to_string(),
+        health.milliseconds.to_string(),
+        health.revision.map(|revision| revision.to_string()).unwrap_or_default(),
+        health.leader.clone().unwrap_or_default(),
+        health.url.clone(),
+        health.problem.clone().unwrap_or_default(),
+    ]
 }
 
 /// The result of probing one URL.

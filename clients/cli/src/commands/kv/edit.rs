@@ -1,6 +1,7 @@
 //! The `kv edit` command, which opens a value in an editor and writes it back unless the key has changed meanwhile.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use coracle_client::api::Value;
 
@@ -25,6 +26,7 @@ pub async fn run(connection: &Connection, args: KvEditArgs) -> Result<(), Failur
         let comment = coracle_client::curl::escape(args.comment.text());
         return script::show(connection, script::EDIT, &[("key", &key), ("comment", &comment)], &[]);
     }
+
     let kv = connection.client()?.kv();
     let key = bytes(&args.key);
     let before = kv.get(key).await?;
@@ -33,23 +35,13 @@ pub async fn run(connection: &Connection, args: KvEditArgs) -> Result<(), Failur
 
     let file = tempfile::Builder::new().prefix("coracle-").tempfile()?;
     std::fs::write(file.path(), &old_bytes)?;
-    let editor = ["VISUAL", "EDITOR"]
-        .iter()
-        .filter_map(std::env::var_os)
-        .find(|name| !name.is_empty())
-        .unwrap_or_else(|| "vi".into());
-    // Use a shell, because EDITOR may include arguments.
-    let mut words = Vec::from(["sh", "-c", "exec $CORACLE_EDITOR \"$1\"", "sh"].map(OsString::from));
-    words.push(file.path().into());
-    let status = SupervisedCommand::new(&words).env("CORACLE_EDITOR", editor).run().await?.status;
-    if !status.success() {
-        return Err(Failure::Other(format!("the editor failed, so the key was not changed status={status}")));
-    }
+    run_editor(file.path()).await?;
     let new = std::fs::read(file.path())?;
     if before.is_some() && new == old_bytes {
         report!("coracle: unchanged");
         return Ok(());
     }
+
     let value = match old {
         Some(old) => Value::new(new, old.content_type),
         None => Value::from(new),
@@ -58,6 +50,7 @@ pub async fn run(connection: &Connection, args: KvEditArgs) -> Result<(), Failur
         Some(entry) => kv.put(key, value).if_match(entry.mod_revision).keep_session(),
         None => kv.put(key, value).if_absent(),
     };
+
     match put.comment(args.comment.text()).await {
         Ok(done) => {
             let fields = [("revision", done.revision.to_string()), ("version", done.version.to_string())];
@@ -69,4 +62,21 @@ pub async fn run(connection: &Connection, args: KvEditArgs) -> Result<(), Failur
             Err(error.into())
         }
     }
+}
+
+async fn run_editor(file: &Path) -> Result<(), Failure> {
+    let editor = ["VISUAL", "EDITOR"]
+        .iter()
+        .filter_map(std::env::var_os)
+        .find(|name| !name.is_empty())
+        .unwrap_or_else(|| "vi".into());
+
+    // Use a shell, because EDITOR may include arguments.
+    let mut words = Vec::from(["sh", "-c", "exec $CORACLE_EDITOR \"$1\"", "sh"].map(OsString::from));
+    words.push(file.into());
+    let status = SupervisedCommand::new(&words).env("CORACLE_EDITOR", editor).run().await?.status;
+    if !status.success() {
+        return Err(Failure::Other(format!("the editor failed, so the key was not changed status={status}")));
+    }
+    Ok(())
 }

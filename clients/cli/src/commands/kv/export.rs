@@ -87,27 +87,30 @@ struct KvExportSummary {
     revision: u64,
 }
 
+impl KvExportSummary {
+    fn fields(&self) -> Vec<(&'static str, String)> {
+        let mut fields = vec![
+            ("files", self.files.to_string()),
+            ("directories", self.directories.to_string()),
+            ("bytes", human_bytes(self.bytes)),
+            ("written", self.written.to_string()),
+            ("unchanged", self.unchanged.to_string()),
+        ];
+        fields.extend(self.deleted.map(|deleted| ("deleted", deleted.to_string())));
+        fields.extend([("unmappable", self.unmappable.to_string()), ("revision", self.revision.to_string())]);
+        fields
+    }
+}
+
 pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Failure> {
     if connection.curl {
-        if args.delete || args.min > 0 || args.access.is_given() {
-            return Err(Failure::Usage(
-                "--curl cannot be combined with --delete, --min, --mode or --owner".into(),
-            ));
-        }
-        report!("coracle: the printed command does not save content types");
-        let folder = std::path::absolute(&args.directory)?;
-        let revision = args.revision.map(|revision| revision.to_string()).unwrap_or_default();
-        let variables = [
-            ("folder", script::text(folder.as_os_str())?),
-            ("prefix", script::text(&args.prefix)?),
-            ("revision", revision.as_str()),
-            ("stale", if connection.stale { "&consistency=stale" } else { "" }),
-        ];
-        return script::show(connection, script::EXPORT, &variables, &[]);
+        return print_curl(connection, &args);
     }
+
     let client = connection.client()?;
     let kv = client.kv();
     let prefix = bytes(&args.prefix);
+
     // Once there is a manifest, every export keeps it current. It is opened before the keys are read, so that of two
     // concurrent exports the later one writes the newer revision.
     let open_manifest = || Manifest::open(&args.directory, prefix);
@@ -119,6 +122,7 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
         manifest = Some(open_manifest()?);
         listed = list_keys(&kv, &args).await?;
     }
+
     let revision = listed.revision;
     let previous = manifest.as_ref().map_or(0, Manifest::revision);
     if args.delete && args.revision.is_none() && revision < previous {
@@ -138,17 +142,28 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
     let saved = writer.manifest.as_ref().map_or(Ok(()), Manifest::save);
     exported.and(saved)?;
     make_durable(&args.directory)?;
-    let mut fields = vec![
-        ("files", summary.files.to_string()),
-        ("directories", summary.directories.to_string()),
-        ("bytes", human_bytes(summary.bytes)),
-        ("written", summary.written.to_string()),
-        ("unchanged", summary.unchanged.to_string()),
-    ];
-    fields.extend(summary.deleted.map(|deleted| ("deleted", deleted.to_string())));
-    fields.extend([("unmappable", summary.unmappable.to_string()), ("revision", revision.to_string())]);
-    connection.output().item(&summary, &fields)?;
+
+    connection.output().item(&summary, &summary.fields())?;
     if summary.unmappable > 0 { Err(Failure::Exit(ERROR)) } else { Ok(()) }
+}
+
+fn print_curl(connection: &Connection, args: &KvExportArgs) -> Result<(), Failure> {
+    if args.delete || args.min > 0 || args.access.is_given() {
+        return Err(Failure::Usage(
+            "--curl cannot be combined with --delete, --min, --mode or --owner".into(),
+        ));
+    }
+
+    report!("coracle: the printed command does not save content types");
+    let folder = std::path::absolute(&args.directory)?;
+    let revision = args.revision.map(|revision| revision.to_string()).unwrap_or_default();
+    let variables = [
+        ("folder", script::text(folder.as_os_str())?),
+        ("prefix", script::text(&args.prefix)?),
+        ("revision", revision.as_str()),
+        ("stale", if connection.stale { "&consistency=stale" } else { "" }),
+    ];
+    script::show(connection, script::EXPORT, &variables, &[])
 }
 
 /// Returns the keys to export and their revision. Fails if fewer than `--min` of them are files.
@@ -185,22 +200,7 @@ async fn export(
     }
 
     let files = writer.plan(keys, prefix.len(), &needed, summary)?;
-    let is_directory =
-        |key: &&Vec<u8>| matches!(writer.target(&key[prefix.len()..]), Ok(ExportTarget::Directory(_)));
-    for key in keys.iter().filter(is_directory) {
-        if !listed.read(kv, key).await?.bytes.is_empty() {
-            report!(
-                "coracle: the key becomes a directory, so its value is not exported key={}",
-                readable(key)
-            );
-        }
-    }
-
-    if keys.iter().any(|key| {
-        key[prefix.len()..].split(|byte| *byte == b'/').any(|part| part.len() > 2 && part.starts_with(b".."))
-    }) {
-        report!("coracle: some names begin with ..; `kv import` will skip them");
-    }
+    warn_of_lossy_keys(kv, listed, writer, prefix).await?;
 
     let mut types = ContentTypes::default();
     let mut progress = ItemProgress::new("exporting", files.len() as u64);
@@ -231,6 +231,33 @@ async fn export(
         && let Some(deleted) = &mut summary.deleted
     {
         *deleted += manifest.delete_stale(&needed, |_| true)?;
+    }
+    Ok(())
+}
+
+/// Reports the keys that `kv import` will not restore from the exported files.
+async fn warn_of_lossy_keys(
+    kv: &Kv,
+    listed: &ExportKeys,
+    writer: &TreeWriter<'_>,
+    prefix: &[u8],
+) -> Result<(), Failure> {
+    let keys = &listed.keys;
+    let is_directory =
+        |key: &&Vec<u8>| matches!(writer.target(&key[prefix.len()..]), Ok(ExportTarget::Directory(_)));
+    for key in keys.iter().filter(is_directory) {
+        if !listed.read(kv, key).await?.bytes.is_empty() {
+            report!(
+                "coracle: the key becomes a directory, so its value is not exported key={}",
+                readable(key)
+            );
+        }
+    }
+
+    if keys.iter().any(|key| {
+        key[prefix.len()..].split(|byte| *byte == b'/').any(|part| part.len() > 2 && part.starts_with(b".."))
+    }) {
+        report!("coracle: some names begin with ..; `kv import` will skip them");
     }
     Ok(())
 }

@@ -144,17 +144,23 @@ impl Manifest {
         needed: &NeededPaths,
         selects: impl Fn(&Path) -> bool,
     ) -> Result<u64, Failure> {
-        let stale = |names: &mut dyn Iterator<Item = &String>, needed: &BTreeSet<PathBuf>| -> Vec<_> {
-            let paths = names.filter_map(|name| Some((name.clone(), decode(name)?)));
-            paths.filter(|(_, path)| !needed.contains(path) && selects(path)).collect()
-        };
+        let deleted = self.delete_stale_files(needed, &selects)?;
+        self.delete_stale_directories(needed, &selects);
+        Ok(deleted)
+    }
 
+    fn delete_stale_files(
+        &mut self,
+        needed: &NeededPaths,
+        selects: impl Fn(&Path) -> bool,
+    ) -> Result<u64, Failure> {
         let mut deleted = 0;
         let mut types = ContentTypes::default();
         let inode = |path: &Path| unique_inode(&self.root.join(path));
         let needed_inodes: LazyCell<BTreeMap<_, _>, _> =
             LazyCell::new(|| needed.files.iter().filter_map(|path| Some((inode(path)?, path))).collect());
-        for (name, path) in stale(&mut self.own.files.keys(), &needed.files) {
+
+        for (name, path) in stale_paths(self.own.files.keys(), &needed.files, selects) {
             if needed.blocked.contains(&path) {
                 continue;
             }
@@ -180,23 +186,21 @@ impl Manifest {
             self.own.files.remove(&name);
         }
 
-        for (path, listed) in types.0 {
-            if !listed.is_empty() {
-                write_json(&path, &listed)?;
-            } else if path.is_file() {
-                fs::remove_file(&path).map_err(|error| path_error(&path, error))?;
-            }
-        }
+        save_content_types(types)?;
+        Ok(deleted)
+    }
 
+    fn delete_stale_directories(&mut self, needed: &NeededPaths, selects: impl Fn(&Path) -> bool) {
         // In reverse order, a directory comes after its contents.
-        for (name, path) in stale(&mut self.own.directories.iter(), &needed.directories).into_iter().rev() {
+        for (name, path) in
+            stale_paths(self.own.directories.iter(), &needed.directories, selects).into_iter().rev()
+        {
             let is_shared = self.others.values().any(|other| other.directories.contains(&name));
             // A directory that is not empty stays, and is tried again by the next export.
             if is_shared || !self.is_real_directory(&path) || fs::remove_dir(self.root.join(path)).is_ok() {
                 self.own.directories.remove(&name);
             }
         }
-        Ok(deleted)
     }
 
     /// Deletes a file if it is still as it was exported. Returns whether it did.
@@ -232,6 +236,28 @@ impl Manifest {
         let all: BTreeMap<_, _> = self.others.iter().chain([(&self.prefix, &self.own)]).collect();
         write_json(&self.root.join(FILE), &all)
     }
+}
+
+/// Returns the recorded names, with their paths, that are not needed and that `selects` accepts.
+fn stale_paths<'a>(
+    names: impl Iterator<Item = &'a String>,
+    needed: &BTreeSet<PathBuf>,
+    selects: impl Fn(&Path) -> bool,
+) -> Vec<(String, PathBuf)> {
+    let paths = names.filter_map(|name| Some((name.clone(), decode(name)?)));
+    paths.filter(|(_, path)| !needed.contains(path) && selects(path)).collect()
+}
+
+/// Writes the lists of content types, and deletes those that have become empty.
+fn save_content_types(types: ContentTypes) -> Result<(), Failure> {
+    for (path, listed) in types.0 {
+        if !listed.is_empty() {
+            write_json(&path, &listed)?;
+        } else if path.is_file() {
+            fs::remove_file(&path).map_err(|error| path_error(&path, error))?;
+        }
+    }
+    Ok(())
 }
 
 /// Identifies a file that has no other hard link. Two paths with the same result are spellings of one name.

@@ -13,7 +13,7 @@ use crate::commands::kv::content_types::ContentTypes;
 use crate::commands::kv::exclude::ImportFilter;
 use crate::commands::kv::file_tree::{DIRECTORY, ImportEntry, ScannedTree, walk};
 use crate::commands::kv::import_delete::stale_keys;
-use crate::commands::kv::import_write::{self, FileChange};
+use crate::commands::kv::import_write::{self, FileChange, KvImportTotals};
 use crate::support::bytes_arg::{bytes, readable};
 use crate::support::comment_arg::CommentArg;
 use crate::support::connection::Connection;
@@ -86,6 +86,34 @@ struct KvImportSummary {
     revision: u64,
 }
 
+impl KvImportSummary {
+    fn record_totals(&mut self, found: &[ImportEntry], written: &KvImportTotals) {
+        self.files = found.iter().filter(|file| file.size.is_some()).count() as u64;
+        self.empty_directories = found.len() as u64 - self.files;
+        self.bytes = found.iter().filter_map(|file| file.size).sum();
+        self.unchanged = found.len() as u64 - written.keys;
+        self.written = written.keys;
+        self.steps = written.steps;
+        self.revision = written.revision;
+    }
+
+    fn fields(&self) -> Vec<(&'static str, String)> {
+        let mut fields = vec![
+            ("files", self.files.to_string()),
+            ("empty directories", self.empty_directories.to_string()),
+            ("bytes", human_bytes(self.bytes)),
+            ("written", self.written.to_string()),
+            ("unchanged", self.unchanged.to_string()),
+            ("steps", self.steps.to_string()),
+            ("skipped", self.skipped.to_string()),
+            ("too large", self.too_large.to_string()),
+            ("revision", self.revision.to_string()),
+        ];
+        fields.extend(self.deleted.map(|deleted| ("deleted", deleted.to_string())));
+        fields
+    }
+}
+
 /// A write that `--dry-run` reports instead of performing.
 #[derive(Debug, Serialize)]
 struct PlannedWrite {
@@ -102,18 +130,12 @@ impl PlannedWrite {
 }
 
 pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Failure> {
-    if args.dry_run && connection.curl {
-        return Err(Failure::Usage(
-            "--dry-run cannot be combined with --curl, which writes nothing either".into(),
-        ));
-    }
-    if args.delete && connection.curl {
-        return Err(Failure::Usage("--delete cannot be combined with --curl, which reads no keys".into()));
-    }
+    check_curl_options(connection, &args)?;
     let client = connection.client()?;
     let kv = client.kv();
     let prefix = bytes(&args.prefix);
     let mut tree = scan(&args)?;
+
     let mut summary = KvImportSummary { skipped: tree.skipped.len() as u64, ..KvImportSummary::default() };
     let mut existing = HashSet::new();
     let mut stale = Vec::new();
@@ -125,15 +147,9 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
             summary.deleted = Some(stale.len() as u64);
         }
         existing.extend(stored.into_iter().map(|entry| entry.key.into_bytes().to_vec()));
-        summary.too_large = tree.entries.extract_if(.., |file| exceeds_limits(file, &limits)).count() as u64;
-        if summary.too_large > 0 && !args.skip_too_large {
-            report!(
-                "coracle: nothing was imported; use --skip-too-large to skip the {} file(s) over the limits",
-                summary.too_large
-            );
-            return Err(Failure::Exit(ERROR));
-        }
+        summary.too_large = remove_oversized(&mut tree, &limits, &args)?;
     }
+
     let found = tree.entries;
     let mut types = ContentTypes::default();
     let noted = found.iter().map(|file| types.lookup(&file.path)).collect::<Result<Vec<_>, _>>()?;
@@ -146,18 +162,13 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
         })
         .buffered(args.parallel.into())
         .try_filter_map(futures::future::ok);
+
     if args.dry_run {
-        let mut planned = changes.map_ok(|change| PlannedWrite::of(&change)).try_collect::<Vec<_>>().await?;
+        let planned = changes.map_ok(|change| PlannedWrite::of(&change)).try_collect::<Vec<_>>().await?;
         progress.finish();
-        report!(
-            "coracle: dry run, nothing was written would_write={} unchanged={}",
-            planned.len(),
-            found.len() - planned.len()
-        );
-        planned.extend(stale.iter().map(|key| PlannedWrite { key: readable(key), bytes: 0, delete: true }));
-        let size = |it: &PlannedWrite| if it.delete { "(delete)".to_owned() } else { it.bytes.to_string() };
-        return connection.output().list(&planned, &["KEY", "BYTES"], |it| vec![it.key.clone(), size(it)]);
+        return print_dry_run(connection, planned, found.len(), &stale);
     }
+
     let written =
         import_write::write(connection, &client, changes, &stale, args.parallel.into(), args.comment.text())
             .await?;
@@ -165,26 +176,56 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
         return Ok(());
     }
     progress.finish();
-    summary.files = found.iter().filter(|file| file.size.is_some()).count() as u64;
-    summary.empty_directories = found.len() as u64 - summary.files;
-    summary.bytes = found.iter().filter_map(|file| file.size).sum();
-    summary.unchanged = found.len() as u64 - written.keys;
-    summary.written = written.keys;
-    summary.steps = written.steps;
-    summary.revision = written.revision;
-    let mut fields = vec![
-        ("files", summary.files.to_string()),
-        ("empty directories", summary.empty_directories.to_string()),
-        ("bytes", human_bytes(summary.bytes)),
-        ("written", summary.written.to_string()),
-        ("unchanged", summary.unchanged.to_string()),
-        ("steps", summary.steps.to_string()),
-        ("skipped", summary.skipped.to_string()),
-        ("too large", summary.too_large.to_string()),
-        ("revision", summary.revision.to_string()),
-    ];
-    fields.extend(summary.deleted.map(|deleted| ("deleted", deleted.to_string())));
-    connection.output().item(&summary, &fields)
+
+    summary.record_totals(&found, &written);
+    connection.output().item(&summary, &summary.fields())
+}
+
+fn check_curl_options(connection: &Connection, args: &KvImportArgs) -> Result<(), Failure> {
+    if args.dry_run && connection.curl {
+        return Err(Failure::Usage(
+            "--dry-run cannot be combined with --curl, which writes nothing either".into(),
+        ));
+    }
+    if args.delete && connection.curl {
+        return Err(Failure::Usage("--delete cannot be combined with --curl, which reads no keys".into()));
+    }
+    Ok(())
+}
+
+/// Removes the files that exceed the server's limits from `tree`, and returns their number. Fails if there are any,
+/// unless they may be skipped.
+fn remove_oversized(
+    tree: &mut ScannedTree,
+    limits: &ServerLimits,
+    args: &KvImportArgs,
+) -> Result<u64, Failure> {
+    let too_large = tree.entries.extract_if(.., |file| exceeds_limits(file, limits)).count() as u64;
+    if too_large > 0 && !args.skip_too_large {
+        report!(
+            "coracle: nothing was imported; use --skip-too-large to skip the {too_large} file(s) over the limits"
+        );
+        return Err(Failure::Exit(ERROR));
+    }
+    Ok(too_large)
+}
+
+/// Prints the writes and deletions that an import of `entries` files and directories would make.
+fn print_dry_run(
+    connection: &Connection,
+    mut planned: Vec<PlannedWrite>,
+    entries: usize,
+    stale: &[Vec<u8>],
+) -> Result<(), Failure> {
+    report!(
+        "coracle: dry run, nothing was written would_write={} unchanged={}",
+        planned.len(),
+        entries - planned.len()
+    );
+
+    planned.extend(stale.iter().map(|key| PlannedWrite { key: readable(key), bytes: 0, delete: true }));
+    let size = |it: &PlannedWrite| if it.delete { "(delete)".to_owned() } else { it.bytes.to_string() };
+    connection.output().list(&planned, &["KEY", "BYTES"], |it| vec![it.key.clone(), size(it)])
 }
 
 /// Scans the directory, and reports what is skipped or looks like a mistake.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use coracle_client::api::{Barrier as BarrierInfo, BarrierConfig, BarrierKind, ErrorCode, Span};
+use coracle_client::{Barrier, Coracle};
 
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
@@ -133,68 +134,16 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
                 .wait_or_longest(wait)
                 .show(connection)
         }
-        BarrierCommand::Create(BarrierCreateArgs {
-            name,
-            kind,
-            parties,
-            members,
-            at_least,
-            breaks_after: timeout,
-            ttl,
-        }) => {
-            let kind = match kind {
-                BarrierKindArg::Gate => BarrierKind::Gate,
-                BarrierKindArg::Cyclic => BarrierKind::Cyclic,
-                BarrierKindArg::Double => BarrierKind::Double,
-            };
-            let exact = at_least.then_some(false);
-            let config = BarrierConfig { kind, parties, exact, timeout, members };
-
-            let barrier = client.barrier(name);
-            let barrier = if let Some(ttl) = ttl { barrier.ttl(ttl.into()) } else { barrier };
-            print_barrier(connection, &barrier.create(&config).await?)
-        }
+        BarrierCommand::Create(args) => create(connection, &client, args).await,
         BarrierCommand::Enter(args) => enter::run(connection, args).await,
         BarrierCommand::Leave { name, id, wait, strict, .. } => {
-            let wait = wait.map_or(Duration::MAX, Duration::from);
-            let barrier = client.barrier(name);
-            let leaving =
-                if strict { barrier.leave_strict(&id, wait).await } else { barrier.leave(&id, wait).await }?;
-            connection.output().item(&leaving, &[("inside", leaving.inside.to_string())])?;
-            if leaving.inside > 0 { Err(Failure::Exit(WAIT_TIMED_OUT)) } else { Ok(()) }
+            leave(connection, &client.barrier(name), &id, wait, strict).await
         }
-        BarrierCommand::Ls(args) => {
-            let query = client.barriers().query();
-            let header = ["BARRIER", "KIND", "OPEN", "PARTIES", "WAITING", "INSIDE"];
-            args.print(connection, query, &header, |barrier| {
-                vec![
-                    readable(barrier.name.as_bytes()),
-                    format!("{:?}", barrier.kind).to_lowercase(),
-                    barrier.open.map(|open| open.to_string()).unwrap_or_default(),
-                    barrier.parties.map(|parties| parties.to_string()).unwrap_or_default(),
-                    barrier.waiting.to_string(),
-                    barrier.inside.to_string(),
-                ]
-            })
-            .await
-        }
+        BarrierCommand::Ls(args) => list(connection, &client, &args).await,
         BarrierCommand::Show { name } => print_barrier(connection, &client.barrier(name).show().await?),
         BarrierCommand::Open { name } => print_gate(connection, client.barrier(name).open().await?.open),
         BarrierCommand::Close { name } => print_gate(connection, client.barrier(name).close().await?.open),
-        BarrierCommand::Await { name, wait } => {
-            let wait = wait.map_or(Duration::MAX, Duration::from);
-            match client.barrier(name).wait_open(wait).await {
-                Ok(now) => print_gate(connection, now.open),
-                Err(error)
-                    if error.error_code() == Some(ErrorCode::BarrierWaiting)
-                        || (error.error_code() == Some(ErrorCode::BarrierNotFound) && !wait.is_zero()) =>
-                {
-                    report!("coracle: {error}");
-                    Err(Failure::Exit(if wait.is_zero() { CONDITION_FAILED } else { WAIT_TIMED_OUT }))
-                }
-                Err(error) => Err(error.into()),
-            }
-        }
+        BarrierCommand::Await { name, wait } => wait_open(connection, &client.barrier(name), wait).await,
         BarrierCommand::Delete(NameOrPrefixArg { name, prefix }) => {
             let deleted = match name {
                 Some(name) => client.barrier(name).delete().await?,
@@ -202,6 +151,67 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
             };
             connection.output().item(&deleted, &[("deleted", deleted.deleted.to_string())])
         }
+    }
+}
+
+async fn create(connection: &Connection, client: &Coracle, args: BarrierCreateArgs) -> Result<(), Failure> {
+    let BarrierCreateArgs { name, kind, parties, members, at_least, breaks_after: timeout, ttl } = args;
+    let kind = match kind {
+        BarrierKindArg::Gate => BarrierKind::Gate,
+        BarrierKindArg::Cyclic => BarrierKind::Cyclic,
+        BarrierKindArg::Double => BarrierKind::Double,
+    };
+    let exact = at_least.then_some(false);
+    let config = BarrierConfig { kind, parties, exact, timeout, members };
+
+    let barrier = client.barrier(name);
+    let barrier = if let Some(ttl) = ttl { barrier.ttl(ttl.into()) } else { barrier };
+    print_barrier(connection, &barrier.create(&config).await?)
+}
+
+async fn leave(
+    connection: &Connection,
+    barrier: &Barrier,
+    id: &str,
+    wait: Option<Span>,
+    is_strict: bool,
+) -> Result<(), Failure> {
+    let wait = wait.map_or(Duration::MAX, Duration::from);
+    let leaving =
+        if is_strict { barrier.leave_strict(id, wait).await } else { barrier.leave(id, wait).await }?;
+
+    connection.output().item(&leaving, &[("inside", leaving.inside.to_string())])?;
+    if leaving.inside > 0 { Err(Failure::Exit(WAIT_TIMED_OUT)) } else { Ok(()) }
+}
+
+async fn list(connection: &Connection, client: &Coracle, args: &ListArgs) -> Result<(), Failure> {
+    let query = client.barriers().query();
+    let header = ["BARRIER", "KIND", "OPEN", "PARTIES", "WAITING", "INSIDE"];
+    args.print(connection, query, &header, |barrier| {
+        vec![
+            readable(barrier.name.as_bytes()),
+            format!("{:?}", barrier.kind).to_lowercase(),
+            barrier.open.map(|open| open.to_string()).unwrap_or_default(),
+            barrier.parties.map(|parties| parties.to_string()).unwrap_or_default(),
+            barrier.waiting.to_string(),
+            barrier.inside.to_string(),
+        ]
+    })
+    .await
+}
+
+async fn wait_open(connection: &Connection, barrier: &Barrier, wait: Option<Span>) -> Result<(), Failure> {
+    let wait = wait.map_or(Duration::MAX, Duration::from);
+    match barrier.wait_open(wait).await {
+        Ok(now) => print_gate(connection, now.open),
+        Err(error)
+            if error.error_code() == Some(ErrorCode::BarrierWaiting)
+                || (error.error_code() == Some(ErrorCode::BarrierNotFound) && !wait.is_zero()) =>
+        {
+            report!("coracle: {error}");
+            Err(Failure::Exit(if wait.is_zero() { CONDITION_FAILED } else { WAIT_TIMED_OUT }))
+        }
+        Err(error) => Err(error.into()),
     }
 }
 

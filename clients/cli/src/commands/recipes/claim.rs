@@ -134,15 +134,8 @@ async fn hold_once(
     };
 
     if end.as_ref().is_ok_and(|end| end.is_lost) {
-        if end.is_ok_and(|end| end.code() == 128 + Signal::SIGKILL as u8) {
-            report!("coracle: claim lost, killing the command");
-        } else {
-            report!("coracle: claim lost");
-        }
-        if let Err(Error::ClaimLost { reason, .. }) = guard.check() {
-            report!("coracle: reason: {reason}");
-            grant.report_break(connection, reason).await;
-        }
+        let was_killed = end.is_ok_and(|end| end.code() == 128 + Signal::SIGKILL as u8);
+        report_loss(connection, &guard, &grant, was_killed).await;
         let _ = tokio::time::timeout(RELEASE_LOST_TIMEOUT, guard.release()).await;
         return Ok(HoldEnd::Lost);
     }
@@ -165,6 +158,19 @@ async fn hold_once(
     match end.code() {
         0 => Ok(HoldEnd::Released),
         code => Err(Failure::Exit(code)),
+    }
+}
+
+/// Reports that the claim was lost while its command ran, and why.
+async fn report_loss(connection: &Connection, guard: &ClaimGuard, grant: &Grant, was_killed: bool) {
+    if was_killed {
+        report!("coracle: claim lost, killing the command");
+    } else {
+        report!("coracle: claim lost");
+    }
+    if let Err(Error::ClaimLost { reason, .. }) = guard.check() {
+        report!("coracle: reason: {reason}");
+        grant.report_break(connection, reason).await;
     }
 }
 

@@ -4,6 +4,7 @@
 use std::io::IsTerminal;
 
 use clap::Subcommand;
+use coracle_client::Coracle;
 use coracle_client::api::{Election as ElectionInfo, SessionId};
 use futures::StreamExt;
 
@@ -118,25 +119,7 @@ pub async fn run(connection: &Connection, election: ElectionCommand) -> Result<(
     let output = connection.output();
 
     match election {
-        ElectionCommand::Ls(args) => {
-            let query = client.elections().query();
-            args.print(
-                connection,
-                query,
-                &["ELECTION", "LEADER", "TOKEN", "SAYS", "CANDIDATES"],
-                |election| {
-                    let leader = election.leader.as_ref();
-                    vec![
-                        readable(election.name.as_bytes()),
-                        leader.map(|leader| leader.session.to_string()).unwrap_or_default(),
-                        leader.map(|leader| leader.token.to_string()).unwrap_or_default(),
-                        leader.map(|leader| readable(&leader.value.bytes)).unwrap_or_default(),
-                        election.waiting.unwrap_or(election.candidates.len() as u64).to_string(),
-                    ]
-                },
-            )
-            .await
-        }
+        ElectionCommand::Ls(args) => list(connection, &client, &args).await,
         ElectionCommand::Show { name } => {
             let seen = client.election(name).show().await?;
             let is_raw = output.format() == OutputFormat::Raw && !std::io::stdout().is_terminal();
@@ -167,6 +150,22 @@ pub async fn run(connection: &Connection, election: ElectionCommand) -> Result<(
             output.item(&done, &[("token", done.token.to_string())])
         }
     }
+}
+
+async fn list(connection: &Connection, client: &Coracle, args: &AttentionListArgs) -> Result<(), Failure> {
+    let query = client.elections().query();
+    let header = ["ELECTION", "LEADER", "TOKEN", "SAYS", "CANDIDATES"];
+    args.print(connection, query, &header, |election| {
+        let leader = election.leader.as_ref();
+        vec![
+            readable(election.name.as_bytes()),
+            leader.map(|leader| leader.session.to_string()).unwrap_or_default(),
+            leader.map(|leader| leader.token.to_string()).unwrap_or_default(),
+            leader.map(|leader| readable(&leader.value.bytes)).unwrap_or_default(),
+            election.waiting.unwrap_or(election.candidates.len() as u64).to_string(),
+        ]
+    })
+    .await
 }
 
 fn fields(election: &ElectionInfo) -> Vec<(&'static str, String)> {

@@ -67,44 +67,7 @@ pub async fn run(connection: &Connection, group: GroupCommand) -> Result<(), Fai
         GroupCommand::Show { group, min: min @ Some(_), wait, .. } if connection.curl => {
             CurlRequest::new("GET", &["groups", &group]).with("min", min).wait(wait).show(connection)
         }
-        GroupCommand::Join { group, id, payload, ttl } => {
-            let payload = input::value(&payload)?;
-            let client = connection.client()?;
-            let signals = Signals::listen();
-            let join = client.group(&group).join(id.as_str()).payload(payload).ttl(ttl.into());
-            let join = join.give_up_after(connection.rotation_grace());
-            let membership = signals.unless_stopped(join.start()).await?;
-
-            if let Some(joined) = membership.joined() {
-                let fields = [("view", joined.view.to_string()), ("size", joined.size.to_string())];
-                connection.output().item(&joined, &fields)?;
-            }
-            let group = readable(group.as_bytes());
-            let id = readable(id.as_bytes());
-            report!("coracle: joined the group until interrupted group={group} id={id}");
-
-            let mut membership_changes = membership.changes();
-            loop {
-                tokio::select! {
-                    () = signals.stop() => break,
-                    () = membership.removed() => {
-                        let why = membership.refusal().map(|why| format!(": {why}")).unwrap_or_default();
-                        report!("coracle: removed from the group{why} group={group} id={id}");
-                        return Err(Failure::Exit(CLAIM_LOST));
-                    }
-                    changed = membership_changes.changed() => {
-                        let now = membership_changes.borrow_and_update().is_some();
-                        match changed {
-                            Ok(()) if now => report!("coracle: rejoined the group group={group} id={id}"),
-                            Ok(()) => report!("coracle: membership lost; rejoining group={group} id={id}"),
-                            Err(_) => break,
-                        }
-                    }
-                }
-            }
-
-            signals.unless_stopped(membership.leave()).await
-        }
+        GroupCommand::Join { group, id, payload, ttl } => join(connection, &group, &id, &payload, ttl).await,
         GroupCommand::Ls(args) => {
             let query = connection.client()?.groups().query();
             args.print(connection, query, &["GROUP", "SIZE", "VIEW"], |group| {
@@ -132,6 +95,52 @@ pub async fn run(connection: &Connection, group: GroupCommand) -> Result<(), Fai
             connection.output().item(&left, &[("deleted", left.deleted.to_string())])
         }
     }
+}
+
+/// Joins the group, and stays a member until interrupted or removed.
+async fn join(
+    connection: &Connection,
+    group: &str,
+    id: &str,
+    payload: &str,
+    ttl: Span,
+) -> Result<(), Failure> {
+    let payload = input::value(payload)?;
+    let client = connection.client()?;
+    let signals = Signals::listen();
+    let join = client.group(group).join(id).payload(payload).ttl(ttl.into());
+    let join = join.give_up_after(connection.rotation_grace());
+    let membership = signals.unless_stopped(join.start()).await?;
+
+    if let Some(joined) = membership.joined() {
+        let fields = [("view", joined.view.to_string()), ("size", joined.size.to_string())];
+        connection.output().item(&joined, &fields)?;
+    }
+    let group = readable(group.as_bytes());
+    let id = readable(id.as_bytes());
+    report!("coracle: joined the group until interrupted group={group} id={id}");
+
+    let mut membership_changes = membership.changes();
+    loop {
+        tokio::select! {
+            () = signals.stop() => break,
+            () = membership.removed() => {
+                let why = membership.refusal().map(|why| format!(": {why}")).unwrap_or_default();
+                report!("coracle: removed from the group{why} group={group} id={id}");
+                return Err(Failure::Exit(CLAIM_LOST));
+            }
+            changed = membership_changes.changed() => {
+                let now = membership_changes.borrow_and_update().is_some();
+                match changed {
+                    Ok(()) if now => report!("coracle: rejoined the group group={group} id={id}"),
+                    Ok(()) => report!("coracle: membership lost; rejoining group={group} id={id}"),
+                    Err(_) => break,
+                }
+            }
+        }
+    }
+
+    signals.unless_stopped(membership.leave()).await
 }
 
 fn print_group(connection: &Connection, group: &GroupInfo) -> Result<(), Failure> {

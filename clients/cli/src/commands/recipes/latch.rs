@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use coracle_client::Latch;
 use coracle_client::api::{ErrorCode, Latch as LatchInfo, Span};
 
 use crate::support::bytes_arg::readable;
@@ -89,21 +90,7 @@ pub async fn run(connection: &Connection, latch: LatchCommand) -> Result<(), Fai
             let fields = [("left", done.left.to_string()), ("counted", done.counted.to_string())];
             connection.output().item(&done, &fields)
         }
-        LatchCommand::Await { name, wait } => {
-            let wait = wait.map_or(Duration::MAX, Duration::from);
-            match client.latch(name).wait(wait).await {
-                Ok(latch) => print_latch(connection, &latch),
-                Err(error) if error.error_code() == Some(ErrorCode::LatchClosed) => {
-                    report!("coracle: {error}");
-                    Err(Failure::Exit(if wait.is_zero() { CONDITION_FAILED } else { WAIT_TIMED_OUT }))
-                }
-                Err(error) if error.error_code() == Some(ErrorCode::LatchNotFound) && !wait.is_zero() => {
-                    report!("coracle: {error}");
-                    Err(Failure::Exit(WAIT_TIMED_OUT))
-                }
-                Err(error) => Err(error.into()),
-            }
-        }
+        LatchCommand::Await { name, wait } => wait_open(connection, &client.latch(name), wait).await,
         LatchCommand::Ls(args) => {
             let query = client.latches().query();
             args.print(connection, query, &["LATCH", "LEFT", "OF", "OPEN"], |latch| {
@@ -120,6 +107,22 @@ pub async fn run(connection: &Connection, latch: LatchCommand) -> Result<(), Fai
             };
             connection.output().item(&deleted, &[("deleted", deleted.deleted.to_string())])
         }
+    }
+}
+
+async fn wait_open(connection: &Connection, latch: &Latch, wait: Option<Span>) -> Result<(), Failure> {
+    let wait = wait.map_or(Duration::MAX, Duration::from);
+    match latch.wait(wait).await {
+        Ok(latch) => print_latch(connection, &latch),
+        Err(error) if error.error_code() == Some(ErrorCode::LatchClosed) => {
+            report!("coracle: {error}");
+            Err(Failure::Exit(if wait.is_zero() { CONDITION_FAILED } else { WAIT_TIMED_OUT }))
+        }
+        Err(error) if error.error_code() == Some(ErrorCode::LatchNotFound) && !wait.is_zero() => {
+            report!("coracle: {error}");
+            Err(Failure::Exit(WAIT_TIMED_OUT))
+        }
+        Err(error) => Err(error.into()),
     }
 }
 

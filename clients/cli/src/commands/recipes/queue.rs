@@ -184,6 +184,16 @@ pub enum OnBreakArg {
     Drop,
 }
 
+impl From<OnBreakArg> for OnBreak {
+    fn from(items: OnBreakArg) -> Self {
+        match items {
+            OnBreakArg::CarryOver => Self::CarryOver,
+            OnBreakArg::DeadLetter => Self::DeadLetter,
+            OnBreakArg::Drop => Self::Drop,
+        }
+    }
+}
+
 #[derive(Debug, clap::Args)]
 pub struct QueueSendArgs {
     /// Name of the queue
@@ -329,11 +339,7 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
             print_control_result(connection, done)
         }
         QueueCommand::Break { queue, reason, items, guard } => {
-            let items = items.map(|items| match items {
-                OnBreakArg::CarryOver => OnBreak::CarryOver,
-                OnBreakArg::DeadLetter => OnBreak::DeadLetter,
-                OnBreakArg::Drop => OnBreak::Drop,
-            });
+            let items = items.map(OnBreak::from);
             let queue = named(&queue)?;
             let fence = guard.into_fence();
             print_control_result(

@@ -140,11 +140,8 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
         ("initial_cluster", initial_cluster),
         ("cluster_token", cluster_token),
     ];
-    let flags = flags.into_iter().filter_map(|(setting, value)| Some((setting.to_owned(), value?)));
     let config_file = config;
-    let config = Config::load(flags, std::env::vars_os(), config_file.as_deref());
-    let mut config = config.map_err(|error| Failure::Usage(error.to_string()))?;
-
+    let mut config = load_config(flags, config_file.as_deref())?;
     if alone && config.joins() {
         config.initial_cluster.0.clear();
     } else if config.joins() && (config.initial_cluster.0.len() < 2 || begin.epoch.is_none()) {
@@ -176,7 +173,22 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
         start.0 += " (add its address flags)";
     }
     print_summary(connection, &restored, &config.data, others.len() + 1, start)?;
+    print_restore_notes(&restored, &others, replacement);
+    print_warnings(&restored);
+    Ok(())
+}
 
+/// Loads the node's settings from the flags that are set, the environment and `file`.
+fn load_config<'a>(
+    flags: impl IntoIterator<Item = (&'a str, Option<String>)>,
+    file: Option<&Path>,
+) -> Result<Config, Failure> {
+    let flags = flags.into_iter().filter_map(|(setting, value)| Some((setting.to_owned(), value?)));
+    Config::load(flags, std::env::vars_os(), file).map_err(|error| Failure::Usage(error.to_string()))
+}
+
+/// Reports what the backup lacks, and what to do about the other members of the new and the old cluster.
+fn print_restore_notes(restored: &RestoreSummary, others: &[&str], replacement: Replacement) {
     report!(
         "coracle: the restored data does not include writes after {}",
         last_write_time(&restored.cluster)
@@ -190,8 +202,6 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     if restored.cluster.old_members.len() > 1 {
         warn_of_old_members("the old members", replacement);
     }
-    print_warnings(&restored);
-    Ok(())
 }
 
 /// Copies `file` if it is a pipe, because a backup is read twice. The copy is beside `data` if possible, because a

@@ -74,14 +74,29 @@ pub async fn register(
     drop(states);
 
     if is_registered {
-        match tokio::time::timeout(DEREGISTER_TIMEOUT, registration.deregister()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => report!("coracle: {error}"),
-            Err(_) => report!("coracle: timed out deregistering the instance; it will expire with its TTL"),
-        }
+        deregister(registration).await;
     }
 
-    let code = match (stop, running) {
+    let code = end_command(stop, running, linger, &signals).await;
+    if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
+}
+
+async fn deregister(registration: Registration) {
+    match tokio::time::timeout(DEREGISTER_TIMEOUT, registration.deregister()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => report!("coracle: {error}"),
+        Err(_) => report!("coracle: timed out deregistering the instance; it will expire with its TTL"),
+    }
+}
+
+/// Ends the command, if it is still running, and returns the exit code.
+async fn end_command(
+    stop: RegisterStopReason,
+    running: Option<RunningCommand<'_>>,
+    linger: Duration,
+    signals: &Signals,
+) -> u8 {
+    match (stop, running) {
         (RegisterStopReason::Exit(code), _) => code,
         (RegisterStopReason::Rejected, running) => {
             if let Some(mut running) = running {
@@ -89,7 +104,7 @@ pub async fn register(
                 report!(
                     "coracle: stopping the command, because these credentials cannot be reloaded. With --token-file or --password-file it would keep running"
                 );
-                running.wait_forwarding(&signals).await;
+                running.wait_forwarding(signals).await;
             }
             NOT_ALLOWED
         }
@@ -101,10 +116,9 @@ pub async fn register(
                 () = tokio::time::sleep(linger) => {}
             }
             running.forward_received_at(received, signal);
-            running.wait_forwarding(&signals).await.code()
+            running.wait_forwarding(signals).await.code()
         }
-    };
-    if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
+    }
 }
 
 /// Registers the instance and starts the command. The command starts after [`REGISTRATION_WAIT`] even if the cluster

@@ -150,24 +150,7 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
         |topic: &str, name: &str| connection.client().map(|client| client.topic(topic).subscription(name));
 
     match subscription {
-        SubscriptionCommand::Set(args) => {
-            let config = SubscriptionConfig {
-                from: args.from,
-                mode: args
-                    .exclusive
-                    .then_some(SubscriptionMode::Exclusive)
-                    .or(args.shared.then_some(SubscriptionMode::Shared)),
-                filter: args.filter,
-                visibility: args.visibility,
-                max_deliveries: args.max_deliveries,
-                dead_letter: args.dead_letter,
-            };
-
-            let it = named(&args.topic, &args.name)?;
-            let subscription_info =
-                if args.reset { it.configure(&config).await? } else { it.amend(&config).await? };
-            print_subscription(connection, &subscription_info)
-        }
+        SubscriptionCommand::Set(args) => set(connection, args).await,
         SubscriptionCommand::Ls { topic } => {
             let subscriptions = connection.client()?.topic(topic).subscriptions().await?;
             let header = ["NAME", "MODE", "LAG", "IN FLIGHT", "RETURNED", "DEAD"];
@@ -201,6 +184,24 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
             print_subscription(connection, &named(&topic, &name)?.seek(to).await?)
         }
     }
+}
+
+async fn set(connection: &Connection, args: SubscriptionSetArgs) -> Result<(), Failure> {
+    let config = SubscriptionConfig {
+        from: args.from,
+        mode: args
+            .exclusive
+            .then_some(SubscriptionMode::Exclusive)
+            .or(args.shared.then_some(SubscriptionMode::Shared)),
+        filter: args.filter,
+        visibility: args.visibility,
+        max_deliveries: args.max_deliveries,
+        dead_letter: args.dead_letter,
+    };
+
+    let it = connection.client()?.topic(&args.topic).subscription(&args.name);
+    let subscription_info = if args.reset { it.configure(&config).await? } else { it.amend(&config).await? };
+    print_subscription(connection, &subscription_info)
 }
 
 async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Result<(), Failure> {

@@ -73,15 +73,7 @@ pub async fn process(
 
     let nack = match end.code() {
         0 if !is_over_time => None,
-        _ if end.is_lost => {
-            let reason = tokio::time::timeout(STOP_SIGNAL_WAIT, job.lost()).await;
-            return match reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime) {
-                LossReason::Expired => {
-                    report_lost(job, work, "the message was deleted, acknowledged or requeued")
-                }
-                reason => report_lost(job, work, &reason.to_string()),
-            };
-        }
+        _ if end.is_lost => return report_lost(job, work, &loss_reason(job).await),
         // A command that handles SIGTERM may exit with 0 although its work is incomplete.
         _ if is_over_time => Some(Nack {
             delay: backoff(queue, job.message().deliveries).await,
@@ -108,6 +100,15 @@ pub async fn process(
     if work.options.once && nack.is_some() { Err(Failure::Exit(end.code().max(1))) } else { Ok(()) }
 }
 
+/// Describes why the delivery was lost while its command ran.
+async fn loss_reason(job: &Job) -> String {
+    let reason = tokio::time::timeout(STOP_SIGNAL_WAIT, job.lost()).await;
+    match reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime) {
+        LossReason::Expired => "the message was deleted, acknowledged or requeued".to_owned(),
+        reason => reason.to_string(),
+    }
+}
+
 fn report_lost(job: &Job, work: &Work, reason: &str) -> Result<(), Failure> {
     report!("coracle: delivery lost, killing the command: {reason} message={}", job.message().id);
     if work.options.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) }
@@ -123,18 +124,7 @@ async fn run(
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Result<Option<(CommandExit, bool)>, Failure> {
     let valid_for = || job.valid_for().min(session.map_or(Duration::MAX, Session::valid_for));
-    let mut command = environment::describe(SupervisedCommand::new(&work.options.command), job.message());
-    if work.schedule.is_some() {
-        for (name, value) in scheduled::variables(job.message()) {
-            command = command.env(name, value);
-        }
-    }
-
-    let mut running = command
-        .env("CORACLE_QUEUE", queue.name())
-        .env("CORACLE_MESSAGE_ID", &job.message().id)
-        .env("CORACLE_DELIVERIES", job.message().deliveries.to_string())
-        .env("CORACLE_RECEIPT", job.receipt())
+    let mut running = command_for(queue, job, work)
         .input(job.bytes().to_vec())
         .lease(RunLease { valid_for: &valid_for, ttl: valid_for(), warning: Duration::ZERO })
         .grace(work.options.grace.into())
@@ -169,6 +159,22 @@ async fn run(
             },
         }
     }
+}
+
+/// Returns the worker's command, with the environment variables that describe `job`.
+fn command_for<'a>(queue: &Queue, job: &Job, work: &Work) -> SupervisedCommand<'a> {
+    let mut command = environment::describe(SupervisedCommand::new(&work.options.command), job.message());
+    if work.schedule.is_some() {
+        for (name, value) in scheduled::variables(job.message()) {
+            command = command.env(name, value);
+        }
+    }
+
+    command
+        .env("CORACLE_QUEUE", queue.name())
+        .env("CORACLE_MESSAGE_ID", &job.message().id)
+        .env("CORACLE_DELIVERIES", job.message().deliveries.to_string())
+        .env("CORACLE_RECEIPT", job.receipt())
 }
 
 /// Decides how to requeue a message whose command exited with a nonzero code.
