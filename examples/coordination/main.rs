@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use coracle_client::Coracle;
 use coracle_client::api::{SubscriptionConfig, TopicConfig};
 use coracle_examples::{Cluster, check_arguments, flag};
 
@@ -63,17 +64,7 @@ async fn play(folder: &Path, orders: usize) -> Result<()> {
     let mut cluster = Cluster::start(folder, &[]).await?;
     println!("cluster   {}", cluster.urls());
     let client = cluster.client().await?;
-    for (topic, name) in [(ORDERS, "fetch"), (PARTS, "press")] {
-        let config = SubscriptionConfig { from: Some("first".to_owned()), ..SubscriptionConfig::default() };
-        client.topic(topic).subscription(name).configure(&config).await?;
-    }
-    for table in [GOODS, SETTINGS, NOTES] {
-        client
-            .topic(table)
-            .configure(&TopicConfig { max_per_key: Some(1), ..TopicConfig::default() })
-            .await?;
-    }
-    client.topic(SETTINGS).publish("200ms").key("pace").await?;
+    set_up_topics(&client).await?;
     let mut console = Console::open(&client);
     console.synced().await?;
 
@@ -85,21 +76,7 @@ async fn play(folder: &Path, orders: usize) -> Result<()> {
     println!("plant     {}", console.seen.present.iter().cloned().collect::<Vec<_>>().join(", "));
     console.order(orders / 2).await?;
 
-    console
-        .until("fetch-1 is in the middle of an order", |seen| {
-            seen.percent("fetch-1").is_some_and(|p| p <= 40)
-        })
-        .await?;
-    let in_hand = console.seen.note("fetch-1").context("the worker reported no order")?;
-    crew.kill("fetch-1")?;
-    let killed = Instant::now();
-    println!("killed    fetch-1, while it processed {in_hand}");
-    console.until("its end is told", |seen| seen.gone.contains("fetch-1")).await?;
-    println!(
-        "gone      fetch-1, as the console hears {:.1?} later; its order went back: {}",
-        killed.elapsed(),
-        console.seen.returned
-    );
+    let in_hand = kill_a_busy_worker(&mut console, &mut crew).await?;
     crew.start("fetch-3")?;
 
     client.topic(SETTINGS).publish("5ms").key("pace").await?;
@@ -121,4 +98,41 @@ async fn play(folder: &Path, orders: usize) -> Result<()> {
     crew.stop();
     println!("PASS      {:.1?}", started.elapsed());
     Ok(())
+}
+
+async fn set_up_topics(client: &Coracle) -> Result<()> {
+    for (topic, name) in [(ORDERS, "fetch"), (PARTS, "press")] {
+        let config = SubscriptionConfig { from: Some("first".to_owned()), ..SubscriptionConfig::default() };
+        client.topic(topic).subscription(name).configure(&config).await?;
+    }
+    for table in [GOODS, SETTINGS, NOTES] {
+        client
+            .topic(table)
+            .configure(&TopicConfig { max_per_key: Some(1), ..TopicConfig::default() })
+            .await?;
+    }
+    client.topic(SETTINGS).publish("200ms").key("pace").await?;
+    Ok(())
+}
+
+/// Kills `fetch-1` in the middle of an order, and returns that order.
+async fn kill_a_busy_worker(console: &mut Console, crew: &mut LockWorkers) -> Result<String> {
+    console
+        .until("fetch-1 is in the middle of an order", |seen| {
+            seen.percent("fetch-1").is_some_and(|p| p <= 40)
+        })
+        .await?;
+    let in_hand = console.seen.note("fetch-1").context("the worker reported no order")?;
+
+    crew.kill("fetch-1")?;
+    let killed = Instant::now();
+    println!("killed    fetch-1, while it processed {in_hand}");
+
+    console.until("its end is told", |seen| seen.gone.contains("fetch-1")).await?;
+    println!(
+        "gone      fetch-1, as the console hears {:.1?} later; its order went back: {}",
+        killed.elapsed(),
+        console.seen.returned
+    );
+    Ok(in_hand)
 }

@@ -43,21 +43,15 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
         let id = format!("b{n}");
         backends.insert(id.clone(), stage.backend(&id, port)?);
     }
+
     let haproxy = stage.haproxy(folder)?;
     // A signal to reload would be its end before it is ready for one.
-    let end = Instant::now() + Duration::from_secs(20);
-    while get(stage.port, "/").await.is_err() {
-        ensure!(Instant::now() < end, "HAProxy did not respond");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    stage.until_responding().await?;
     let _follow = stage.follow(folder, &haproxy)?;
     println!("haproxy   http://127.0.0.1:{} follows the service {SERVICE}", stage.port);
+
     stage.until_only(&["b0", "b1", "b2"]).await?;
-    let spread = stage.look().await?;
-    for (id, share) in &spread {
-        ensure!(share * 4 > requests, "{id} got {share} of {requests}: {spread:?}");
-    }
-    println!("spread    {requests} requests: {spread:?}");
+    stage.check_spread().await?;
 
     cluster.leader().await.kill9();
     println!("killed    the leader of the cluster");
@@ -198,5 +192,26 @@ impl Stage {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    /// Waits until HAProxy responds, with any status.
+    async fn until_responding(&self) -> Result<()> {
+        let end = Instant::now() + Duration::from_secs(20);
+        while get(self.port, "/").await.is_err() {
+            ensure!(Instant::now() < end, "HAProxy did not respond");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    }
+
+    /// Checks that each backend gets more than a quarter of the requests.
+    async fn check_spread(&self) -> Result<()> {
+        let requests = self.requests;
+        let spread = self.look().await?;
+        for (id, share) in &spread {
+            ensure!(share * 4 > requests, "{id} got {share} of {requests}: {spread:?}");
+        }
+        println!("spread    {requests} requests: {spread:?}");
+        Ok(())
     }
 }
