@@ -15,7 +15,9 @@ use tokio::time::Instant;
 use self::buffering::{BUFFERED_PAUSE, Buffering, FrameRole};
 use crate::backoff::Backoff;
 use crate::call::{ApiCall, MAX_WAIT};
-use crate::transport::{AttemptError, ConnectFailures, Liveness, NodeSilent, PROBE_INTERVAL, ROTATION_POLL};
+use crate::transport::{
+    AttemptError, ConnectFailures, Liveness, NodeSilent, PROBE_INTERVAL, ROTATION_POLL, Route,
+};
 use crate::{Coracle, Error};
 
 /// Interprets the frames of one kind of stream and tracks the position to resume from.
@@ -161,16 +163,12 @@ impl<F: FrameHandler> ResumableReader<F> {
 
     /// Opens the stream at the resume position. A transient failure is reported as an update and then retried.
     async fn reconnect(&mut self) -> Result<Option<F::Update>, Error> {
-        let heartbeat = Span::from(self.buffering.heartbeat(self.heartbeat)).to_string();
-        let call = self.call.clone().query("heartbeat", heartbeat);
-        let call = self.frames.resume(call).query_some("limit", self.buffering.start_response());
-        // Marked as waiting, so that abandoning a request that is held back does not count against the node.
-        let call = self.client.traced(call.taking(BUFFERED_PAUSE));
-
+        let call = self.resume_call();
         let transport = &self.client.transport;
         let generation = transport.rotation.generation();
         let timeout = transport.attempt_timeout + self.buffering.head_delay(self.idle_timeout);
         let node = transport.routes.liveness(transport.routes.in_use());
+
         let opened = tokio::select! {
             biased;
             opened = transport.open(&call, timeout) => opened?,
@@ -181,27 +179,7 @@ impl<F: FrameHandler> ResumableReader<F> {
         }
 
         match opened {
-            Ok((route, response)) => {
-                let header = response.headers().get(ClusterIdentity::HEADER);
-                let cluster: Option<ClusterIdentity> = header.and_then(|it| it.to_str().ok()?.parse().ok());
-                // A restored cluster recognizes an old position itself. Any other would take it for one of its own.
-                if let Some(cluster) = cluster
-                    && let Some(previous) = self.cluster.replace(cluster)
-                    && cluster.conflicts_with(&previous)
-                    && cluster.epoch <= previous.epoch
-                {
-                    return self.frames.start_over();
-                }
-
-                self.node = transport.routes.liveness(route);
-                self.generation = generation;
-                self.connect_deadline = None;
-                self.buffer.clear();
-                self.scanned = 0;
-                self.frames.on_connect();
-                self.open = Some(response.bytes_stream().boxed());
-                Ok(None)
-            }
+            Ok((route, response)) => self.on_connect(route, response, generation),
             Err(AttemptError::Problem { problem, .. })
                 if problem.error_code() == ErrorCode::EpochChanged && self.frames.recover_from_restore() =>
             {
@@ -211,34 +189,74 @@ impl<F: FrameHandler> ResumableReader<F> {
                 tokio::time::sleep(self.backoff.next().min(ROTATION_POLL)).await;
                 Ok(None)
             }
-            Err(failure) => {
-                let effect = Effect::None;
-                let (passing, pause) = match &failure {
-                    AttemptError::Problem { problem, retry_after } => (
-                        // The node may still count the broken connection toward the stream limit.
-                        matches!(problem.retry, Retry::SameRequest | Retry::OtherNode)
-                            || (problem.error_code() == ErrorCode::LimitReached
-                                && self.connect_deadline.is_none()),
-                        retry_after.unwrap_or_default(),
-                    ),
-                    _ => (true, Duration::ZERO),
-                };
-
-                let mut pause = pause.max(self.backoff.next());
-                if self.connect_deadline.is_some() {
-                    pause = self
-                        .connect_failures
-                        .next_delay(transport, &failure, pause)
-                        .map_err(|last| last.into_error(effect))?;
-                }
-                if !passing || self.connect_deadline.is_some_and(|end| Instant::now() + pause >= end) {
-                    return Err(failure.into_error(effect));
-                }
-
-                tokio::time::sleep(pause).await;
-                Ok((!transport.contact.reports_waiting()).then(|| F::reconnecting(failure.detail())))
-            }
+            Err(failure) => self.on_connect_failure(failure).await,
         }
+    }
+
+    /// Returns the request that opens the stream at the resume position.
+    fn resume_call(&mut self) -> ApiCall {
+        let heartbeat = Span::from(self.buffering.heartbeat(self.heartbeat)).to_string();
+        let call = self.call.clone().query("heartbeat", heartbeat);
+        let call = self.frames.resume(call).query_some("limit", self.buffering.start_response());
+        // Marked as waiting, so that abandoning a request that is held back does not count against the node.
+        self.client.traced(call.taking(BUFFERED_PAUSE))
+    }
+
+    /// Starts reading `response`, which was requested with the credentials of `generation`.
+    fn on_connect(
+        &mut self,
+        route: Route,
+        response: reqwest::Response,
+        generation: u64,
+    ) -> Result<Option<F::Update>, Error> {
+        let header = response.headers().get(ClusterIdentity::HEADER);
+        let cluster: Option<ClusterIdentity> = header.and_then(|it| it.to_str().ok()?.parse().ok());
+        // A restored cluster recognizes an old position itself. Any other would take it for one of its own.
+        if let Some(cluster) = cluster
+            && let Some(previous) = self.cluster.replace(cluster)
+            && cluster.conflicts_with(&previous)
+            && cluster.epoch <= previous.epoch
+        {
+            return self.frames.start_over();
+        }
+
+        self.node = self.client.transport.routes.liveness(route);
+        self.generation = generation;
+        self.connect_deadline = None;
+        self.buffer.clear();
+        self.scanned = 0;
+        self.frames.on_connect();
+        self.open = Some(response.bytes_stream().boxed());
+        Ok(None)
+    }
+
+    /// Pauses before the next attempt. Fails if `failure` is permanent, or the first connection has run out of time.
+    async fn on_connect_failure(&mut self, failure: AttemptError) -> Result<Option<F::Update>, Error> {
+        let transport = &self.client.transport;
+        let effect = Effect::None;
+        let (passing, pause) = match &failure {
+            AttemptError::Problem { problem, retry_after } => (
+                // The node may still count the broken connection toward the stream limit.
+                matches!(problem.retry, Retry::SameRequest | Retry::OtherNode)
+                    || (problem.error_code() == ErrorCode::LimitReached && self.connect_deadline.is_none()),
+                retry_after.unwrap_or_default(),
+            ),
+            _ => (true, Duration::ZERO),
+        };
+
+        let mut pause = pause.max(self.backoff.next());
+        if self.connect_deadline.is_some() {
+            pause = self
+                .connect_failures
+                .next_delay(transport, &failure, pause)
+                .map_err(|last| last.into_error(effect))?;
+        }
+        if !passing || self.connect_deadline.is_some_and(|end| Instant::now() + pause >= end) {
+            return Err(failure.into_error(effect));
+        }
+
+        tokio::time::sleep(pause).await;
+        Ok((!transport.contact.reports_waiting()).then(|| F::reconnecting(failure.detail())))
     }
 
     /// Reads the next chunk, and keeps the connection unless it has ended.

@@ -168,34 +168,27 @@ impl Transport {
                 return Err(failure.into_error(effect));
             }
 
-            let pause = match &failure {
-                AttemptError::Problem { retry_after: Some(retry_after), .. } => {
-                    (*retry_after).max(backoff.next())
-                }
-                _ => backoff.next(),
-            };
+            let pause = pause_after(&failure, &mut backoff);
             let effect = if unknown { Effect::Unknown } else { Effect::None };
             let pause =
                 connect_failures.next_delay(self, &failure, pause).map_err(|last| last.into_error(effect))?;
 
             if Instant::now() + pause >= end || (unknown && !call.is_repeatable()) {
-                // An attempt cut short by the deadline is less informative than the error response before it.
-                let cut_short =
-                    matches!(failure, AttemptError::Interrupted { .. } | AttemptError::ConnectFailed { .. })
-                        && timeout < self.attempt_timeout;
-                let reported =
-                    before.filter(|before| cut_short && matches!(before, AttemptError::Problem { .. }));
-                return Err(self.affinity.explain(reported.unwrap_or(failure)).into_error(effect));
+                let reported = most_informative(failure, before, timeout < self.attempt_timeout);
+                return Err(self.affinity.explain(reported).into_error(effect));
             }
 
             before = Some(failure);
             tokio::time::sleep(pause).await;
-            // Servers that predate incarnations can reject a write's idempotency key if `wait` differs.
-            let is_recent = || self.affinity.chosen().is_some_and(|cluster| cluster.incarnation.is_some());
-            if !call.wait.is_zero() && (call.is_read() || is_recent()) {
+            if !call.wait.is_zero() && self.may_shorten_wait(&call) {
                 call.to_mut().shorten_wait(waits_until.saturating_duration_since(Instant::now()));
             }
         }
+    }
+
+    fn may_shorten_wait(&self, call: &ApiCall) -> bool {
+        // Servers that predate incarnations can reject a write's idempotency key if `wait` differs.
+        call.is_read() || self.affinity.chosen().is_some_and(|cluster| cluster.incarnation.is_some())
     }
 
     /// Opens a stream on the current route, and fails over if the attempt calls for it.
@@ -345,6 +338,26 @@ impl Transport {
         }
         Ok((route, request))
     }
+}
+
+/// Returns the next backoff delay, or the delay that the node has asked for if that is longer.
+fn pause_after(failure: &AttemptError, backoff: &mut Backoff) -> Duration {
+    match failure {
+        AttemptError::Problem { retry_after: Some(retry_after), .. } => (*retry_after).max(backoff.next()),
+        _ => backoff.next(),
+    }
+}
+
+/// Chooses the failure to report. An attempt cut short by the deadline is less informative than the error response
+/// before it.
+fn most_informative(
+    last: AttemptError,
+    before: Option<AttemptError>,
+    had_short_timeout: bool,
+) -> AttemptError {
+    let cut_short = matches!(last, AttemptError::Interrupted { .. } | AttemptError::ConnectFailed { .. })
+        && had_short_timeout;
+    before.filter(|before| cut_short && matches!(before, AttemptError::Problem { .. })).unwrap_or(last)
 }
 
 /// Returns whether the path has a `.` or `..` segment, which URL normalization would resolve to a different path.

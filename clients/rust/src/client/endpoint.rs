@@ -37,26 +37,12 @@ pub(crate) fn base_url(text: &str) -> Result<String, Error> {
     if url.query().is_some() || url.fragment().is_some() {
         return Err(invalid("the URL must not have a query or fragment"));
     }
-
-    let is_valid_host = match url.host() {
-        // The parser would read `10.0.1` as 10.0.0.1, and `010.0.0.1` as 8.0.0.1.
-        Some(Host::Ipv4(ip)) => ip.is_loopback() || ip.is_unspecified() || rest.contains(&ip.to_string()),
-        Some(Host::Domain("http" | "https")) => url.port().is_some(),
-        Some(Host::Domain(name)) => !name.contains([';', '"', '\'', '$', '{', '=', '*']),
-        host => host.is_some(),
-    };
-    if !is_valid_host || rest.starts_with('/') || rest.contains("://") {
+    if !has_valid_host(&url, rest) {
         return Err(malformed("invalid host"));
     }
 
     let path: Vec<&str> = url.path().split('/').filter(|segment| !segment.is_empty()).collect();
-    let is_among = |words: &str, word: &str| words.split(' ').any(|one| one == word);
-    let call = match path[..] {
-        [page] if is_among(ROOT_PATHS, page) => Some(0),
-        ["v1", family, ..] if is_among(RESOURCE_TYPES, family) => Some(0),
-        _ => path.windows(2).position(|pair| pair == ["v1", "kv"]),
-    };
-    if let Some(call) = call {
+    if let Some(call) = api_path_start(&path) {
         let base = format!("{}/{}", url.origin().ascii_serialization(), path[..call].join("/"));
         return Err(invalid(&format!(
             "a node's base URL must end before /{}: use {}",
@@ -66,6 +52,28 @@ pub(crate) fn base_url(text: &str) -> Result<String, Error> {
     }
 
     Ok(url.as_str().trim_end_matches('/').to_owned())
+}
+
+/// Checks the host of `url` against `rest`, which is the text that was given after the scheme.
+fn has_valid_host(url: &Url, rest: &str) -> bool {
+    let is_valid_host = match url.host() {
+        // The parser would read `10.0.1` as 10.0.0.1, and `010.0.0.1` as 8.0.0.1.
+        Some(Host::Ipv4(ip)) => ip.is_loopback() || ip.is_unspecified() || rest.contains(&ip.to_string()),
+        Some(Host::Domain("http" | "https")) => url.port().is_some(),
+        Some(Host::Domain(name)) => !name.contains([';', '"', '\'', '$', '{', '=', '*']),
+        host => host.is_some(),
+    };
+    is_valid_host && !rest.starts_with('/') && !rest.contains("://")
+}
+
+/// Returns the index of the segment at which one of the API's own paths begins.
+fn api_path_start(path: &[&str]) -> Option<usize> {
+    let is_among = |words: &str, word: &str| words.split(' ').any(|one| one == word);
+    match *path {
+        [page] if is_among(ROOT_PATHS, page) => Some(0),
+        ["v1", family, ..] if is_among(RESOURCE_TYPES, family) => Some(0),
+        _ => path.windows(2).position(|pair| pair == ["v1", "kv"]),
+    }
 }
 
 #[cfg(test)]

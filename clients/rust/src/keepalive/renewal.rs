@@ -24,13 +24,7 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
 
     loop {
         let valid_until = shared.status.borrow().valid_until;
-        let sooner = async {
-            tokio::select! {
-                () = shared.renew_now.notified() => {}
-                () = transport.rotation.replaced_after(tried) => {}
-            }
-        };
-        clock::timeout_at(due.min(valid_until), sooner).await;
+        wait_until_due(shared, due.min(valid_until), tried).await;
 
         let turn =
             transport.renewal_turns.take(shared.ttl.min(valid_until.remaining()), backoff.has_failed());
@@ -76,6 +70,17 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
             }
         }
     }
+}
+
+/// Waits until `due`, until a renewal is requested, or until the credentials of the generation `tried` are replaced.
+async fn wait_until_due(shared: &KeepAliveState, due: BootInstant, tried: u64) {
+    let sooner = async {
+        tokio::select! {
+            () = shared.renew_now.notified() => {}
+            () = shared.client.transport.rotation.replaced_after(tried) => {}
+        }
+    };
+    clock::timeout_at(due, sooner).await;
 }
 
 enum SessionRenewalError {

@@ -137,21 +137,9 @@ impl DeliverySource {
             let is_last_wait = end.is_some() && left <= MAX_RECEIVE_POLL;
 
             // Retries use the same idempotency key, so a lost response yields the same messages again.
-            let mut call = self
-                .write_call("receive")
-                .query("max", options.max.to_string())
-                .query_some("visibility", options.visibility.map(Span::from))
-                .query_some("session", options.session)
-                .query_some("owner", options.owner.as_deref())
-                .flag("keep", options.keeps_position);
-            for receipt in std::mem::take(&mut acks) {
-                call = call.query("acks", receipt);
-            }
-            if !left.is_zero() {
-                call = call.waiting(left.min(MAX_RECEIVE_POLL));
-            }
-
+            let call = self.receive_call(options, std::mem::take(&mut acks), left);
             wait_for_pending_cleanups(&self.client, &call).await;
+
             let inbox = self.clone();
             let unseen = unseen.clone();
             let undo = move |response: &ApiResponse| {
@@ -179,6 +167,24 @@ impl DeliverySource {
                 return Ok((batch, since));
             }
         }
+    }
+
+    /// Returns the request for one poll of a wait that has `left` to go.
+    fn receive_call(&self, options: &ReceiveOptions, acks: Vec<String>, left: Duration) -> ApiCall {
+        let mut call = self
+            .write_call("receive")
+            .query("max", options.max.to_string())
+            .query_some("visibility", options.visibility.map(Span::from))
+            .query_some("session", options.session)
+            .query_some("owner", options.owner.as_deref())
+            .flag("keep", options.keeps_position);
+        for receipt in acks {
+            call = call.query("acks", receipt);
+        }
+        if !left.is_zero() {
+            call = call.waiting(left.min(MAX_RECEIVE_POLL));
+        }
+        call
     }
 
     /// Renews deliveries of unknown age and removes those that have ended. Returns the start of the new visibility

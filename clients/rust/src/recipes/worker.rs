@@ -268,19 +268,7 @@ impl<M> Worker<M> {
         if !position.has_own_session() {
             receiving.set(Fuse::terminated());
         }
-        let finish = async {
-            loop {
-                tokio::select! {
-                    biased;
-                    settled = running.next() => match settled {
-                        Some(settled) if result.is_ok() => result = settled,
-                        Some(_) => {}
-                        None => break,
-                    },
-                    _ = &mut receiving, if !receiving.is_terminated() => {}
-                }
-            }
-        };
+        let finish = finish_running(&mut running, &mut receiving, &mut result);
         let is_finished = tokio::time::timeout(self.grace, finish).await.is_ok();
 
         receiving.set(Fuse::terminated());
@@ -422,6 +410,26 @@ impl<M> Worker<M> {
             callback(error);
         } else {
             tracing::warn!(source = self.source.path, %error, "a worker continues after an error");
+        }
+    }
+}
+
+/// Waits for the running handlers, and keeps the first error in `result`. Whatever `receiving` delivers meanwhile is
+/// dropped.
+async fn finish_running(
+    running: &mut FuturesUnordered<impl Future<Output = Result<(), Error>>>,
+    mut receiving: impl FusedFuture + Unpin,
+    result: &mut Result<(), Error>,
+) {
+    loop {
+        tokio::select! {
+            biased;
+            settled = running.next() => match settled {
+                Some(settled) if result.is_ok() => *result = settled,
+                Some(_) => {}
+                None => break,
+            },
+            _ = &mut receiving, if !receiving.is_terminated() => {}
         }
     }
 }

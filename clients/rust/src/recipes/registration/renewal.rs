@@ -34,10 +34,7 @@ pub(super) async fn renew_loop(
         let started = Instant::now();
 
         let pending = lock(&shared.updates).clone();
-        let mut updates = InstanceUpdates { status: pending.status.or(correction.take()), ..pending.clone() };
-        if updates.status.is_some() {
-            shared.apply_check(&mut updates.status, &mut updates.note);
-        }
+        let updates = updates_to_send(&shared, &pending, correction.take());
 
         let timeout = transport.attempt_timeout.min(third);
         let sent = BootInstant::now();
@@ -68,17 +65,7 @@ pub(super) async fn renew_loop(
                 *lock(&shared.refusal) = None;
                 correction = shared.correction(renewed.status).filter(|it| Some(*it) != updates.status);
                 due = if correction.is_some() { sent } else { sent + third };
-                let mut left = lock(&shared.updates);
-                if *left == pending {
-                    *left = InstanceUpdates::default();
-                }
-                let draining = renewed.status == Status::Draining && renewed.leaves.is_some();
-                drop(left);
-                shared.set_state(if draining {
-                    RegistrationState::Draining
-                } else {
-                    RegistrationState::Registered
-                });
+                record_renewal(&shared, &pending, &renewed);
                 continue;
             }
             Err(InstanceRenewalError::Ended(end)) => {
@@ -114,6 +101,31 @@ pub(super) async fn renew_loop(
         }
         due = BootInstant::now() + pause;
     }
+}
+
+/// Combines the pending updates with the health check's status. A pending status takes precedence over `correction`.
+fn updates_to_send(
+    shared: &RegistrationShared,
+    pending: &InstanceUpdates,
+    correction: Option<Status>,
+) -> InstanceUpdates {
+    let mut updates = InstanceUpdates { status: pending.status.or(correction), ..pending.clone() };
+    if updates.status.is_some() {
+        shared.apply_check(&mut updates.status, &mut updates.note);
+    }
+    updates
+}
+
+/// Clears the updates that were `sent`, unless they have changed since, and publishes the new state.
+fn record_renewal(shared: &RegistrationShared, sent: &InstanceUpdates, renewed: &InstanceRenewed) {
+    let mut left = lock(&shared.updates);
+    if *left == *sent {
+        *left = InstanceUpdates::default();
+    }
+    drop(left);
+
+    let draining = renewed.status == Status::Draining && renewed.leaves.is_some();
+    shared.set_state(if draining { RegistrationState::Draining } else { RegistrationState::Registered });
 }
 
 enum InstanceRenewalError {
