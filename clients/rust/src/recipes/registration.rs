@@ -232,7 +232,7 @@ impl Registration {
         body.status = Some(status);
         body.note = health::to_note(note);
         updates.status = body.status;
-        updates.note = body.note.clone();
+        updates.note.clone_from(&body.note);
         self.shared.updated.notify_one();
     }
 

@@ -48,7 +48,7 @@ impl Transport {
                     self.routes.fail_over(route);
                     route = self.routes.in_use();
                     next = Instant::now() + hedge_delay;
-                    begun = begun + 1;
+                    begun += 1;
                     attempts.push(self.send_once(call, left));
                 }
             }
