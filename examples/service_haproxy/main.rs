@@ -43,21 +43,15 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
         let id = format!("b{n}");
         backends.insert(id.clone(), stage.backend(&id, port)?);
     }
+
     let haproxy = stage.haproxy(folder)?;
     // A signal to reload would be its end before it is ready for one.
-    let end = Instant::now() + Duration::from_secs(20);
-    while get(stage.port, "/").await.is_err() {
-        ensure!(Instant::now() < end, "HAProxy did not respond");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    stage.until_responding().await?;
     let _follow = stage.follow(folder, &haproxy)?;
     println!("haproxy   http://127.0.0.1:{} follows the service {SERVICE}", stage.port);
+
     stage.until_only(&["b0", "b1", "b2"]).await?;
-    let spread = stage.look().await?;
-    for (id, share) in &spread {
-        ensure!(share * 4 > requests, "{id} got {share} of {requests}: {spread:?}");
-    }
-    println!("spread    {requests} requests: {spread:?}");
+    stage.check_spread().await?;
 
     cluster.leader().await.kill9();
     println!("killed    the leader of the cluster");
@@ -184,6 +178,7 @@ impl Stage {
                     Err(error) => failed = Some(error),
                 }
             }
+
             let starting = ids.len() == 3;
             if let Some(error) = failed.take().filter(|_| !starting) {
                 return Err(error.context(format!("a request failed while traffic moved to {ids:?}")));
@@ -191,10 +186,32 @@ impl Stage {
             if answered.keys().eq(ids) && answered.values().sum::<usize>() == 8 * ids.len() {
                 return Ok(round - began);
             }
+
             if began.elapsed() > Duration::from_secs(30) {
                 bail!("responses came from {answered:?} after {:?}, not from {ids:?}", began.elapsed());
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    /// Waits until HAProxy responds, with any status.
+    async fn until_responding(&self) -> Result<()> {
+        let end = Instant::now() + Duration::from_secs(20);
+        while get(self.port, "/").await.is_err() {
+            ensure!(Instant::now() < end, "HAProxy did not respond");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    }
+
+    /// Checks that each backend gets more than a quarter of the requests.
+    async fn check_spread(&self) -> Result<()> {
+        let requests = self.requests;
+        let spread = self.look().await?;
+        for (id, share) in &spread {
+            ensure!(share * 4 > requests, "{id} got {share} of {requests}: {spread:?}");
+        }
+        println!("spread    {requests} requests: {spread:?}");
+        Ok(())
     }
 }

@@ -125,11 +125,13 @@ impl Transport {
         if forgotten > unix_ms() {
             call = Cow::Owned(call.into_owned().with_key_after(forgotten));
         }
+
         let mut is_first = true;
         let mut backoff = Backoff::default();
         let mut unknown = false;
         let mut connect_failures = ConnectFailures::default();
         let mut before = None;
+
         loop {
             let left = end.saturating_duration_since(Instant::now());
             // A requested wait is always allowed in full, even past the deadline, because waiting is not a failure.
@@ -139,6 +141,7 @@ impl Transport {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
+
             if std::mem::take(&mut is_first)
                 && let Some(forgotten) = failure.keys_expired_until()
             {
@@ -147,6 +150,7 @@ impl Transport {
                 call = Cow::Owned(call.into_owned().with_key_after(forgotten));
                 continue;
             }
+
             unknown |= failure.effect() == Effect::Unknown;
             if self.should_retry_auth(&failure, generation, deadline) {
                 let pause = backoff.next().min(ROTATION_POLL);
@@ -157,37 +161,34 @@ impl Transport {
                     continue;
                 }
             }
+
             if !failure.retry().0 {
                 let is_open = unknown && !call.is_read() && !failure.is_from_state_machine();
                 let effect = if is_open { Effect::Unknown } else { failure.effect() };
                 return Err(failure.into_error(effect));
             }
-            let pause = match &failure {
-                AttemptError::Problem { retry_after: Some(retry_after), .. } => {
-                    (*retry_after).max(backoff.next())
-                }
-                _ => backoff.next(),
-            };
+
+            let pause = pause_after(&failure, &mut backoff);
             let effect = if unknown { Effect::Unknown } else { Effect::None };
             let pause =
                 connect_failures.next_delay(self, &failure, pause).map_err(|last| last.into_error(effect))?;
+
             if Instant::now() + pause >= end || (unknown && !call.is_repeatable()) {
-                // An attempt cut short by the deadline is less informative than the error response before it.
-                let cut_short =
-                    matches!(failure, AttemptError::Interrupted { .. } | AttemptError::ConnectFailed { .. })
-                        && timeout < self.attempt_timeout;
-                let reported =
-                    before.filter(|before| cut_short && matches!(before, AttemptError::Problem { .. }));
-                return Err(self.affinity.explain(reported.unwrap_or(failure)).into_error(effect));
+                let reported = most_informative(failure, before, timeout < self.attempt_timeout);
+                return Err(self.affinity.explain(reported).into_error(effect));
             }
+
             before = Some(failure);
             tokio::time::sleep(pause).await;
-            // Servers that predate incarnations can reject a write's idempotency key if `wait` differs.
-            let is_recent = || self.affinity.chosen().is_some_and(|cluster| cluster.incarnation.is_some());
-            if !call.wait.is_zero() && (call.is_read() || is_recent()) {
+            if !call.wait.is_zero() && self.may_shorten_wait(&call) {
                 call.to_mut().shorten_wait(waits_until.saturating_duration_since(Instant::now()));
             }
         }
+    }
+
+    fn may_shorten_wait(&self, call: &ApiCall) -> bool {
+        // Servers that predate incarnations can reject a write's idempotency key if `wait` differs.
+        call.is_read() || self.affinity.chosen().is_some_and(|cluster| cluster.incarnation.is_some())
     }
 
     /// Opens a stream on the current route, and fails over if the attempt calls for it.
@@ -244,6 +245,7 @@ impl Transport {
             }
             Err(error) => error,
         };
+
         let url = self.routes.endpoint(route);
         let was_reached = self.contact.is_made();
         // The TLS alert that rejects the client certificate is seen only if the request wins a race with it, so probe.
@@ -268,6 +270,7 @@ impl Transport {
         let node = self.routes.liveness(route);
         let result = tokio::time::timeout(timeout, self.while_responsive(&node, exchange)).await;
         pending.finish();
+
         let mut result = match result {
             Ok(Ok(result)) => result,
             Ok(Err(NodeSilent)) => Err(timed_out(self.routes.endpoint(route), started.elapsed())),
@@ -276,6 +279,7 @@ impl Transport {
         if matches!(result, Ok(_) | Err(AttemptError::Problem { .. })) {
             node.note_heard();
         }
+
         if let Err(failure) = &mut result
             && self.routes.endpoints.len() > 1
         {
@@ -289,6 +293,7 @@ impl Transport {
         {
             problem.retry = coracle_api::Retry::Never;
         }
+
         self.contact.record_attempt(result.as_ref().err());
         self.note_outcome(call, started, result.as_ref().err());
         if result.as_ref().is_err_and(|failure| failure.retry().1) {
@@ -317,6 +322,7 @@ impl Transport {
         if self.show_only {
             return Err(Error::Shown(call.as_curl(base)));
         }
+
         let mut request = http.request(call.method.clone(), format!("{base}{}", call.path));
         for (name, value) in &call.headers {
             let unsendable = |why| Error::Invalid(format!("the header {name:?} cannot be sent: {why}"));
@@ -332,6 +338,26 @@ impl Transport {
         }
         Ok((route, request))
     }
+}
+
+/// Returns the next backoff delay, or the delay that the node has asked for if that is longer.
+fn pause_after(failure: &AttemptError, backoff: &mut Backoff) -> Duration {
+    match failure {
+        AttemptError::Problem { retry_after: Some(retry_after), .. } => (*retry_after).max(backoff.next()),
+        _ => backoff.next(),
+    }
+}
+
+/// Chooses the failure to report. An attempt cut short by the deadline is less informative than the error response
+/// before it.
+fn most_informative(
+    last: AttemptError,
+    before: Option<AttemptError>,
+    had_short_timeout: bool,
+) -> AttemptError {
+    let cut_short = matches!(last, AttemptError::Interrupted { .. } | AttemptError::ConnectFailed { .. })
+        && had_short_timeout;
+    before.filter(|before| cut_short && matches!(before, AttemptError::Problem { .. })).unwrap_or(last)
 }
 
 /// Returns whether the path has a `.` or `..` segment, which URL normalization would resolve to a different path.
@@ -357,6 +383,7 @@ async fn read_error_response(response: reqwest::Response) -> AttemptError {
     let url = response.url().origin();
     let is_of_checks = response.url().path().ends_with("/readyz");
     let has_escaped_slash = response.url().path().contains("%2F");
+
     let problem = |body: Bytes| {
         let failed = (is_of_checks && status == 503).then(|| failed_checks(&body)).flatten();
         failed.unwrap_or_else(|| Problem::parse(status, &body))

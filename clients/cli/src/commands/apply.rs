@@ -67,16 +67,19 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
             "there is no curl command for this: its requests depend on the cluster's state".into(),
         ));
     }
+
     let entries = file::read(&args.file)?;
     if entries.is_empty() && args.best_effort {
         return Ok(());
     } else if entries.is_empty() {
         return Err(Failure::Usage(format!("{}: the file declares no objects", args.file.display())));
     }
+
     let client = connection.client()?;
     let output = connection.output();
     let is_text = output.format_or(OutputFormat::Table) == OutputFormat::Table;
     let mut results = Vec::new();
+
     let (steps, mut access) = plan_all(&client, &entries, &args).await?;
     let mut committed = None;
     let mut is_access_rejected = false;
@@ -97,45 +100,57 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
         if is_access_rejected && entry.section.is_access() {
             step = Step::skipped();
         }
+
         let outcome = if args.dry_run {
             step.planned()
         } else if let Some(committed) = &committed {
             step.outcome(txn::has_changed(committed, entry))
         } else {
-            match step.run().await {
-                Ok(outcome) => outcome,
-                // Without a transaction, a part of the access may have changed, which must not pass as success.
-                Err(error) if args.skips(&error) && !entry.section.is_access() => {
-                    step = skip(entry, &error.to_string());
-                    Outcome::Skipped
-                }
-                Err(error) => {
-                    report!("coracle: {}", entry.locate("stopped here; the objects before it were applied"));
-                    return Err(error.into());
-                }
-            }
+            run_step(entry, &mut step, &args).await?
         };
+
         if let Some(warning) = step.warning_if_unchanged.as_ref().filter(|_| outcome == Outcome::Unchanged) {
             report!("coracle: warning: {}", entry.locate(warning));
         }
         if is_text {
-            let note = match (args.dry_run, step.has_secret && outcome != Outcome::Created) {
-                (true, true) => " (dry run, secret not compared)",
-                (true, false) => " (dry run)",
-                (false, _) => "",
-            };
-            let outcome = crate::support::output::json_name(outcome);
-            // A closed pipe must not end the command halfway with success.
-            let _ = write!(std::io::stdout(), "{entry} {outcome}{note}\n{}", step.diff());
+            print_outcome(entry, &step, outcome, args.dry_run);
         }
         let section = entry.section;
         let name = &entry.name;
         results.push(json!({"section": section, "name": name, "result": outcome, "before": step.before, "after": step.after}));
     }
+
     if is_text {
         return Ok(());
     }
     output.list(&results, &["RESULT"], |it| vec![it["result"].as_str().unwrap_or_default().to_owned()])
+}
+
+/// Writes one object. After an error that `--best-effort` ignores, `step` is marked as skipped.
+async fn run_step(entry: &Entry, step: &mut Step<'_>, args: &ApplyArgs) -> Result<Outcome, Failure> {
+    match step.run().await {
+        Ok(outcome) => Ok(outcome),
+        // Without a transaction, a part of the access may have changed, which must not pass as success.
+        Err(error) if args.skips(&error) && !entry.section.is_access() => {
+            *step = skip(entry, &error.to_string());
+            Ok(Outcome::Skipped)
+        }
+        Err(error) => {
+            report!("coracle: {}", entry.locate("stopped here; the objects before it were applied"));
+            Err(error.into())
+        }
+    }
+}
+
+fn print_outcome(entry: &Entry, step: &Step<'_>, outcome: Outcome, is_dry_run: bool) {
+    let note = match (is_dry_run, step.has_secret && outcome != Outcome::Created) {
+        (true, true) => " (dry run, secret not compared)",
+        (true, false) => " (dry run)",
+        (false, _) => "",
+    };
+    let outcome = crate::support::output::json_name(outcome);
+    // A closed pipe must not end the command halfway with success.
+    let _ = write!(std::io::stdout(), "{entry} {outcome}{note}\n{}", step.diff());
 }
 
 /// Plans all entries, and reports the first mistake in each. Also returns the request that writes the roles, users and
@@ -149,6 +164,7 @@ async fn plan_all<'a>(
     let mut is_access_complete = true;
     let mut secrets = Vec::new();
     let mut txn = AuthTxn::default();
+
     for entry in entries {
         let planned = match entry.section {
             Section::Roles => access::role(client, entry, &mut txn).await,
@@ -160,6 +176,7 @@ async fn plan_all<'a>(
             Section::Services => objects::service(client, entry).await,
             Section::Versioning => objects::versioning(client, entry, entries).await,
         };
+
         is_access_complete &= planned.is_ok() || !entry.section.is_access();
         match planned {
             Ok(step) => steps.push(step),
@@ -172,6 +189,7 @@ async fn plan_all<'a>(
             }
         }
     }
+
     if steps.len() < entries.len() {
         return Err(Failure::Coded(USAGE, "nothing was changed".into()));
     }
@@ -183,6 +201,7 @@ async fn plan_all<'a>(
         }
         return Ok((steps, None));
     }
+
     Ok((steps, (txn != AuthTxn::default()).then_some(txn)))
 }
 

@@ -82,6 +82,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
         let variables = [("member", member), ("method", method), ("action", action)];
         script::show(connection, script::MEMBER, &variables, &[])
     };
+
     match cluster {
         ClusterCommand::Delete { member } if needs_script(&member) => by_name(&member, "DELETE", ""),
         ClusterCommand::Promote { member } if needs_script(&member) => by_name(&member, "POST", "/promote"),
@@ -89,17 +90,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
         ClusterCommand::Status => status(connection).await,
         ClusterCommand::Members => members::list(connection).await,
         ClusterCommand::Join { name, peer, client_url } => {
-            let member = MemberAdd { name, peer, client_url };
-            let added = connection.client()?.cluster().add(&member).await?;
-            let line = members::join_command_for(connection, &added.members, &member);
-            let displayed = [
-                ("id", added.id.clone()),
-                ("cluster", added.cluster_id.clone()),
-                ("start it there", line.clone()),
-            ];
-            let mut item = serde_json::to_value(&added)?;
-            item["command"] = line.into();
-            connection.output().item(&item, &displayed)
+            join(connection, MemberAdd { name, peer, client_url }).await
         }
         ClusterCommand::Replace { member } => replace::run(connection, &member).await,
         ClusterCommand::Delete { member } => {
@@ -126,6 +117,17 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
     }
 }
 
+async fn join(connection: &Connection, member: MemberAdd) -> Result<(), Failure> {
+    let added = connection.client()?.cluster().add(&member).await?;
+    let line = members::join_command_for(connection, &added.members, &member);
+
+    let displayed =
+        [("id", added.id.clone()), ("cluster", added.cluster_id.clone()), ("start it there", line.clone())];
+    let mut item = serde_json::to_value(&added)?;
+    item["command"] = line.into();
+    connection.output().item(&item, &displayed)
+}
+
 async fn status(connection: &Connection) -> Result<(), Failure> {
     let status = connection.client()?.cluster().info().await?;
     let mut fields = vec![
@@ -146,6 +148,7 @@ async fn status(connection: &Connection) -> Result<(), Failure> {
     ];
     fields.extend(status.history.iter().flat_map(describe_history));
     fields.extend(status.settings.iter().flat_map(settings::fields));
+
     connection.output().item(&status, &fields)
 }
 

@@ -21,25 +21,23 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
     // The credentials of the last accepted renewal, and of the last attempt.
     let mut accepted = transport.rotation.generation();
     let mut tried = accepted;
+
     loop {
         let valid_until = shared.status.borrow().valid_until;
-        let sooner = async {
-            tokio::select! {
-                () = shared.renew_now.notified() => {}
-                () = transport.rotation.replaced_after(tried) => {}
-            }
-        };
-        clock::timeout_at(due.min(valid_until), sooner).await;
+        wait_until_due(shared, due.min(valid_until), tried).await;
+
         let turn =
             transport.renewal_turns.take(shared.ttl.min(valid_until.remaining()), backoff.has_failed());
         let _turn = clock::timeout_at(valid_until, turn).await;
         if valid_until.has_passed() {
             return shared.status.borrow().rejection.unwrap_or(LossReason::OutOfTime);
         }
+
         tried = transport.rotation.generation();
         let timeout = transport.attempt_timeout.min(third).min(valid_until.remaining());
         // The attempt has its own timeout. This one matters only if the machine is suspended meanwhile.
         let renewal = clock::timeout_at(BootInstant::now() + timeout + TICK, renew(shared, timeout)).await;
+
         match renewal.unwrap_or(Err(FAILED)) {
             Ok((response, renewed)) => {
                 backoff.reset();
@@ -74,6 +72,17 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
     }
 }
 
+/// Waits until `due`, until a renewal is requested, or until the credentials of the generation `tried` are replaced.
+async fn wait_until_due(shared: &KeepAliveState, due: BootInstant, tried: u64) {
+    let sooner = async {
+        tokio::select! {
+            () = shared.renew_now.notified() => {}
+            () = shared.client.transport.rotation.replaced_after(tried) => {}
+        }
+    };
+    clock::timeout_at(due, sooner).await;
+}
+
 enum SessionRenewalError {
     Fatal(LossReason),
     /// The session has ended, or belongs to another principal.
@@ -98,6 +107,7 @@ async fn renew(
         None => Ok(call),
     };
     let call = call.map_err(|_| FAILED)?;
+
     let response = match shared.client.transport.send_hedged(&call, shared.ttl, timeout).await {
         Ok(Ok(response)) => response,
         Ok(Err(failure)) => {
@@ -114,6 +124,7 @@ async fn renew(
         Err(_) => return Err(FAILED),
     };
     let renewed = response.json().map_err(|_| FAILED)?;
+
     let mut reported = shared.progress.lock().unwrap_or_else(PoisonError::into_inner);
     if *reported == progress {
         *reported = None;

@@ -52,11 +52,13 @@ pub async fn write(
         first.push(change);
         fits = first.len() <= MAX_TXN_OPERATIONS && bytes <= MAX_TXN_BYTES;
     }
+
     for key in deletions.iter().take(MAX_TXN_OPERATIONS) {
         let delete = Operation::Delete { key: key[..].into() };
         bytes += serde_json::to_vec(&delete)?.len();
         txn = txn.operation(delete);
     }
+
     if first.is_empty() && deletions.is_empty() {
         return Ok(KvImportTotals::default());
     }
@@ -69,11 +71,23 @@ pub async fn write(
             }
         }
     }
+
     report!(
         "coracle: the import is too large for one transaction, so readers will see the keys appear one by one"
     );
     let puts =
         stream::iter(first).map(Ok).chain(changes).map_ok(|change| put(connection, client, change, comment));
+    let deletes = stream::iter(deletions)
+        .map(|key| async move { Ok::<_, Failure>(client.kv().delete(key).comment(comment).await?.revision) });
+    write_separately(puts, deletes, parallel).await
+}
+
+/// Sends the puts and then the deletes, `parallel` at a time. Each request yields its revision.
+async fn write_separately(
+    puts: impl Stream<Item = Result<impl Future<Output = Result<u64, Failure>>, Failure>>,
+    deletes: impl Stream<Item = impl Future<Output = Result<u64, Failure>>>,
+    parallel: usize,
+) -> Result<KvImportTotals, Failure> {
     let count = async |before: KvImportTotals, revision: u64| {
         Ok(KvImportTotals {
             keys: before.keys + 1,
@@ -81,9 +95,8 @@ pub async fn write(
             revision: before.revision.max(revision),
         })
     };
+
     let written = puts.try_buffer_unordered(parallel).try_fold(KvImportTotals::default(), count).await?;
-    let deletes = stream::iter(deletions)
-        .map(|key| async move { Ok::<_, Failure>(client.kv().delete(key).comment(comment).await?.revision) });
     Ok(KvImportTotals {
         keys: written.keys,
         ..deletes.buffer_unordered(parallel).try_fold(written, count).await?

@@ -4,6 +4,7 @@
 use std::io::IsTerminal;
 
 use clap::Subcommand;
+use coracle_client::Coracle;
 use coracle_client::api::{Election as ElectionInfo, SessionId};
 use futures::StreamExt;
 
@@ -93,6 +94,7 @@ pub enum ElectionCommand {
 pub async fn elect(connection: &Connection, args: ElectArgs) -> Result<(), Failure> {
     args.claim.warn_if_guessed("elect", &args.name);
     let value = input::value(&args.value.unwrap_or_else(claim::default_owner))?;
+
     if connection.curl {
         if args.rejoin {
             report!("coracle: the printed command does not campaign again");
@@ -102,6 +104,7 @@ pub async fn elect(connection: &Connection, args: ElectArgs) -> Result<(), Failu
             .body(value);
         return claim::print_curl(connection, request, args.claim);
     }
+
     let options = args.claim.of("elections", &args.name);
     let campaign = connection.client()?.election(args.name).campaign(value).priority(args.priority);
     if args.rejoin {
@@ -114,26 +117,9 @@ pub async fn elect(connection: &Connection, args: ElectArgs) -> Result<(), Failu
 pub async fn run(connection: &Connection, election: ElectionCommand) -> Result<(), Failure> {
     let client = connection.client()?;
     let output = connection.output();
+
     match election {
-        ElectionCommand::Ls(args) => {
-            let query = client.elections().query();
-            args.print(
-                connection,
-                query,
-                &["ELECTION", "LEADER", "TOKEN", "SAYS", "CANDIDATES"],
-                |election| {
-                    let leader = election.leader.as_ref();
-                    vec![
-                        readable(election.name.as_bytes()),
-                        leader.map(|leader| leader.session.to_string()).unwrap_or_default(),
-                        leader.map(|leader| leader.token.to_string()).unwrap_or_default(),
-                        leader.map(|leader| readable(&leader.value.bytes)).unwrap_or_default(),
-                        election.waiting.unwrap_or(election.candidates.len() as u64).to_string(),
-                    ]
-                },
-            )
-            .await
-        }
+        ElectionCommand::Ls(args) => list(connection, &client, &args).await,
         ElectionCommand::Show { name } => {
             let seen = client.election(name).show().await?;
             let is_raw = output.format() == OutputFormat::Raw && !std::io::stdout().is_terminal();
@@ -164,6 +150,22 @@ pub async fn run(connection: &Connection, election: ElectionCommand) -> Result<(
             output.item(&done, &[("token", done.token.to_string())])
         }
     }
+}
+
+async fn list(connection: &Connection, client: &Coracle, args: &AttentionListArgs) -> Result<(), Failure> {
+    let query = client.elections().query();
+    let header = ["ELECTION", "LEADER", "TOKEN", "SAYS", "CANDIDATES"];
+    args.print(connection, query, &header, |election| {
+        let leader = election.leader.as_ref();
+        vec![
+            readable(election.name.as_bytes()),
+            leader.map(|leader| leader.session.to_string()).unwrap_or_default(),
+            leader.map(|leader| leader.token.to_string()).unwrap_or_default(),
+            leader.map(|leader| readable(&leader.value.bytes)).unwrap_or_default(),
+            election.waiting.unwrap_or(election.candidates.len() as u64).to_string(),
+        ]
+    })
+    .await
 }
 
 fn fields(election: &ElectionInfo) -> Vec<(&'static str, String)> {

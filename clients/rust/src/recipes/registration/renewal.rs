@@ -27,15 +27,15 @@ pub(super) async fn renew_loop(
     let mut correction = None;
     // A registration of unknown effect may have replaced the generation, so a renewal would look like a takeover.
     let mut must_register = false;
+
     loop {
         clock::timeout_at(due, shared.updated.notified()).await;
         let turn = transport.renewal_turns.take(shared.ttl, backoff.has_failed()).await;
         let started = Instant::now();
+
         let pending = lock(&shared.updates).clone();
-        let mut updates = InstanceUpdates { status: pending.status.or(correction.take()), ..pending.clone() };
-        if updates.status.is_some() {
-            shared.apply_check(&mut updates.status, &mut updates.note);
-        }
+        let updates = updates_to_send(&shared, &pending, correction.take());
+
         let timeout = transport.attempt_timeout.min(third);
         let sent = BootInstant::now();
         // The attempt has its own timeout. This one matters only if the machine is suspended meanwhile.
@@ -45,6 +45,7 @@ pub(super) async fn renew_loop(
             clock::timeout_at(sent + timeout + TICK, renew(&shared, &updates, timeout)).await
         };
         drop(turn);
+
         let is_draining = *shared.state.borrow() == RegistrationState::Draining;
         let renewal = match renewal.unwrap_or(Err(FAILED)) {
             // The instance's session may belong to the principal of earlier credentials. Registering again takes it
@@ -56,6 +57,7 @@ pub(super) async fn renew_loop(
             }
             renewal => renewal,
         };
+
         let (rejection, pause) = match renewal {
             Ok(renewed) => {
                 backoff.reset();
@@ -63,17 +65,7 @@ pub(super) async fn renew_loop(
                 *lock(&shared.refusal) = None;
                 correction = shared.correction(renewed.status).filter(|it| Some(*it) != updates.status);
                 due = if correction.is_some() { sent } else { sent + third };
-                let mut left = lock(&shared.updates);
-                if *left == pending {
-                    *left = InstanceUpdates::default();
-                }
-                let draining = renewed.status == Status::Draining && renewed.leaves.is_some();
-                drop(left);
-                shared.set_state(if draining {
-                    RegistrationState::Draining
-                } else {
-                    RegistrationState::Registered
-                });
+                record_renewal(&shared, &pending, &renewed);
                 continue;
             }
             Err(InstanceRenewalError::Ended(end)) => {
@@ -98,6 +90,7 @@ pub(super) async fn renew_loop(
             }
             Err(InstanceRenewalError::Failed { pause }) => (None, backoff.next().min(third / 2).max(pause)),
         };
+
         *lock(&shared.refusal) = rejection;
         if let Err(reason) = rejections.check(rejection, started) {
             tracing::warn!(%reason, "a service registration has ended");
@@ -108,6 +101,31 @@ pub(super) async fn renew_loop(
         }
         due = BootInstant::now() + pause;
     }
+}
+
+/// Combines the pending updates with the health check's status. A pending status takes precedence over `correction`.
+fn updates_to_send(
+    shared: &RegistrationShared,
+    pending: &InstanceUpdates,
+    correction: Option<Status>,
+) -> InstanceUpdates {
+    let mut updates = InstanceUpdates { status: pending.status.or(correction), ..pending.clone() };
+    if updates.status.is_some() {
+        shared.apply_check(&mut updates.status, &mut updates.note);
+    }
+    updates
+}
+
+/// Clears the updates that were `sent`, unless they have changed since, and publishes the new state.
+fn record_renewal(shared: &RegistrationShared, sent: &InstanceUpdates, renewed: &InstanceRenewed) {
+    let mut left = lock(&shared.updates);
+    if *left == *sent {
+        *left = InstanceUpdates::default();
+    }
+    drop(left);
+
+    let draining = renewed.status == Status::Draining && renewed.leaves.is_some();
+    shared.set_state(if draining { RegistrationState::Draining } else { RegistrationState::Registered });
 }
 
 enum InstanceRenewalError {
@@ -135,9 +153,11 @@ async fn renew(
             Ok(Err(failure)) => failure.into_error(Effect::None),
             Err(error) => error,
         };
+
     if let Some(reason) = error.auth_rejection() {
         return Err(InstanceRenewalError::Rejected(reason));
     }
+
     let problem = error.problem().ok_or(FAILED)?;
     Err(match problem.error_code() {
         ErrorCode::InstanceReplaced if !shared.stands_by => {

@@ -44,6 +44,7 @@ pub async fn register(
         (registration, Some(running))
     };
     report!("coracle: registered service={name} id={id}");
+
     let mut states = Box::pin(registration.states().skip(1).fuse());
     let mut health_changes = Box::pin(registration.health_changes().fuse());
     let mut is_registered = true;
@@ -71,14 +72,31 @@ pub async fn register(
         }
     };
     drop(states);
+
     if is_registered {
-        match tokio::time::timeout(DEREGISTER_TIMEOUT, registration.deregister()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => report!("coracle: {error}"),
-            Err(_) => report!("coracle: timed out deregistering the instance; it will expire with its TTL"),
-        }
+        deregister(registration).await;
     }
-    let code = match (stop, running) {
+
+    let code = end_command(stop, running, linger, &signals).await;
+    if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
+}
+
+async fn deregister(registration: Registration) {
+    match tokio::time::timeout(DEREGISTER_TIMEOUT, registration.deregister()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => report!("coracle: {error}"),
+        Err(_) => report!("coracle: timed out deregistering the instance; it will expire with its TTL"),
+    }
+}
+
+/// Ends the command, if it is still running, and returns the exit code.
+async fn end_command(
+    stop: RegisterStopReason,
+    running: Option<RunningCommand<'_>>,
+    linger: Duration,
+    signals: &Signals,
+) -> u8 {
+    match (stop, running) {
         (RegisterStopReason::Exit(code), _) => code,
         (RegisterStopReason::Rejected, running) => {
             if let Some(mut running) = running {
@@ -86,7 +104,7 @@ pub async fn register(
                 report!(
                     "coracle: stopping the command, because these credentials cannot be reloaded. With --token-file or --password-file it would keep running"
                 );
-                running.wait_forwarding(&signals).await;
+                running.wait_forwarding(signals).await;
             }
             NOT_ALLOWED
         }
@@ -98,10 +116,9 @@ pub async fn register(
                 () = tokio::time::sleep(linger) => {}
             }
             running.forward_received_at(received, signal);
-            running.wait_forwarding(&signals).await.code()
+            running.wait_forwarding(signals).await.code()
         }
-    };
-    if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
+    }
 }
 
 /// Registers the instance and starts the command. The command starts after [`REGISTRATION_WAIT`] even if the cluster
@@ -117,9 +134,11 @@ async fn register_and_start<'a>(
     {
         return Ok((registered?, command.start().await?));
     }
+
     report!("coracle: no node has responded; starting the command, and registering it as soon as one does");
     let mut running = command.start().await?;
     let mut is_stopping = false;
+
     loop {
         tokio::select! {
             registered = &mut registering, if !is_stopping => match registered {
@@ -192,12 +211,14 @@ pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Fail
     let mut seen = InstanceCache::default();
     let mut minimum = MinimumItems::new("instances", args.min);
     let mut reloads = Reloads::new(!args.no_retry);
+
     while next_settled(&mut watch, args.settle, reloads.retry_at(), |update| apply(&mut seen, &update?))
         .await?
     {
         let items =
             if args.all { seen.instances().cloned().collect() } else { healthy_instances(&service).await? };
         let comparable: Vec<InstanceInfo> = items.iter().map(without_volatile_fields).collect();
+
         let is_due = reloads.is_due(&comparable);
         if minimum.admits(items.len()) && is_due {
             let code = if args.command.is_empty() {

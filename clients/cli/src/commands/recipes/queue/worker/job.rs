@@ -61,6 +61,7 @@ pub async fn process(
         tokio::time::sleep(scheduled::PAUSE_AFTER_FOREIGN).await;
         return Ok(());
     }
+
     let (end, is_over_time) = match run(queue, job, session.as_ref(), work, &mut stages).await {
         Ok(Some(ended)) => ended,
         Ok(None) => return report_lost(job, work, "the message was deleted"),
@@ -69,17 +70,10 @@ pub async fn process(
             return Err(failure);
         }
     };
+
     let nack = match end.code() {
         0 if !is_over_time => None,
-        _ if end.is_lost => {
-            let reason = tokio::time::timeout(STOP_SIGNAL_WAIT, job.lost()).await;
-            return match reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime) {
-                LossReason::Expired => {
-                    report_lost(job, work, "the message was deleted, acknowledged or requeued")
-                }
-                reason => report_lost(job, work, &reason.to_string()),
-            };
-        }
+        _ if end.is_lost => return report_lost(job, work, &loss_reason(job).await),
         // A command that handles SIGTERM may exit with 0 although its work is incomplete.
         _ if is_over_time => Some(Nack {
             delay: backoff(queue, job.message().deliveries).await,
@@ -96,6 +90,7 @@ pub async fn process(
         }
         _ => Some(nack_for_failure(queue, job, end, work, &mut stages).await),
     };
+
     if matches!(
         settle(&delivery, nack.as_ref(), &mut stages).await,
         Some(ErrorCode::ReceiptStale | ErrorCode::EpochChanged)
@@ -103,6 +98,15 @@ pub async fn process(
         end.kill_leftovers();
     }
     if work.options.once && nack.is_some() { Err(Failure::Exit(end.code().max(1))) } else { Ok(()) }
+}
+
+/// Describes why the delivery was lost while its command ran.
+async fn loss_reason(job: &Job) -> String {
+    let reason = tokio::time::timeout(STOP_SIGNAL_WAIT, job.lost()).await;
+    match reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime) {
+        LossReason::Expired => "the message was deleted, acknowledged or requeued".to_owned(),
+        reason => reason.to_string(),
+    }
 }
 
 fn report_lost(job: &Job, work: &Work, reason: &str) -> Result<(), Failure> {
@@ -120,22 +124,13 @@ async fn run(
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Result<Option<(CommandExit, bool)>, Failure> {
     let valid_for = || job.valid_for().min(session.map_or(Duration::MAX, Session::valid_for));
-    let mut command = environment::describe(SupervisedCommand::new(&work.options.command), job.message());
-    if work.schedule.is_some() {
-        for (name, value) in scheduled::variables(job.message()) {
-            command = command.env(name, value);
-        }
-    }
-    let mut running = command
-        .env("CORACLE_QUEUE", queue.name())
-        .env("CORACLE_MESSAGE_ID", &job.message().id)
-        .env("CORACLE_DELIVERIES", job.message().deliveries.to_string())
-        .env("CORACLE_RECEIPT", job.receipt())
+    let mut running = command_for(queue, job, work)
         .input(job.bytes().to_vec())
         .lease(RunLease { valid_for: &valid_for, ttl: valid_for(), warning: Duration::ZERO })
         .grace(work.options.grace.into())
         .start()
         .await?;
+
     let mut deleted = Box::pin(async {
         tokio::time::sleep(SHORT_JOB).await;
         job.deleted().await;
@@ -143,6 +138,7 @@ async fn run(
     });
     let mut time_limit = pin!(tokio::time::sleep(work.options.time_limit.map_or(Duration::MAX, Into::into)));
     let mut is_over_time = false;
+
     loop {
         tokio::select! {
             end = running.wait() => return Ok(Some((end, is_over_time))),
@@ -165,6 +161,22 @@ async fn run(
     }
 }
 
+/// Returns the worker's command, with the environment variables that describe `job`.
+fn command_for<'a>(queue: &Queue, job: &Job, work: &Work) -> SupervisedCommand<'a> {
+    let mut command = environment::describe(SupervisedCommand::new(&work.options.command), job.message());
+    if work.schedule.is_some() {
+        for (name, value) in scheduled::variables(job.message()) {
+            command = command.env(name, value);
+        }
+    }
+
+    command
+        .env("CORACLE_QUEUE", queue.name())
+        .env("CORACLE_MESSAGE_ID", &job.message().id)
+        .env("CORACLE_DELIVERIES", job.message().deliveries.to_string())
+        .env("CORACLE_RECEIPT", job.receipt())
+}
+
 /// Decides how to requeue a message whose command exited with a nonzero code.
 async fn nack_for_failure(
     queue: &Queue,
@@ -180,6 +192,7 @@ async fn nack_for_failure(
             && matches!(tokio::time::timeout(CONFIG_READ_TIMEOUT, queue.message_info(&job.message().id)).await, Ok(Ok(info)) if info.message.expires.is_some());
         return Nack { uncounted: !has_deadline, ..uncounted(STOPPED) };
     }
+
     let id = &job.message().id;
     let deliveries = job.message().deliveries;
     report!("coracle: the command failed code={} message={id} deliveries={deliveries}", end.code());
@@ -224,6 +237,7 @@ async fn settle(
             None => acks.ack(queue, job.receipt()).await,
         }
     });
+
     let given_up = async {
         tokio::select! {
             _ = job.lost() => {}
@@ -231,6 +245,7 @@ async fn settle(
         }
         tokio::time::sleep(FINAL_SETTLE_TIMEOUT).await;
     };
+
     let id = &job.message().id;
     tokio::select! {
         settled = settled => if let Err(error) = settled {
