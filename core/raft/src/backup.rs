@@ -95,11 +95,13 @@ impl Node {
                 Err(_) => return Err(BackupError::Stopping),
             }
         }
+
         let raw_bytes = node.disk.checkpoint().bytes();
         let (sender, pieces) = mpsc::channel(BUFFERED_PIECES);
         let taken = Arc::<runtime::WakeSignal>::default();
         let (revision_sender, revision) = oneshot::channel();
         let (end, ended) = oneshot::channel();
+
         let began = Instant::now();
         let shortage = disk_pressure(&node);
         let producer = BackupProducer {
@@ -110,6 +112,7 @@ impl Node {
             began,
             initial_disk_pressure: shortage,
         };
+
         let work = async move {
             priority::lower_priority();
             priority::shorten_pauses();
@@ -121,6 +124,7 @@ impl Node {
             let _ = end.send(made);
         };
         runtime::IoThread::start("backup", work).map_err(|error| BackupError::Failed(error.to_string()))?;
+
         match revision.await {
             Ok(revision) => Ok(Backup { revision, raw_bytes, pieces, ended: Some(ended), consumed: taken }),
             Err(_) => Err(ended.await.ok().and_then(Result::err).unwrap_or(BackupError::Empty)),
@@ -156,9 +160,11 @@ impl BackupProducer {
         };
         // Both closures borrow it mutably, but never at the same time.
         let spooler = std::cell::RefCell::new(SnapshotWriter::new(put, PIECE_BYTES));
+
         let mut begin = Some(begin);
         let mut filter = BackupFilter::default();
         let unsent = |source| checkpoint::Error::Io { action: "send", file: "backup".into(), source };
+
         let read = self.node.disk.checkpoint().read_at(
             |position| spooler.borrow_mut().header(position).map_err(unsent),
             |_, table, key, value| {
@@ -172,6 +178,7 @@ impl BackupProducer {
                 spooler.borrow_mut().row(table, key, value).map_err(unsent)
             },
         );
+
         let spooler = spooler.into_inner();
         read.and_then(|_| spooler.finish().map_err(unsent)).map_err(to_backup_error)?;
         if made.is_empty() { Ok(()) } else { self.send_piece(made.freeze()) }
@@ -188,6 +195,7 @@ impl BackupProducer {
             } else if self.began.elapsed() > MAX_DURATION {
                 return Err(BackupError::TooLong);
             }
+
             piece = match self.pieces.try_send(piece) {
                 Ok(()) => return Ok(()),
                 Err(TrySendError::Closed(_)) => return Err(BackupError::ReaderGone),

@@ -228,6 +228,7 @@ pub fn entry(bytes: &Bytes) -> Result<Entry, Malformed> {
     let mut input = Input(bytes);
     let kind = input.u8()?;
     let log_id = log_id(&mut input)?;
+
     let payload = match kind {
         BLANK => {
             input.end()?;
@@ -244,6 +245,7 @@ pub fn entry(bytes: &Bytes) -> Result<Entry, Malformed> {
         }
         _ => return Err(Malformed("entry kind")),
     };
+
     Ok(Entry { log_id, payload })
 }
 

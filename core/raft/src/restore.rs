@@ -111,6 +111,7 @@ pub async fn restore_cluster(
     if let Some(own) = &options.own {
         data_dir::bootstrap_identity(&options.initial_members, &options.token, own)?;
     }
+
     let target = TargetDir::acquire(data)?;
     let made = async {
         let (disk, state) = source.read(data, program).await?;
@@ -119,6 +120,7 @@ pub async fn restore_cluster(
         made
     };
     let made = made.await;
+
     match made {
         Ok(_) => target.finish(),
         Err(_) => target.abandon(),

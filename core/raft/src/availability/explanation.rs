@@ -20,6 +20,7 @@ impl NodeInner {
         let leader = self.members().into_iter().find(|member| member.leader && member.id != self.id);
         let leader =
             leader.map_or_else(|| "the leader".to_owned(), |it| format!("the leader {}", it.member.name));
+
         match outage {
             _ if self.disk.is_installing() => "is installing a snapshot".to_owned(),
             _ if self.is_disk_stalled() => "has a disk that does not respond".to_owned(),

@@ -58,6 +58,7 @@ pub async fn run(node: Arc<NodeInner>) {
         gate: CampaignGate::new(&node),
     };
     let mut leader_changes = node.shared.leader_changes();
+
     for tick in 0_usize.. {
         let due = Instant::now() + TICK;
         loop {
@@ -68,6 +69,7 @@ pub async fn run(node: Arc<NodeInner>) {
                 () = sleep_until(due) => break,
             }
         }
+
         monitor.tick(due.elapsed());
         if tick.is_multiple_of(2) || has_missed_probe(node.timing, monitor.unconfirmed) {
             monitor.probe();
@@ -88,6 +90,7 @@ impl Monitor<'_> {
         self.probes.push(
             read.map(move |it| it.map_or(Event::Nothing, |it| Event::ReadIndex(leader, it, began))).boxed(),
         );
+
         // A follower that is current needs no second opinion.
         if !node.is_leader() && !has_missed_probe(node.timing, node.availability.staleness()) {
             return;
@@ -121,9 +124,11 @@ impl Monitor<'_> {
                     unconfirmed: Duration::ZERO,
                     ..node.availability.measured()
                 });
+
                 if self.verdict.outage.is_some() {
                     self.judge(&node.sample(Duration::ZERO, self.read_index));
                 }
+
                 let applied = node.probe_applying(index, began);
                 self.probes.push(
                     applied.map(move |it| if it { Event::Applied(leader) } else { Event::Nothing }).boxed(),
@@ -185,6 +190,7 @@ impl NodeInner {
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let stamp = self.wal.stamp();
         let applied = self.shared.index.reached();
+
         Sample {
             timing: self.timing,
             id: self.id,

@@ -40,6 +40,7 @@ impl Readings {
             Some(leader) => (peers.log_bytes_received(leader), peers.response_bytes_received(leader)),
             None => (0, 0),
         };
+
         self.0.truncate(REMEMBERED_TICKS);
         self.0.push_front(Reading {
             leader,

@@ -31,12 +31,14 @@ impl NodeInner {
         let vote = self.vote_for_leader_of(request.term)?;
         let leader = *vote.leader_id.node_id();
         let bytes = request.bytes.min(bytes_to_beat(u64::MAX));
+
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let others = membership.voter_ids().filter(|voter| ![self.id, leader].contains(voter));
         let send = |voter| async move {
             let report = self.send_test_bytes(voter, bytes, self.transfer_deadline(voter)).await;
             Some((voter, report.ok()??))
         };
+
         let to_leader = async {
             // Enough to find a throttled link, and little enough to fit beside the traffic of a busy one.
             let bytes = bytes.clamp(LARGE_PACKET_BYTES, bytes_to_beat(BUSY_BYTES_PER_SECOND));
@@ -45,6 +47,7 @@ impl NodeInner {
             !has_missed_probe(self.timing, self.availability.measured().unconfirmed)
                 && self.send_test_bytes(leader, bytes, deadline).await.is_ok()
         };
+
         let (reached, reaches_leader) = join(join_all(others.map(send)), to_leader).await;
         Some(Rehearsal {
             reached: reached.into_iter().flatten().chain([(self.id, self.progress_report())]).collect(),

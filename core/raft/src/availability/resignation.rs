@@ -77,8 +77,10 @@ pub async fn run(node: Arc<NodeInner>) {
     // The newest round that has any results, and those results.
     let mut answered: Option<Round> = None;
     let mut rehearsals = BTreeMap::new();
+
     loop {
         let Some(stalls) = changes.wait_for(Option::is_some).await.ok().and_then(|it| *it) else { return };
+
         while let Some(Some(response)) = pending.next().now_or_never() {
             let Some((voter, rehearsal)) = response else { continue };
             if std::mem::replace(&mut answered, newest) != newest {
@@ -86,6 +88,7 @@ pub async fn run(node: Arc<NodeInner>) {
             }
             rehearsals.insert(voter, rehearsal);
         }
+
         if pending.is_empty()
             && newest.is_none_or(|round| round.is_next_due(stalls))
             && let Some(term) = own_term(&node)
@@ -94,6 +97,7 @@ pub async fn run(node: Arc<NodeInner>) {
             let responsive = node.followers_reports().into_keys();
             pending.extend(responsive.map(|voter| ask_for_rehearsal(&node, voter, request)));
         }
+
         // If the responses were held up by an interruption, the stall has ended with it. The next sample shows that.
         sleep(TICK).await;
         if let Some(round) = answered {
@@ -133,16 +137,19 @@ async fn resign(node: &NodeInner, sample: &Sample, term: u64, cause: Stall, succ
     tracing::warn!(term, "this node resigns as the leader, because {cause}");
     node.availability.record_resignation(cause);
     node.peers.mute(true);
+
     let notice =
         PeerRequest::Query(PeerQuery::Resigned(Resignation { term, successors: successors.clone() }));
     let deadline = Instant::now() + node.timing.leader_silence();
     for successor in successors {
         drop(node.peers.forward_on(successor, ConnectionClass::Control, deadline, |out| notice.encode(out)));
     }
+
     let delay = sample.majority_delay();
     let election = node.timing.leader_silence() + election_time(node.timing, delay);
     let mut leader = node.shared.leader_changes();
     let is_replaced = timeout(election, leader.wait_for(|leader| *leader != Some(node.id))).await.is_ok();
+
     // A leader that cannot be called learns of its successor from the response to its next heartbeat.
     node.peers.mute(false);
     if !is_replaced {

@@ -41,10 +41,12 @@ impl StallTracker {
             *self = Self::default();
             return None;
         }
+
         self.responsive_for += sample.step;
         let waited = self.commits.observe(sample.committed, sample.last_log, sample.step);
         self.archive_stuck_for =
             if sample.is_archive_stuck { self.archive_stuck_for + sample.step } else { Duration::ZERO };
+
         let limit = sample.timing.scale(STALL_LIMIT);
         let commits = match sample.replication_rate() {
             ..BUSY_BYTES_PER_SECOND => waited,
@@ -55,6 +57,7 @@ impl StallTracker {
         let probes = self.probes.update(sample).min(self.responsive_for);
         let disk =
             sample.disk_busy.saturating_sub(sample.timing.scale(OWN_DISK_GRACE)).max(self.archive_stuck_for);
+
         let begins = sample.timing.scale(REHEARSE_AFTER);
         // If a follower gets no responses at all, replication does not explain that calls fail.
         let is_congested = commits >= begins || sample.reports().all(|report| report.is_answered);
@@ -131,6 +134,7 @@ pub fn find_successors(
         causes.push((Stall::Calls, calls.max(stalls.probes)));
     }
     let (cause, lasted) = causes.into_iter().max_by_key(|(_, lasted)| *lasted)?;
+
     let is_faster = |id: &NodeId, report: &ProgressReport| {
         let latest = sample.peers.get(id).and_then(Option::as_ref).unwrap_or(report);
         // The load that keeps this node's CPU busy would move to its successor.
@@ -139,6 +143,7 @@ pub fn find_successors(
             if InjectedBug::SlowLeaderResigns.is_on() { Duration::ZERO } else { DELAYS_PER_COMMIT * delay };
         !report.needs_snapshot(sample.purged) && lasted >= sample.timing.scale(STALL_LIMIT) + explained
     };
+
     let can_take_over = |id: NodeId, rehearsal: &Rehearsal| {
         let faster: BTreeSet<_> = rehearsal
             .reached
@@ -148,6 +153,7 @@ pub fn find_successors(
             .collect();
         rehearsal.may_lead && faster.contains(&id) && is_quorum(&sample.voters, &faster)
     };
+
     let mut successors = BTreeSet::new();
     for (id, rehearsal) in rehearsals.iter().filter(|(id, it)| can_take_over(**id, it)) {
         successors.insert(*id);

@@ -127,9 +127,11 @@ fn why_probes_fail(sample: &Sample) -> Option<Outage> {
     if !sample.reaches_majority() {
         return Some(Outage::NoMajority);
     }
+
     let is_served =
         |report: &ProgressReport| !report.leads && !has_missed_probe(sample.timing, report.unconfirmed());
     let others_are_served = sample.reports().any(is_served);
+
     if sample.leads() {
         let is_replaced = sample.reports().any(|report| report.leads);
         let is_overloaded = sample.own.cpu_delay >= BUSY_DELAY;
@@ -139,9 +141,11 @@ fn why_probes_fail(sample: &Sample) -> Option<Outage> {
             (!is_overloaded).then_some(Outage::NoLeader)
         };
     }
+
     let Some(leader) = sample.leader else {
         return Some(if others_are_served { Outage::LeaderUnheard } else { Outage::NoLeader });
     };
+
     let report = sample.peers.get(&leader).copied().flatten();
     let is_busy = sample.own.cpu_delay >= BUSY_DELAY
         || report.is_some_and(|it| it.intake >= BUSY_BYTES_PER_SECOND || it.delay() >= BUSY_DELAY);

@@ -28,11 +28,13 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
     let data = &options.data;
     create_private(data)
         .map_err(|error| StartError::Data(format!("cannot create {}: {error}", data.display())))?;
+
     if let Some(identity) = NodeIdentity::read(data).map_err(StartError::Data)? {
         check_not_replaced(data)?;
         check_identity_matches(&identity, options)?;
         return Ok(identity);
     }
+
     let names = files::current()
         .list(data)
         .map_err(|error| StartError::Data(format!("cannot read {}: {error}", data.display())))?;
@@ -48,6 +50,7 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
             data.display()
         )));
     }
+
     let mut identity = match &options.start {
         StartMode::Bootstrap { members, token } => bootstrap_identity(members, token, &options.member)?,
         StartMode::Join { id, cluster, members, votes } => NodeIdentity {
@@ -62,6 +65,7 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
     };
     identity.initial_directories.clone_from(&options.initial_directories);
     identity.requires_peer_auth = Some(!options.keyring.current().allows_plain);
+
     identity
         .write(data)
         .map_err(|error| StartError::Data(format!("cannot write to {}: {error}", data.display())))?;
@@ -111,6 +115,7 @@ fn check_identity_matches(identity: &NodeIdentity, options: &Options) -> Result<
             options.member.name
         )));
     }
+
     if let StartMode::Bootstrap { members, token } = &options.start
         && members.len() > 1
         && identity.is_initial_member
@@ -128,6 +133,7 @@ fn check_identity_matches(identity: &NodeIdentity, options: &Options) -> Result<
             )));
         }
     }
+
     Ok(())
 }
 
@@ -140,6 +146,7 @@ pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) 
     if !identity.is_initial_member || identity.members.len() == 1 || identity.origin != 0 || is_agreed {
         return;
     }
+
     // The first entry is the one that each initial member writes for itself.
     let is_unused = |last: Option<LogId>| last.is_none_or(|last| last.index == 0);
     // The open log keeps the directory locked.
@@ -149,6 +156,7 @@ pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) 
     }
     let Ok((disk, _, position)) = StateStorage::open(data, program) else { return };
     disk.close();
+
     if is_unused(position.applied) {
         tracing::info!("discarding a bootstrap that never received data, to join instead");
         // The node forgets its vote, so it must not be recognized as the same directory.
@@ -169,6 +177,7 @@ pub fn moved_members(
     if members.len() <= 1 || known.is_empty() {
         return Ok(Vec::new());
     }
+
     let was_member = |name: &str| identity.members.iter().any(|(_, member)| member.name == name);
     let mut moved = Vec::new();
     for listed in members {
@@ -187,6 +196,7 @@ pub fn moved_members(
             }
         }
     }
+
     Ok(moved)
 }
 
@@ -199,6 +209,7 @@ pub fn bootstrap_identity(members: &[Member], token: &str, own: &Member) -> Resu
     if alone {
         members = vec![own.clone()];
     }
+
     let twice = members.windows(2).any(|pair| pair[0].name == pair[1].name);
     if twice || members.len() as u64 > MAX_INITIAL_MEMBERS {
         return Err(StartError::Refused(
@@ -211,6 +222,7 @@ pub fn bootstrap_identity(members: &[Member], token: &str, own: &Member) -> Resu
             own.name
         )));
     };
+
     let cluster = if alone {
         runtime::random::<u128>().max(1)
     } else {
@@ -223,6 +235,7 @@ pub fn bootstrap_identity(members: &[Member], token: &str, own: &Member) -> Resu
             member.client.clear();
         }
     }
+
     let members = (1..).zip(members).collect();
     Ok(NodeIdentity {
         format: 1,
@@ -292,6 +305,7 @@ fn open_storage_blocking(
     let (wal, recovered) = open_log(data, identity, segment_bytes)?;
     let (disk, store, position) = StateStorage::open(data, program).map_err(StartError::Data)?;
     integrity::check(data, identity, &recovered.stamp, &position, &store).inspect_err(|_| disk.close())?;
+
     tracing::info!(
         revision = store.revision().0,
         applied = position.applied.map(|id| id.index),
@@ -299,6 +313,7 @@ fn open_storage_blocking(
         torn = recovered.torn,
         "data directory opened"
     );
+
     let applied =
         AppliedState { store, position: position.applied, membership: position.membership, unsaved: 0 };
     Ok(OpenStorage { wal, disk, applied, log_end: recovered.stamp.last })

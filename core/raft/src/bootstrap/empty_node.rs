@@ -48,6 +48,7 @@ impl EmptyNode {
             replaces,
             ..DirectoryReport::default()
         };
+
         let mut others = None;
         if let StartMode::Bootstrap { members, token } = &options.start
             && members.iter().any(|member| member.name == *name)
@@ -57,6 +58,7 @@ impl EmptyNode {
             others =
                 Some(members.map(|member| (member.name.clone(), PeerAddress::new(&member.peer))).collect());
         }
+
         Ok(Self { options, report, others, knows_of_data: AtomicBool::new(false) })
     }
 
@@ -89,10 +91,12 @@ impl EmptyNode {
         let Options { keyring, timing, .. } = &self.options;
         let logged = KeyedLogThrottle::default();
         let mut unchanged = (Vec::new(), Instant::now());
+
         loop {
             let began = Instant::now();
             let reports =
                 join_all(others.iter().map(|(name, peer)| inquiry::inquire(keyring, name, peer))).await;
+
             let mut empty = vec![self.report.directory];
             let mut obstacles = Vec::new();
             for ((name, peer), report) in others.iter().zip(reports) {
@@ -112,6 +116,7 @@ impl EmptyNode {
             if self.knows_of_data.load(Ordering::Acquire) {
                 obstacles = vec!["the cluster exists, so this node must join it. If a majority has lost its data, see docs/operations/disaster-recovery.md".into()];
             }
+
             if !obstacles.is_empty() {
                 unchanged.0.clear();
                 if logged.should_log(obstacles.clone()) {
@@ -123,6 +128,7 @@ impl EmptyNode {
             } else if began >= unchanged.1 + timing.scale(QUIET_PERIOD) {
                 return empty;
             }
+
             sleep(POLL_INTERVAL).await;
         }
     }

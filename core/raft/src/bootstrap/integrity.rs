@@ -44,6 +44,7 @@ pub fn check(
         if identity.incarnation.zip(store.incarnation()).is_some_and(|(ours, found)| ours != found) {
             return fail(STATE, "the checkpoint belongs to another cluster with the same cluster ID");
         }
+
         // A checkpoint can be ahead of the log only with entries that other voters have committed. Even then, the node
         // has first saved the vote of the leader that sent them.
         let is_only_voter = checkpoint.membership.membership().voter_ids().eq([identity.node]);
@@ -53,6 +54,7 @@ pub fn check(
             return fail(LOG, "the log is older than the checkpoint, so the log is missing or outdated");
         }
     }
+
     // A restored member begins with a checkpoint and an empty log.
     if log.purged > checkpoint.applied || (identity.origin != 0 && checkpoint.applied.is_none()) {
         return fail(
@@ -60,6 +62,7 @@ pub fn check(
             "the log begins after the checkpoint ends, so the checkpoint is missing or outdated",
         );
     }
+
     Ok(())
 }
 

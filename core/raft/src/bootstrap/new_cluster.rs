@@ -54,9 +54,11 @@ impl NodeInner {
         if !is_alone || is_hidden || self.raft.is_initialized().await.unwrap_or(true) {
             return Ok(());
         }
+
         let wait = if has_tried { LISTEN_AFTER_FAILED_START } else { LISTEN_BEFORE_BOOTSTRAP };
         tokio::time::sleep(self.timing.with_round_trips(wait, 4)).await;
         let Some((member, from)) = self.peer_tracker.last_foreign_dial() else { return Ok(()) };
+
         let _ = self.raft.shutdown().await;
         data_dir::remove_node_files(&options.data);
         Err(StartError::Refused(format!(

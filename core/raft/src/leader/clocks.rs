@@ -52,9 +52,11 @@ pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut polls_ahead = 0_u32;
+
     while !node.shared.stopping() {
         tick.tick().await;
         node.shared.clock.account_for_suspend();
+
         let membership = membership(&node);
         let poll = if node.is_leader() { poll_clocks(&node, &membership, false).await } else { None };
         let Some(poll) = poll else {
@@ -62,6 +64,7 @@ pub async fn run(node: Arc<NodeInner>) {
             node.clocks().clear();
             continue;
         };
+
         polls_ahead = if poll.ahead > MAX_DRIFT_MILLIS { polls_ahead.saturating_add(1) } else { 0 };
         let before = std::mem::replace(&mut *node.clocks(), poll.clocks.clone());
         log_skew_changes(&membership, &before, &poll.clocks);
@@ -127,11 +130,13 @@ async fn follow(node: &NodeInner, poll: &Poll, may_advance: bool) {
     let most = if is_running { i64::MAX } else { poll.offset.saturating_neg().max(0) };
     let set_forward = if can_correct && poll.ahead > MAX_DRIFT_MILLIS { poll.ahead.min(most) } else { 0 };
     clock.adjust(poll.ahead - set_forward);
+
     let by = match poll.behind {
         Some(behind) if can_correct && !InjectedBug::ClocksOnlyGoForward.is_on() => -behind,
         _ if set_forward > 0 && (may_advance || !is_running) => set_forward,
         _ => return,
     };
+
     let action = Action::CorrectClocks(poll.offset.saturating_add(by));
     let command = Command { principal: Principal::cluster(), idempotency: None, guards: Vec::new(), action };
     let payload = Payload { time: clock.stamp(), command: command.encode().into() };
@@ -174,6 +179,7 @@ async fn poll_clocks(node: &NodeInner, membership: &StoredMembership, in_haste: 
         .filter(|voter| *voter == node.id || !InjectedBug::LeaderClockAlone.is_on())
         .map(|voter| async move { (voter, read_clock(node, voter, deadline).await) })
         .collect();
+
     let mut silent = responses.len();
     let minority = responses.len().saturating_sub(1) / 2;
     let mut walls = BTreeMap::new();
@@ -182,6 +188,7 @@ async fn poll_clocks(node: &NodeInner, membership: &StoredMembership, in_haste: 
         let Ok(wall) = response else { continue };
         silent -= 1;
         walls.extend(wall.map(|wall| (voter, (wall, Instant::now()))));
+
         if in_haste && silent <= minority {
             let wall_times = || walls.values().map(|(wall, _)| wall.0);
             if wall_times().max() <= wall_times().min().map(|earliest| earliest + MAX_SKEW_MILLIS) {
@@ -190,9 +197,11 @@ async fn poll_clocks(node: &NodeInner, membership: &StoredMembership, in_haste: 
             until = until.min(Instant::now() + node.timing.with_round_trips(DISAGREEMENT_WAIT, 1));
         }
     }
+
     if silent > minority {
         return None;
     }
+
     // Compare with log time only now, because an entry that was applied in the meantime may have advanced it.
     let offset = node.shared.calendar.borrow().offset();
     let ahead = |(voter, (wall, read)): (NodeId, (Timestamp, Instant))| {
@@ -200,6 +209,7 @@ async fn poll_clocks(node: &NodeInner, membership: &StoredMembership, in_haste: 
         (voter, node.shared.clock.ahead(wall.after(since)).saturating_sub(offset))
     };
     let clocks: BTreeMap<_, _> = walls.into_iter().map(ahead).collect();
+
     // A majority of the responses need not be a majority of the voters, so count each silent voter as the clock that
     // is the least far in that direction.
     let of_majority = |direction: i64| {
@@ -207,6 +217,7 @@ async fn poll_clocks(node: &NodeInner, membership: &StoredMembership, in_haste: 
         let unknown = known.clone().min().into_iter().cycle().take(silent);
         reached_by_majority(known.chain(unknown).collect()).unwrap_or(0)
     };
+
     // A slow response makes a clock seem behind.
     let delay = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
     let behind = Some(of_majority(-1)).filter(|behind| behind.saturating_sub(delay) > MAX_DRIFT_MILLIS);
@@ -232,6 +243,7 @@ fn log_skew_changes(
     now: &BTreeMap<NodeId, i64>,
 ) {
     let off = |clocks: &BTreeMap<NodeId, i64>, id| clocks.get(id).is_some_and(|ahead| is_off(*ahead));
+
     for (id, ahead) in now {
         let member = membership.get_node(id).map_or("?", |member| &member.name);
         let ahead_seconds = ahead / 1000;

@@ -22,11 +22,13 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         tick.tick().await;
         if node.shared.stopping() {
             return;
         }
+
         // The limits are applied as of this tick. Following the writes would take one more entry for each round of
         // them, and every node would read a block of its archive for each such entry.
         let revision = node.shared.read().store.revision();
@@ -43,6 +45,7 @@ pub async fn run(node: Arc<NodeInner>) {
                 next_compaction(&applied.store, revision, now, is_full && has_no_space)
                     .or(evicts.then(|| applied.store.archive_start()))
             };
+
             let Some(target) = target else { break };
             if propose(&node, target).await.is_err() {
                 break;
@@ -66,10 +69,12 @@ fn next_compaction(store: &Store, revision: Revision, now: Timestamp, is_full: b
     let settings = store.settings();
     let age = if is_full { settings.history_age.min(HISTORY_AGE_WHEN_FULL) } else { settings.history_age };
     let horizon = now.0.saturating_sub(age.0);
+
     // Revisions are dense, and etcd's compact revision itself stays readable.
     let by_count = revision.0.saturating_sub(settings.history_count);
     let by_revision = Revision(by_count.max(store.etcd_compact_revision().0.saturating_sub(1)));
     let mut over_bytes = (size.bytes as u64).saturating_sub(settings.history_bytes);
+
     let mut upto = by_revision.min(store.tail_start());
     // If a change in memory exceeds a limit, so does everything on disk.
     for change in store.changes_after(store.tail_start()).ok()?.take(CHANGES_PER_ENTRY) {
@@ -79,6 +84,7 @@ fn next_compaction(store: &Store, revision: Revision, now: Timestamp, is_full: b
         over_bytes = over_bytes.saturating_sub(change.bytes() as u64);
         upto = change.revision;
     }
+
     (upto > store.archive_start() || store.has_pending_etcd_compaction()).then_some(upto)
 }
 

@@ -25,12 +25,14 @@ pub async fn on_elected(node: &NodeInner) -> bool {
         if !node.raft.is_leader() || node.shared.stopping() {
             return false;
         }
+
         let Some(now) = clocks::wall_of_majority(node).await else {
             sleep(RETRY_INTERVAL).await;
             continue;
         };
         let epoch = Epoch(now.0 / 1000 + 1);
         sleep(Duration::from_millis(1000 - now.0 % 1000)).await;
+
         if epoch < earliest {
             if warnings.should_log(()) {
                 tracing::warn!(
@@ -43,6 +45,7 @@ pub async fn on_elected(node: &NodeInner) -> bool {
             let idempotency = None;
             let guards = Vec::new();
             let command = Command { principal, idempotency, guards, action: Action::BeginEpoch(epoch) };
+
             // Log time stays that of the backup, so that the result is the one that the restore command has reported.
             let payload = Payload { time: node.shared.read().store.now(), command: command.encode().into() };
             if let Ok(Ok(_)) =
@@ -53,5 +56,6 @@ pub async fn on_elected(node: &NodeInner) -> bool {
             }
         }
     }
+
     true
 }

@@ -75,17 +75,20 @@ async fn raise(node: &NodeInner, max_wait: Duration) -> RaiseOutcome {
     if level() >= runtime::newest_level() {
         return RaiseOutcome::Done;
     }
+
     let queried_peers = peers(node);
     let (common, behind) = common_level(node, &queried_peers, max_wait).await;
     if common <= level() {
         return RaiseOutcome::WaitsFor(behind);
     }
+
     // A raise can change the default settings. A concurrent change would write the old ones back.
     let _settings = node.settings_lock.lock().await;
     // A member that has joined in the meantime may run any version.
     if peers(node) != queried_peers {
         return RaiseOutcome::NotYet;
     }
+
     let principal = Principal("cluster".into());
     let idempotency = None;
     let guards = Vec::new();
@@ -94,6 +97,7 @@ async fn raise(node: &NodeInner, max_wait: Duration) -> RaiseOutcome {
     if node.raft.client_write(payload).await.is_err() {
         return RaiseOutcome::NotYet;
     }
+
     tracing::info!(level = common.0, "raised the feature level; all members support it");
     RaiseOutcome::Done
 }
@@ -129,5 +133,6 @@ async fn common_level(node: &NodeInner, peers: &[NodeId], max_wait: Duration) ->
         };
         (level, peer)
     }));
+
     known.await.into_iter().fold((offered(node), node.id), std::cmp::min)
 }

@@ -31,14 +31,17 @@ pub async fn run(node: Arc<NodeInner>) {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut lost = LostHistory::default();
     let mut warned_at = None::<Instant>;
+
     while !node.shared.stopping() {
         tick.tick().await;
         let Some(limits) = limits(&node).filter(|_| node.is_leader()) else {
             lost = LostHistory::default();
             continue;
         };
+
         let members = node.members();
         let reports = join_all(members.iter().map(|member| report_of(&node, member, limits))).await;
+
         let compacted = node.shared.read().store.archive_start();
         let mut target = compacted;
         for (member, report) in members.iter().zip(&reports) {
@@ -55,10 +58,12 @@ pub async fn run(node: Arc<NodeInner>) {
             }
             target = target.max(report.expired).max(report.crowded_out);
         }
+
         if let Some(revision) = lost.observe(&reports, Instant::now()).filter(|revision| *revision > target) {
             tracing::warn!(revision = revision.0, "compacting history that no member has");
             target = revision;
         }
+
         if target > compacted && node.is_leader() {
             let _ = compaction::propose(&node, target).await;
         }

@@ -32,12 +32,14 @@ pub fn inherit(
     let store = &applied.store;
     let previous = node.shared.previous_term();
     let can_list = store.level().counts_down_sessions() && !InjectedBug::FlappingRenewsSessions.is_on();
+
     let mut table = SessionDeadlines::new(term.term, node.timing, now);
     let mut to_list = Vec::new();
     for session in store.sessions() {
         // An older list is void, because the leaders in between have not logged their renewals.
         let remaining = previous.and_then(|it| store.remaining_ttl_after(it.term, session));
         table.inherit(session, Duration::from_millis(remaining.unwrap_or(session.ttl).0));
+
         let ttl = Duration::from_millis(session.ttl.0);
         if can_list && previous.is_some_and(|it| it.began.elapsed() < ttl + RECENT_ELECTION) {
             to_list.push(ListedSession {
@@ -48,6 +50,7 @@ pub fn inherit(
             });
         }
     }
+
     (table, to_list)
 }
 
@@ -66,16 +69,19 @@ pub async fn run(node: &NodeInner, term: CommittedLeaderId, mut to_list: Vec<Lis
             let listed: Vec<_> = batch.filter_map(list).collect();
             (table.elapsed(), listed, table.renewals_to_log(BATCH))
         };
+
         if listed.is_empty() && renewed.is_empty() && elapsed < logged + MIN_INTERVAL.max(logged / 5) {
             if to_list.is_empty() {
                 let _ = timeout(MIN_INTERVAL / 2, node.renewal_to_log.notified()).await;
             }
             continue;
         }
+
         let update = Countdown { term: term.term, elapsed: millis(elapsed), listed, renewed };
         while propose(node, term, Action::CountDown(update.clone())).await.is_none() {
             sleep(RETRY_INTERVAL).await;
         }
+
         logged = elapsed;
         node.deadlines().as_mut()?.unlist(&update.renewed);
     }

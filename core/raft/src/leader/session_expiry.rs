@@ -53,6 +53,7 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
         }
         let _ = node.shared.index.wait(node.shared.index.reached() + 1, Instant::now() + TICK).await;
     }
+
     let mut watch = node.shared.hub.watch(Selection::Prefix(vec![ResourceType::SESSION.0]));
     let (mut seen, mut leases, to_list) = {
         let applied = node.shared.read();
@@ -60,12 +61,14 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
         *node.deadlines() = Some(table);
         (applied.store.revision(), applied.store.lease_events_after(0).0, to_list)
     };
+
     let mut countdown = pin!(session_countdown::run(node, term, to_list).fuse());
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut in_flight = FuturesUnordered::new();
     let mut probe = FuturesUnordered::new();
     let mut is_due = false;
+
     while leads() {
         tokio::select! {
             biased;
@@ -138,12 +141,14 @@ fn sync_leases(node: &NodeInner, seen: u64) -> u64 {
     let applied = node.shared.read();
     let mut guard = node.deadlines();
     let Some(table) = guard.as_mut() else { return seen };
+
     let now = Instant::now();
     let (count, news) = applied.store.lease_events_after(seen);
     let Some(news) = news else {
         applied.store.sessions().for_each(|session| table.arm(session, now));
         return count;
     };
+
     for (id, lives) in news {
         // The ID may have been granted again and that lease renewed. Its TTL then starts over.
         if !lives {
@@ -153,6 +158,7 @@ fn sync_leases(node: &NodeInner, seen: u64) -> u64 {
             table.arm(session, now);
         }
     }
+
     count
 }
 

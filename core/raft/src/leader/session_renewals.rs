@@ -56,6 +56,7 @@ fn apply_renewals(node: &Arc<NodeInner>, batch: Vec<PendingRenewal>) {
         let mut deadlines = node.deadlines();
         let term = applied.position.map(|position| position.leader_id.term);
         let mut table = deadlines.as_mut().filter(|table| Some(table.term) == term);
+
         for renewal in batch {
             let response = match (applied.store.session(renewal.session), table.as_mut()) {
                 (None, _) => PeerResponse::SessionExpired,
@@ -77,9 +78,11 @@ fn apply_renewals(node: &Arc<NodeInner>, batch: Vec<PendingRenewal>) {
             responses.push((renewal.done, response));
         }
     }
+
     for (done, response) in responses {
         done(response);
     }
+
     if !later.is_empty() {
         node.renewal_to_log.notify_one();
         let node = node.clone();

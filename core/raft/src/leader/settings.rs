@@ -35,6 +35,7 @@ pub async fn run(node: Arc<NodeInner>) {
     let mut seen = Vec::new();
     let mut since = Instant::now();
     let mut has_logged_inherited = false;
+
     while !node.shared.stopping() {
         tick.tick().await;
         if !has_logged_inherited && node.leader().is_some() {
@@ -43,9 +44,11 @@ pub async fn run(node: Arc<NodeInner>) {
                 log_inherited(&node);
             }
         }
+
         if node.is_leader() {
             let _ = apply_flags(&node, node.timing.with_round_trips(TICK, 2), false).await;
         }
+
         let now = differences(&node);
         if now != seen {
             seen = now;
@@ -67,15 +70,18 @@ pub async fn run(node: Arc<NodeInner>) {
 pub async fn on_elected(node: &NodeInner) {
     let at_first = node.timing.with_round_trips(ELECTION_WAIT, 6);
     let query_timeout = node.timing.with_round_trips(FIRST_QUERY_TIMEOUT, 2);
+
     let settled = async {
         if catch_up(node, Instant::now() + at_first).await.is_err() {
             return;
         }
+
         let is_new_cluster = {
             let applied = node.shared.read();
             let store = &applied.store;
             store.revision() == Revision(0) && *store.settings() == Settings::default_at(store.level())
         };
+
         // The first entry of a term may be refused for a moment.
         while (is_new_cluster || node.peers.is_empty())
             && apply_flags(node, query_timeout, is_new_cluster).await.is_err()
@@ -83,6 +89,7 @@ pub async fn on_elected(node: &NodeInner) {
             sleep(RETRY_INTERVAL).await;
         }
     };
+
     let _ = timeout(at_first, settled).await;
 }
 
@@ -93,6 +100,7 @@ async fn apply_flags(node: &NodeInner, max_wait: Duration, is_new_cluster: bool)
     if is_new_cluster && collected.responses <= collected.voters / 2 {
         return Err(Unavailable::NoLeader);
     }
+
     let wanted = || {
         let mut settings = node.shared.read().store.settings().clone();
         if is_new_cluster {
@@ -104,11 +112,13 @@ async fn apply_flags(node: &NodeInner, max_wait: Duration, is_new_cluster: bool)
     if is_settled() || !is_new_cluster && collected.responses < collected.voters {
         return Ok(());
     }
+
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     let guard = lock_settings(node, deadline).await?;
     if is_settled() {
         return Ok(());
     }
+
     let principal = Principal("cluster".into());
     let idempotency = None;
     let guards = Vec::new();
@@ -149,6 +159,7 @@ async fn collect_flags(node: &NodeInner, max_wait: Duration) -> VoterFlags {
     let deadline = Instant::now() + max_wait;
     let query = PeerRequest::Query(PeerQuery::Settings(None));
     let membership = node.raft.server_metrics().borrow_watched().membership_config.clone();
+
     let responses = join_all(membership.voter_ids().map(async |voter| {
         if voter == node.id {
             return Some(node.effective_flags());
@@ -161,6 +172,7 @@ async fn collect_flags(node: &NodeInner, max_wait: Duration) -> VoterFlags {
         }
     }));
     let responses = responses.await;
+
     let flags =
         responses.iter().flatten().cloned().reduce(|all, one| all.intersection(&one)).unwrap_or_default();
     // A voter may have applied a raise of the feature level that this node has not.
@@ -194,8 +206,10 @@ async fn propose(
         drop(guard);
         let _ = done.send(result);
     });
+
     let reply = timeout_at(deadline, reply).await.map_err(|_| Unavailable::CommitTimeout)?;
     let reply = reply.unwrap_or(Err(Unavailable::Lost))?;
+
     if reply.result.is_ok()
         && !reply.replayed
         && let Action::Configure(settings) = &command.action
@@ -210,6 +224,7 @@ async fn propose(
             "cluster settings changed"
         );
     }
+
     Ok(reply)
 }
 
@@ -233,6 +248,7 @@ impl NodeInner {
         {
             return Err(SettingsError::OldLeader);
         }
+
         match self.query_leader(PeerQuery::Settings(Some(Box::new(change))), deadline).await {
             Ok(PeerResponse::Reply(reply)) => Ok(reply),
             Ok(PeerResponse::Settings(flags)) => Err(SettingsError::Flags(flags)),

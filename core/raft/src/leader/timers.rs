@@ -15,11 +15,13 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         tick.tick().await;
         if node.shared.stopping() {
             return;
         }
+
         // One entry fires a limited number of timers, so propose the next one at once while more are due.
         while node.is_leader() && is_due(&node) {
             let command = Command {
@@ -28,6 +30,7 @@ pub async fn run(node: Arc<NodeInner>) {
                 guards: Vec::new(),
                 action: Action::Advance,
             };
+
             let before = node.shared.read().store.revision();
             match node.propose(command.encode().into(), Instant::now() + PROPOSE_TIMEOUT).await {
                 Ok(reply) if reply.revision > before => {}

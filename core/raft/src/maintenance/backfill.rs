@@ -27,8 +27,10 @@ pub async fn run(node: Arc<NodeInner>) {
     // While history is missing: when the backfill last made progress or logged a warning.
     let mut active_at = None::<Instant>;
     let mut source = None;
+
     while !node.shared.stopping() {
         node.history_source.expire(Instant::now());
+
         let holes = node.missing_history();
         if holes.is_empty() {
             if active_at.take().is_some() {
@@ -37,11 +39,13 @@ pub async fn run(node: Arc<NodeInner>) {
             sleep(TICK).await;
             continue;
         }
+
         let changes: u64 = holes.iter().map(|hole| hole.upto.0 - hole.after.0).sum();
         let active_at = active_at.get_or_insert_with(|| {
             tracing::info!(changes, "fetching missing history from other members");
             Instant::now()
         });
+
         match fill_newest(&node, &holes, source).await {
             Ok(peer) => {
                 source = Some(peer);
@@ -71,9 +75,11 @@ async fn fill_newest(
     if node.is_full() || archive.stats().disk_bytes > budget.available {
         return Err("the disk is low on space".to_owned());
     }
+
     let mut peers = node.members();
     peers.retain(|member| member.id != node.id);
     peers.sort_by_key(|member| (member.reachable == Some(false), Some(member.id) != source, member.leader));
+
     for hole in holes.iter().rev() {
         for peer in &peers {
             let batch = fetch_batch(node, peer.id, *hole).await;
@@ -83,6 +89,7 @@ async fn fill_newest(
             }
         }
     }
+
     Err("no reachable member has it".to_owned())
 }
 
@@ -112,16 +119,19 @@ async fn fetch(node: &NodeInner, peer: NodeId, range: RevisionRange) -> Option<V
         let Ok(PeerResponse::Changes(Some(part))) = node.call_peer(peer, &request, deadline).await else {
             return None;
         };
+
         encoded.extend_from_slice(&part.bytes);
         if part.bytes.is_empty() || encoded.len() as u64 >= part.total {
             break part.checksum;
         }
     };
+
     let decode = move || {
         let changes = (crc32c::crc32c(&encoded) == checksum).then(|| decode_changes(&encoded).ok())??;
         is_end_of(range, changes.iter().map(|change| change.revision)).then_some(changes)
     };
     let changes = runtime::spawn_blocking(decode).await.ok()?;
+
     if changes.is_none() {
         tracing::warn!(peer, revision = range.upto.0, "a member sent damaged history; ignoring it");
     }

@@ -30,11 +30,13 @@ pub async fn run(node: Arc<NodeInner>) {
     let mut last = Instant::now();
     let mut unwritten = false;
     let mut retention = LogRetention::default();
+
     loop {
         tick.tick().await;
         if node.shared.stopping() {
             return;
         }
+
         let log = {
             let applied = node.shared.read();
             let index = applied.position.map_or(0, |id| id.index);
@@ -42,6 +44,7 @@ pub async fn run(node: Arc<NodeInner>) {
             let (voters, rank) = rank(node.id, applied.membership.voter_ids());
             UnsavedLog { unsaved: applied.unsaved, entries: index.saturating_sub(saved), index, voters, rank }
         };
+
         // When space is low, checkpoint often: deleted data and the log free their space only after a checkpoint.
         let full = node.is_full() || node.disk.is_low_on_space();
         let interval = if full { node.checkpoint_interval.min(FULL_RETRY) } else { node.checkpoint_interval };
@@ -50,6 +53,7 @@ pub async fn run(node: Arc<NodeInner>) {
         if !waits {
             node.checkpoint_metrics.mark_complete(Instant::now());
         }
+
         let asked = node.shared.checkpoint_requests.take();
         let due = log.is_checkpoint_due(node.checkpoint_bytes) || (waits && over) || !asked.is_empty();
         if due {
@@ -69,9 +73,11 @@ pub async fn run(node: Arc<NodeInner>) {
                 }
             }
         }
+
         for requester in asked {
             let _ = requester.send(!unwritten);
         }
+
         if due || (full && over) {
             last = Instant::now();
             purge(&node, full || unwritten, &mut retention).await;
@@ -134,6 +140,7 @@ pub async fn write(node: &NodeInner) -> Result<(), checkpoint::Error> {
     if *has_lost_delta {
         return Err(checkpoint::Error::Stopped);
     }
+
     let started = Instant::now();
     let log = node.wal.log_bytes_after(node.shared.checkpointed.load(Ordering::Acquire));
     let (delta, position, extent, tail_start) = {
@@ -147,16 +154,19 @@ pub async fn write(node: &NodeInner) -> Result<(), checkpoint::Error> {
         let extent = CheckpointSize { log, state: applied.bytes() };
         (applied.store.take_delta(), position, extent, applied.store.tail_start())
     };
+
     // An error or a cancellation during this wait drops the delta.
     *has_lost_delta = true;
     sync_archive(node, tail_start).await?;
     *has_lost_delta = false;
+
     let reached = match node.disk.write(delta, position, extent).await {
         Ok(reached) => reached,
         // A snapshot was installed in the meantime, and it includes all of these changes.
         Err(checkpoint::Error::Backwards { durable, .. }) => durable,
         Err(error) => return Err(error),
     };
+
     node.wal.set_checkpointed(reached);
     node.shared.checkpointed.fetch_max(reached.map_or(0, |id| id.index), Ordering::AcqRel);
     node.checkpoint_metrics.written.fetch_add(1, Ordering::Relaxed);
@@ -184,17 +194,20 @@ async fn purge(node: &NodeInner, full: bool, retention: &mut LogRetention) {
     let last = stamp.last.map_or(0, |id| id.index);
     let entries = last.saturating_sub(first);
     let bytes = node.wal.log_bytes();
+
     // Do not purge at every checkpoint: a purge frees only whole segments.
     node.wal.set_low_on_space(full);
     let keep_bytes = if full { node.keep_bytes.min(KEEP_BYTES_WHEN_FULL) } else { node.keep_bytes };
     if !full && bytes < 2 * keep_bytes && entries < 2 * node.keep_entries {
         return;
     }
+
     let average = (bytes / entries.max(1)).max(1);
     let keep = node.keep_entries.min(keep_bytes / average);
     let upto = node.shared.checkpointed.load(Ordering::Acquire).min(last.saturating_sub(keep));
     let upto = if InjectedBug::PurgePastCheckpoint.is_on() { node.status().applied } else { upto };
     let upto = retention.purgeable(node, upto, if full { 0 } else { node.disk.available_bytes() });
+
     if upto > first && node.raft.trigger().snapshot().await.is_ok() {
         // openraft purges only entries that are covered by a snapshot that it knows of.
         let knows = |metrics: &RaftMetrics<RaftTypes>| metrics.snapshot.is_some_and(|id| id.index >= upto);

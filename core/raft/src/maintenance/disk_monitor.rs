@@ -15,16 +15,19 @@ pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut seen = None;
+
     loop {
         tick.tick().await;
         if node.shared.stopping() {
             return;
         }
+
         let log = node.wal.log_bytes_after(node.shared.checkpointed.load(Ordering::Acquire));
         // On an idle node nothing changes, unless other programs use the disk.
         if seen == Some(log) && !node.disk.is_low_on_space() {
             continue;
         }
+
         let extent = CheckpointSize { log, state: node.shared.read().bytes() };
         let disk = node.disk.clone();
         let _ = runtime::spawn_blocking(move || disk.measure_space(extent)).await;

@@ -23,14 +23,17 @@ pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut findings = PeerComparisons::default();
+
     loop {
         tick.tick().await;
         if node.shared.stopping() {
             return;
         }
+
         let members = node.members();
         // A diverged peer stays diverged until it is removed from the cluster.
         findings.0.retain(|peer, _| members.iter().any(|member| member.id == *peer));
+
         for peer in members.iter().filter(|member| member.id != node.id) {
             let request = PeerRequest::Query(PeerQuery::Hashes);
             let deadline = Instant::now() + node.timing.with_round_trips(QUERY_TIMEOUT, 1);
@@ -45,6 +48,7 @@ pub async fn run(node: Arc<NodeInner>) {
                 );
             }
         }
+
         let voters: Vec<_> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
         let differ = findings.difference().is_some();
         let doubted = findings.lacks_majority(node.id, &voters);

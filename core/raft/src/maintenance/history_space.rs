@@ -36,6 +36,7 @@ pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut recent = RecentSpace::new(Instant::now());
+
     while !node.shared.stopping() {
         tick.tick().await;
         let state_bytes = {
@@ -45,10 +46,12 @@ pub async fn run(node: Arc<NodeInner>) {
             }
             applied.bytes()
         };
+
         // Read before the free space, so that files which are deleted in between are not missed by both.
         let history_bytes = node.shared.archive.stats().disk_bytes;
         let disk = node.disk.clone();
         let Ok(space) = runtime::spawn_blocking(move || disk.checkpoint().space()).await else { continue };
+
         let measured = Measurement {
             disk: space.unwrap_or(UNKNOWN_DISK),
             history_bytes,

@@ -30,6 +30,7 @@ impl LogRetention {
     /// Returns the index, at most `upto`, up to which the log may be purged. `room` is the free disk space in bytes.
     pub fn purgeable(&mut self, node: &NodeInner, upto: u64, room: u64) -> u64 {
         self.update_last_heard(node);
+
         // Only the leader knows the progress of the other members.
         let members = if node.is_leader() { node.members() } else { Vec::new() };
         let there = |id| self.heard.get(&id).is_some_and(|(_, at)| at.elapsed() < SILENCE_TIMEOUT);
@@ -38,10 +39,12 @@ impl LogRetention {
             self.warned_about = None;
             return upto;
         };
+
         let log = node.wal.log_bytes();
         if log < room {
             return last.matched.unwrap_or(0);
         }
+
         if self.warned_about.replace(last.id) != Some(last.id) {
             tracing::warn!(
                 member = last.member.name,

@@ -38,6 +38,7 @@ pub async fn record_stop(data: &Path, file: &'static str, text: &str) {
             ),
             Err(_) => {}
         }
+
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

@@ -32,6 +32,7 @@ impl NodeInner {
         let Options { member: own, is_advertised, .. } = options;
         let membership = self.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
         let membership = membership.map_err(|error| StartError::Data(error.to_string()))?;
+
         // So far, the transport has the identity file's members and addresses. It would ignore a listed address that
         // equals one of those, or that belongs to a later member.
         for (id, member) in membership.membership().nodes().filter(|(id, _)| **id != self.id) {
@@ -45,6 +46,7 @@ impl NodeInner {
             );
             self.peers.add_address(id, &address);
         }
+
         self.load_hints(&options.data);
         let known = membership.membership().get_node(&self.id).cloned().unwrap_or_default();
         self.announce_addresses(membership.membership(), &known, own, *is_advertised);
@@ -75,11 +77,13 @@ impl NodeInner {
         let is_worse = |new: &str, old: &str| {
             new.is_empty() || (!old.is_empty() && is_loopback(&host(new)) && !is_loopback(&host(old)))
         };
+
         let mut peer = now.peer.clone();
         let mut client = now.client.clone();
         if is_worse(&client, &known.client) {
             client.clone_from(&known.client);
         }
+
         if is_worse(&peer, &known.peer) {
             peer.clone_from(&known.peer);
         } else if !is_advertised && peer != known.peer && !known.peer.is_empty() {
@@ -92,6 +96,7 @@ impl NodeInner {
                 *self.notices.elsewhere() = Some(std::mem::replace(&mut peer, known.peer.clone()));
             }
         }
+
         let only_repeats = self.notices.elsewhere().is_some() && peer == known.peer;
         let notice = AddressNotice::sign(&self.key, self.cluster, self.id, (peer, client), known.since);
         // An earlier run may have announced a newer address that this node's log does not have yet.
@@ -173,10 +178,12 @@ impl NodeInner {
         if changed.is_empty() {
             return;
         }
+
         let Ok(_turn) = self.membership_lock.try_lock() else { return };
         let announced: Vec<_> =
             changed.values().map(|member| (member.name.clone(), member.peer.clone())).collect();
         let change = ChangeMembers::SetNodes(changed);
+
         let deadline = Instant::now() + self.timing.with_round_trips(WRITE_TIMEOUT, 2);
         // A deposed leader learns the outcome of its entry only if the others can reach it, so gossip must not block
         // here.

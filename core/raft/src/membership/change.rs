@@ -66,6 +66,7 @@ impl NodeInner {
                 _ => Err(MemberError::Busy),
             }
         });
+
         let lost = |cause| Err(MemberError::Unavailable(cause));
         let result = match timeout_at(deadline, change).await {
             Ok(ended) => ended.unwrap_or_else(|_| lost(Unavailable::Lost)),
@@ -95,6 +96,7 @@ impl NodeInner {
                 }
                 ended => return ended,
             }
+
             pause = BACKOFF_MAX.min(2 * pause);
         }
     }
@@ -108,12 +110,14 @@ impl NodeInner {
             (effective.clone(), effective.log_id() != committed.log_id())
         });
         let (current, is_pending) = state.await.map_err(|_| MemberError::Unavailable(Unavailable::Lost))?;
+
         if !self.holds_lease() {
             return Err(MemberError::Unavailable(Unavailable::NoLeader));
         }
         if is_pending {
             return Err(MemberError::Busy);
         }
+
         if let Some(joint) = joint_step(current.membership(), change) {
             let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
             self.raft
@@ -121,6 +125,7 @@ impl NodeInner {
                 .await
                 .map_err(to_member_error)?;
         }
+
         // A voter that is removed leaves the cluster. It is never demoted to a learner.
         self.raft.change_membership(change.clone(), false).await.map(drop).map_err(to_member_error)
     }
@@ -155,12 +160,14 @@ impl NodeInner {
         if let Some(known) = members.iter().find(same) {
             return self.readmit(known, member, deadline).await;
         }
+
         if member.key.is_some()
             && !is_loopback(&member.peer)
             && let Some(hidden) = members.iter().find(|known| is_loopback(&known.member.peer))
         {
             return Err(MemberError::Loopback(hidden.id));
         }
+
         // Append a no-op to reserve a log index, from which a node ID is derived that is never reused.
         let ticket = Command {
             principal: Principal("cluster".into()),
@@ -170,6 +177,7 @@ impl NodeInner {
         };
         let payload = Payload { time: self.shared.clock.stamp(), command: ticket.encode().into() };
         let written = self.raft.client_write(payload).await.map_err(to_member_error)?;
+
         let id = MAX_INITIAL_MEMBERS + written.log_id.index;
         self.write_members(&ChangeMembers::AddNodes(BTreeMap::from([(id, member)])), deadline).await?;
         Ok(id)
@@ -196,6 +204,7 @@ impl NodeInner {
             let was_here = member.key.is_some() && old.name == member.name;
             return Err(if was_here { MemberError::Replaced(id) } else { MemberError::Exists(id) });
         }
+
         // A node that repeats its request must still learn how it was meant to join.
         let member = Member { joins_as_learner: old.joins_as_learner, ..member };
         if *old != member {
@@ -354,14 +363,17 @@ impl NodeInner {
 pub async fn finish_joint_consensus(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     while !node.shared.stopping() {
         tick.tick().await;
+
         let is_joint = || {
             node.raft.metrics().borrow_watched().membership_config.membership().get_joint_config().len() > 1
         };
         if !node.is_leader() || !is_joint() || InjectedBug::ChangeLeftHalfWay.is_on() {
             continue;
         }
+
         // If the lock is held, its holder completes the change.
         if let Ok(_turn) = node.membership_lock.try_lock() {
             let deadline = Instant::now() + node.timing.with_round_trips(FINISH_TIMEOUT, 2);

@@ -35,17 +35,20 @@ impl MemberEventLog {
         let mut before = std::mem::take(&mut self.0);
         let is_first = before.is_empty();
         let now = Instant::now();
+
         for status in node.members() {
             let id = status.id;
             let voter = status.voter;
             let name = status.member.name;
             let peer = status.member.peer;
+
             let seen = before.remove(&id);
             match &seen {
                 None if !is_first => tracing::info!(id, voter, "member {name} at {peer} has joined"),
                 Some(seen) if voter && !seen.voter => tracing::info!(id, "member {name} is now a voter"),
                 _ => {}
             }
+
             let mut absence = seen.and_then(|seen| seen.absence);
             if let Some(reason) = node.peers.connection_error(id) {
                 if absence.get_or_insert(MemberOutage { since: now, last_logged: None }).is_due(&reason, now)
@@ -57,8 +60,10 @@ impl MemberEventLog {
             {
                 tracing::info!(id, away_seconds = (now - since).as_secs(), "member {name} at {peer} is back");
             }
+
             self.0.insert(id, LastSeenMember { name, voter, absence });
         }
+
         for (id, gone) in before {
             tracing::info!(id, "member {} was removed", gone.name);
         }

@@ -60,6 +60,7 @@ impl NodeInner {
         if has_resigned || !membership.voter_ids().any(|id| id == self.id) {
             return;
         }
+
         let Some(own) = self.log_end_if_leader_exited(term).await else { return };
         let ask = |voter| async move {
             let network = 2 * self.peers.round_trip(voter).unwrap_or_default();
@@ -69,9 +70,11 @@ impl NodeInner {
                 _ => None,
             }
         };
+
         let others = membership.voter_ids().filter(|id| *id != self.id && id != vote.leader_id.node_id());
         let witnesses: BTreeMap<_, _> =
             join_all(others.map(ask)).await.into_iter().flatten().chain([(self.id, own)]).collect();
+
         if choose_candidate(membership.get_joint_config(), &witnesses) == Some(self.id) {
             tracing::info!(
                 leader = vote.leader_id.node_id(),

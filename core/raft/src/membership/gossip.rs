@@ -45,6 +45,7 @@ impl NodeInner {
             }
             return;
         }
+
         if let Some(successor) = gossip.successor {
             self.peer_tracker.on_gossiped_successor(successor);
         }
@@ -56,6 +57,7 @@ impl NodeInner {
         for (id, index) in gossip.acknowledged {
             self.peer_tracker.acknowledged(id, index);
         }
+
         let membership = self.shared.read().membership.clone();
         for notice in gossip.notices.into_iter().filter(|notice| notice.id != self.id) {
             let known = membership.membership().get_node(&notice.id);
@@ -80,6 +82,7 @@ impl NodeInner {
         // An initial member that has only its self-written first entry may have lost its disk.
         let is_member =
             self.id > MAX_INITIAL_MEMBERS || self.wal.stamp().last.is_some_and(|last| last.index > 0);
+
         let is_news = |notice: &&AddressNotice| {
             let known = membership.membership().get_node(&notice.id);
             // Always send this node's own notice, because its copy of the membership may be outdated or empty.
@@ -90,6 +93,7 @@ impl NodeInner {
             }
         };
         let notices = self.notices.lock().values().filter(is_news).cloned().collect();
+
         Gossip {
             notices,
             acknowledged: self.peer_tracker.all_acknowledged(),

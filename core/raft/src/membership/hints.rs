@@ -63,6 +63,7 @@ pub async fn save(node: Arc<NodeInner>, data: PathBuf) {
                 }
             }
         }
+
         tokio::time::sleep(pause).await;
     }
 }

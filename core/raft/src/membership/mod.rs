@@ -68,6 +68,7 @@ impl NodeInner {
             [old, new] if !old.contains(id) && new.contains(id) => Some(PendingMemberChange::Promotion),
             _ => None,
         };
+
         let matched: BTreeMap<NodeId, Option<u64>> = metrics
             .replication
             .iter()
@@ -82,6 +83,7 @@ impl NodeInner {
                 (*id, at.as_ref().is_some_and(|at| at.elapsed() < self.timing.scale(UNREACHABLE_AFTER)))
             })
             .collect();
+
         membership
             .nodes()
             .map(|(id, member)| MemberStatus {

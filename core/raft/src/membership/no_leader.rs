@@ -33,6 +33,7 @@ impl NodeInner {
         if let Some(outage @ (Outage::CannotCallLeader | Outage::CannotCommit)) = self.availability.outage() {
             return Some(format!("no leader that works: this node {}", self.explain(outage)));
         }
+
         let members = self.members();
         let voters = members.iter().filter(|member| member.voter);
         let absent = voters
@@ -44,6 +45,7 @@ impl NodeInner {
             .filter_map(|voter| Some((self.too_long_round_trip(voter.id)?, &voter.member.name)));
         let all = voters.clone().count();
         let there = voters.count() - absent.len();
+
         Some(if members.is_empty() {
             "no leader: this node has not heard from its cluster yet".to_owned()
         } else if there > 1 && !self.notices.is_reached_by_any() {
@@ -80,14 +82,17 @@ pub async fn run(node: Arc<NodeInner>) {
     let mut since = Instant::now();
     let mut last_logged = None::<Instant>;
     let mut roll = MemberEventLog::default();
+
     while !node.shared.stopping() {
         sleep(TICK).await;
         roll.log_changes(&node);
+
         let Some(why) = node.why_no_leader() else {
             since = Instant::now();
             last_logged = None;
             continue;
         };
+
         if since.elapsed() > node.timing.scale(WARN_AFTER)
             && last_logged.is_none_or(|last_logged| last_logged.elapsed() > REPEAT_INTERVAL)
         {

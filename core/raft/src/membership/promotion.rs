@@ -26,8 +26,10 @@ async fn until_promoted(node: &Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last_logged = None;
+
     while !node.shared.stopping() {
         tick.tick().await;
+
         let membership = node.shared.read().membership.clone();
         if membership.voter_ids().any(|id| id == node.id) {
             return;
@@ -36,12 +38,14 @@ async fn until_promoted(node: &Arc<NodeInner>) {
         if membership.membership().get_node(&node.id).is_none() || node.leader().is_none() {
             continue;
         }
+
         let deadline = Instant::now() + node.timing.with_round_trips(PROMOTE_TIMEOUT, 8);
         let promoted = node.change_members(PeerQuery::Promote(node.id), deadline).await;
         // The leader refuses until the operator acts. Meanwhile this node can serve as a learner.
         if matches!(promoted, Err(MemberError::WouldLoseQuorum | MemberError::Loopback(_))) {
             node.rejoin.awaits_promotion.store(false, Ordering::Release);
         }
+
         match promoted {
             Ok(_) => {
                 tracing::info!("this node has caught up and is now a voter");

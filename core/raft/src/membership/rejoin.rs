@@ -22,6 +22,7 @@ impl NodeInner {
         if self.leader().is_none() {
             return Some("no contact with a leader yet".to_owned());
         }
+
         let (membership, level) = {
             let applied = self.shared.read();
             (applied.membership.clone(), applied.store.level())
@@ -32,10 +33,12 @@ impl NodeInner {
         if self.rejoin.awaits_promotion.load(Ordering::Acquire) {
             return Some("this node is a learner, and has asked to be promoted to a voter".to_owned());
         }
+
         // Below level 2, the leader may be a version that does not record addresses.
         if !level.records_addresses() || membership.membership().nodes().count() == 1 {
             return None;
         }
+
         let announced = self.notices.lock().get(&self.id).and_then(|own| own.updated_member(recorded));
         if let Some(new) = announced.filter(|new| new.peer != recorded.peer || new.client != recorded.client)
         {
@@ -44,6 +47,7 @@ impl NodeInner {
                 new.peer, new.client
             ));
         }
+
         // The only voter serves without its learners, so it does not wait for one that is down.
         let can_be_reached = membership.membership().voter_ids().any(|id| id != self.id)
             || self.peers.ids().into_iter().any(|id| self.peers.connected_address(id).is_some());

@@ -29,6 +29,7 @@ impl NodeInner {
             Err(MemberError::Replaced(old)) if self.is_replacement(old, &new).await => {
                 // A leader that has just lost its majority would begin a removal that cannot commit.
                 self.read_barrier(deadline).await.map_err(MemberError::Unavailable)?;
+
                 match self.change_members(PeerQuery::Remove(old), deadline).await {
                     Ok(_) => {
                         tracing::warn!(id = old, name = new.name, "removed a member that has lost its data");
@@ -37,6 +38,7 @@ impl NodeInner {
                     Err(MemberError::Unknown(_)) => {}
                     Err(error) => return Err(error),
                 }
+
                 add().await
             }
             result => result,
@@ -50,11 +52,13 @@ impl NodeInner {
         let ask = |it: Member| async move {
             inquiry::inquire(self.peers.keyring(), &it.name, &PeerAddress::new(&it.peer)).await
         };
+
         let is_outdated = self.shared.rejection() == Some(RejectionKind::Outdated);
         if is_outdated {
             // The others must have had time to notice if they are no majority without this node.
             tokio::time::sleep(2 * self.timing.read_round_timeout()).await;
         }
+
         let reports: Vec<_> = join_all(others.map(ask)).await.into_iter().flatten().collect();
         if reports.iter().any(|it| Incarnation::conflict(own, it.incarnation)) {
             Err(BOOTSTRAPPED_AGAIN)

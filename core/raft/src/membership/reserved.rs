@@ -20,6 +20,7 @@ impl NodeInner {
         if self.read_barrier(deadline).await.is_err() {
             return JoinResponse::Unavailable("that member has no leader, or has not caught up".into());
         }
+
         let mut members: Vec<_> = self.members().into_iter().map(|it| (it.id, it.member)).collect();
         let Some(at) = members.iter().position(|(_, known)| known.peer == member.peer) else {
             return JoinResponse::Rejected(format!(
@@ -28,6 +29,7 @@ impl NodeInner {
             ));
         };
         let (id, known) = members[at].clone();
+
         // A repeated request changes nothing, because it does not prove that its sender has the key.
         if known.key.is_none() || known.key != member.key {
             // The node announces its client URL later, with a signature.
@@ -40,6 +42,7 @@ impl NodeInner {
             if let Err(response) = self.claim(id, &known, &member, deadline).await {
                 return response;
             }
+
             tracing::info!(
                 id,
                 name = member.name,
@@ -48,6 +51,7 @@ impl NodeInner {
             );
             members[at].1 = member;
         }
+
         JoinResponse::Admitted {
             id,
             cluster: self.peer_tracker.local_info().cluster.to_be_bytes().into(),
@@ -70,12 +74,14 @@ impl NodeInner {
         if !known.is_reserved() {
             return Err(used);
         }
+
         let is_valid = (1..=64).contains(&name.len()) && !name.contains(char::is_control) && key.is_some();
         if !is_valid || self.members().iter().any(|other| other.id != id && other.member.name == *name) {
             return Err(JoinResponse::Rejected(format!(
                 "the name is invalid, or another member has it name={name:?}"
             )));
         }
+
         match self.change_members(PeerQuery::AddLearner(member.clone()), deadline).await {
             Ok(admitted) if admitted == id => Ok(()),
             // The reservation was removed in the meantime, so the leader has added a learner.

@@ -19,11 +19,13 @@ pub async fn run(node: Arc<NodeInner>) {
     let warned = KeyedLogThrottle::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
+
         let membership = node.raft.server_metrics().borrow_watched().membership_config.clone();
         let votes = |id: NodeId| membership.voter_ids().any(|voter| voter == id);
         for (id, member) in membership.nodes().filter(|(id, _)| **id != node.id) {
             let both_vote = votes(node.id) && votes(*id);
             node.peers.ping(*id, both_vote);
+
             if let Some(round_trip) = node.too_long_round_trip(*id).filter(|_| both_vote)
                 && warned.should_log(*id)
             {

@@ -59,6 +59,7 @@ impl NodeInner {
         if member == self.id {
             return MemberHealth::Reported(self.health_report().await.into());
         }
+
         match self.call_peer(member, &PeerRequest::Query(PeerQuery::Health), deadline).await {
             Ok(PeerResponse::Health(report)) => MemberHealth::Reported(report),
             // This is how every version responds to a query that it does not know.
@@ -91,10 +92,12 @@ impl NodeInner {
             self.voters_that_miss_large_packets(deadline)
         );
         lossy.retain(|member| !unreachable.contains(member));
+
         let space = disk.as_ref().and_then(|disk| disk.space);
         let is_disk_full = self.is_full() || disk.as_ref().is_some_and(|disk| disk.lacks_space);
         let is_disk_stalled = disk.is_none() || self.is_disk_stalled();
         let certificate_expires = self.host.certificates().values().min().copied();
+
         let problems = [
             (self.shared.failure().is_some(), "has stopped itself"),
             (self.host.is_shutting_down(), "is shutting down"),
@@ -110,6 +113,7 @@ impl NodeInner {
         ];
         let problem = problems.into_iter().find_map(|(applies, text)| applies.then(|| text.to_owned()));
         let problem = problem.or_else(|| self.consensus_problem(read.err().as_ref()));
+
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voter_sets = metrics.membership_config.get_joint_config().iter();
         let last_log = metrics.last_log_index.filter(|_| self.leader() == Some(self.id));
@@ -163,6 +167,7 @@ impl NodeInner {
                 || self.peers.connected_address(member.id).is_none()
                 || self.shared.baseline.silence(member.id) > silent_after
         };
+
         let probe = |member: MemberStatus| async move {
             // A member responds to this query without waiting for anything.
             let query = PeerRequest::Query(PeerQuery::VotedTerm);
@@ -173,6 +178,7 @@ impl NodeInner {
                 );
             (!responds).then_some(member.id)
         };
+
         let others = self.members().into_iter().filter(|member| member.id != self.id);
         join_all(others.map(probe)).await.into_iter().flatten().collect()
     }

@@ -48,6 +48,7 @@ impl Node {
             Ok(changes) => Ok(select(changes, after, upto, selections, max_bytes)),
             Err(error) => Err((error, store.tail_start())),
         });
+
         match in_tail {
             Err((HistoryError::Archived, tail_start)) => {
                 let run =
@@ -79,6 +80,7 @@ impl Node {
                 slice.older = slice.older.or((tail_start > compacted).then_some(tail_start));
                 return Ok(slice);
             }
+
             match self.archive().changes_up_to(compacted, newest.min(tail_start), selections, max_bytes).await
             {
                 Err(HistoryError::Missing) if self.has_compacted_since(archived) => {}
@@ -105,6 +107,7 @@ impl Node {
                 let position = change.events.iter().position(|event| event.key == *key);
                 return Ok(position.map(|position| (change, position)));
             }
+
             match self.archive().last_event(key, archived.compacted, upto.min(archived.tail_start)).await {
                 Err(HistoryError::Missing) if self.has_compacted_since(archived) => {}
                 found => return found,
@@ -194,6 +197,7 @@ fn select<'a>(
     let mut run = ChangeRun { changes: Vec::new(), scanned_to: after };
     let mut events = 0;
     let mut bytes = 0;
+
     for change in changes.take_while(|change| change.revision <= upto) {
         run.scanned_to = change.revision;
         events += change.events.len();
@@ -201,10 +205,12 @@ fn select<'a>(
             bytes += change.bytes();
             run.changes.push(change.clone());
         }
+
         if events >= TAIL_EVENTS || bytes >= max_bytes.max(1) {
             break;
         }
     }
+
     run
 }
 

@@ -35,6 +35,7 @@ pub async fn mirror_raft_state(node: Arc<NodeInner>) {
     let mut metrics = node.raft.server_metrics();
     let mut known = None;
     let mut addressed = BTreeSet::new();
+
     loop {
         let mut server = metrics.borrow_watched().clone();
         if server.current_leader != known && server.current_leader == Some(node.id) {
@@ -48,6 +49,7 @@ pub async fn mirror_raft_state(node: Arc<NodeInner>) {
                 server.current_leader = None;
             }
         }
+
         if server.current_leader != known {
             known = server.current_leader;
             node.leader_changes.fetch_add(1, Ordering::Relaxed);
@@ -56,6 +58,7 @@ pub async fn mirror_raft_state(node: Arc<NodeInner>) {
             tracing::info!(leader = known, term = server.vote.leader_id.term, "leader changed");
         }
         node.shared.set_leader(server.current_leader);
+
         let membership = server.membership_config.membership();
         let present: BTreeSet<NodeId> =
             membership.nodes().map(|(id, _)| *id).filter(|id| *id != node.id).collect();
@@ -64,6 +67,7 @@ pub async fn mirror_raft_state(node: Arc<NodeInner>) {
         }
         addressed.difference(&present).for_each(|gone| node.peers.remove_member(*gone));
         addressed = present;
+
         if server.state == ServerState::Shutdown {
             return;
         }
@@ -71,6 +75,7 @@ pub async fn mirror_raft_state(node: Arc<NodeInner>) {
             break;
         }
     }
+
     if !node.shared.stopping() {
         node.shared.fail("consensus has stopped: see the log for the first error");
     }
@@ -81,11 +86,13 @@ pub async fn sweep(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(SWEEP_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut saving: Option<runtime::Task<()>> = None;
+
     for round in 1_u64.. {
         tick.tick().await;
         let now = Instant::now();
         node.shared.index.expire(now);
         node.shared.revision.expire(now);
+
         let metrics = node.raft.metrics().borrow_watched().clone();
         // On every tick, because a peer may be killed, rolled back and restarted within a second.
         let committed = metrics.local_committed.map_or(0, |id| id.index);
@@ -93,6 +100,7 @@ pub async fn sweep(node: Arc<NodeInner>) {
         for (id, log) in metrics.replication.iter().flatten() {
             node.peer_tracker.acknowledged(*id, log.as_ref().map_or(0, |log| log.index).min(committed));
         }
+
         if round % 50 != 0 {
             continue;
         }
@@ -101,6 +109,7 @@ pub async fn sweep(node: Arc<NodeInner>) {
         {
             node.shared.fail(&format!("consensus has stopped: {error}"));
         }
+
         // Save on another thread: the disk may be slow, and this thread serves all requests.
         if saving.as_ref().is_none_or(runtime::Task::is_finished) {
             let seen = node.peer_tracker.clone();

@@ -44,6 +44,7 @@ impl NodeInner {
         let config = Config { enable_elect: rejection.is_none(), ..config(timing) }
             .validate()
             .map_err(|error| StartError::Refused(format!("invalid Raft timing: {error}")))?;
+
         let listener = runtime::Listener::bind(options.peer_listen)
             .await
             .map_err(|reason| StartError::Listen { address: options.peer_listen, reason })?;
@@ -52,6 +53,7 @@ impl NodeInner {
         let key = data_dir::read_or_create_key(&options.data)?;
         let (wal, disk, applied, archive) = data_dir::open(&options, &identity, &key, program).await?;
         data_dir::record_peer_auth(&identity, &options);
+
         let shared = Arc::new(NodeShared::new(applied, archive));
         let peer_tracker =
             Arc::new(PeerTracker::new(&identity, wal.clone(), shared.clone(), options.data.clone(), timing));
@@ -59,6 +61,7 @@ impl NodeInner {
         for (id, member) in identity.members.iter().filter(|(id, _)| *id != identity.node) {
             peers.set_member(*id, member);
         }
+
         let state_machine = StateMachine::new(
             shared.clone(),
             disk.clone(),
@@ -76,6 +79,7 @@ impl NodeInner {
         .map_err(|error| {
             StartError::Data(format!("cannot start from {}: {error}", options.data.display()))
         })?;
+
         let node = Arc::new(Self {
             id: identity.node,
             cluster: identity.cluster,
@@ -121,6 +125,7 @@ impl NodeInner {
             server: Mutex::default(),
             tasks: Mutex::default(),
         });
+
         match rejection {
             None => node.enter_cluster(listener, identity, &options, has_tried).await?,
             // The node neither dials nor listens. It exists only so that the server can decide what follows.
@@ -173,16 +178,19 @@ impl NodeInner {
         if votes {
             tasks.push(membership::ask_for_a_vote(self.clone()).boxed());
         }
+
         let node = self.clone();
         tasks.push(async move { node.run_proposal_batcher().await }.boxed());
         let node = self.clone();
         tasks.push(async move { node.barrier.serve(|| node.fetch_read_index()).await }.boxed());
         tasks.push(maintenance::rejection::run(self.clone(), data.to_owned()).boxed());
+
         let wal = self.wal.clone();
         let shared = self.shared.clone();
         tasks.push(async move { shared.fail(&wal.failed().await) }.boxed());
         let shared = self.shared.clone();
         tasks.push(async move { shared.fail(&shared.archive.failed().await) }.boxed());
+
         let spawn = |task| {
             let shared = self.shared.clone();
             runtime::spawn(housekeeping::stop_node_on_panic(task, move |reason| shared.fail(reason)))
@@ -194,9 +202,11 @@ impl NodeInner {
         if self.shared.failure().is_none() {
             let _ = self.hand_over_leadership(Instant::now() + self.timing.handover_timeout()).await;
         }
+
         self.shared.stop();
         let _ = self.raft.shutdown().await;
         self.disconnect();
+
         let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         // Cancelling a checkpoint that waits for the archive would rule out the final one.
         let checkpoint = match self.shared.failure() {
@@ -205,6 +215,7 @@ impl NodeInner {
         };
         futures::future::join_all(tasks.into_iter().map(runtime::Task::abort)).await;
         drop(checkpoint);
+
         // These proposals never reached Raft. Dropping them reports an error to their callers.
         drop(self.proposals.take());
         if self.shared.failure().is_none()
@@ -212,6 +223,7 @@ impl NodeInner {
         {
             tracing::warn!(%error, "cannot write the final checkpoint; the log will be replayed at the next start");
         }
+
         self.shared.archive.close().await;
         let disk = self.disk.clone();
         let seen = self.peer_tracker.clone();

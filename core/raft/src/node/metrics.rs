@@ -15,6 +15,7 @@ impl NodeInner {
         let level = self.shared.read().store.level();
         let inbound_traffic =
             self.server.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(PeerServer::traffic);
+
         NodeMetrics {
             uptime: self.shared.baseline.start.elapsed(),
             now: self.shared.clock.stamp(),
@@ -51,6 +52,7 @@ impl NodeInner {
     pub(super) fn member_metrics(&self, last: Option<u64>) -> Vec<MemberMetrics> {
         // For a member that is down, a new leader knows only the index that its predecessor gossiped.
         let told = BTreeMap::from_iter(self.peer_tracker.all_acknowledged());
+
         let figures = self.members().into_iter().map(|one| {
             let has = one.matched.or_else(|| told.get(&one.id).copied()).unwrap_or(0);
             MemberMetrics {

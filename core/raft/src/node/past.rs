@@ -67,17 +67,21 @@ impl Node {
                 let keys = store.view_at(store.tail_start())?.span(&start, Some(end)).take(COUNT_BATCH);
                 Ok((store.tail_start(), keys.map(|(key, _)| key.clone()).collect::<Vec<_>>()))
             })?;
+
             let after = |last: &Key| last.extended(&[&[0]]);
             let next = later.get(COUNT_BATCH - 1).map_or_else(|| end.clone(), after);
             let span = (Bound::Included(start), Bound::Excluded(next.clone()));
             let changed = self.archive().existed_before(&span, at, upto, COUNT_BATCH).await;
             let changed = changed.map_err(|error| self.unless_compacted(at, error))?;
+
             start = changed.get(COUNT_BATCH - 1).map_or(next, |(last, _)| after(last));
             let is_unchanged = |key: &&Key| changed.binary_search_by(|(it, _)| it.cmp(key)).is_err();
             let unchanged = later.iter().take_while(|key| **key < start).filter(is_unchanged).count();
             count += (unchanged + changed.iter().filter(|(_, existed)| *existed).count()) as u64;
+
             tokio::task::yield_now().await;
         }
+
         Ok(count)
     }
 }
@@ -143,6 +147,7 @@ async fn complete_load(node: &Node, window: &mut Window, load: Load) -> Result<(
         );
         return Err(HistoryError::Missing);
     }
+
     match load {
         Load::Rows(load) => {
             let changed = node.records_before(&load.bounds(), at, load.upto, load.order, load.limit).await?;
@@ -154,6 +159,7 @@ async fn complete_load(node: &Node, window: &mut Window, load: Load) -> Result<(
         }
         Load::Time(revision) => window.set_time(node.time_of(revision).await?),
     }
+
     // The archive answers from memory if it can, and a read may need many loads.
     tokio::task::yield_now().await;
     Ok(())

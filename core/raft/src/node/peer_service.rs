@@ -56,6 +56,7 @@ impl RaftService for RaftRpcHandler {
         let raft = self.raft.clone();
         let seen = self.seen.clone();
         let log = self.log.clone();
+
         Box::pin(async move {
             seen.check_member(&request.vote)?;
             if seen.has_resigned(request.vote) {
@@ -63,6 +64,7 @@ impl RaftService for RaftRpcHandler {
             }
             let sent = request.entries.iter().map(|entry| entry.log_id);
             log.check_leader(&request.vote, sent.chain(request.prev_log_id).chain(request.leader_commit))?;
+
             let response = raft.append_entries(request).await.map_err(raft_unavailable)?.into();
             if !matches!(response, AppendResponse::HigherVote(_)) {
                 seen.heard();
@@ -166,6 +168,7 @@ impl PeerService for PeerHandler {
         let Some(node) = self.node.upgrade() else { return };
         let failed =
             |failure, reply: ReplySender| reply.send_with(|out| PeerResponse::Failed(failure).encode(out));
+
         match PeerRequest::decode(&request) {
             None => failed(PeerFailure::Unknown, reply),
             // Its votes are void, so it must not confirm a leader either.
@@ -269,9 +272,11 @@ impl NodeInner {
             PeerQuery::Settings(None) => return PeerResponse::Settings(self.effective_flags()),
             _ => {}
         }
+
         if !self.is_leader() {
             return PeerResponse::Failed(PeerFailure::NotLeader);
         }
+
         match query {
             PeerQuery::LogTime => PeerResponse::WallClock(self.shared.clock.stamp()),
             PeerQuery::ReadIndex | PeerQuery::ReadIndexWithTerm(_) => match self.barrier.join().await {

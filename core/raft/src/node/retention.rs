@@ -42,19 +42,23 @@ impl NodeInner {
             let store = &applied.store;
             (store.archive_start(), store.history().bytes as u64, self.shared.archive.extents())
         };
+
         let budget = self.history_budget.get();
         let share = if limits.is_default_size { budget.default_share } else { u64::MAX };
         let max_bytes = limits.bytes.saturating_sub(tail_bytes).min(history_that_fits(&extents, share));
+
         let by_age = Excess { changes: 0, bytes: 0, before: limits.horizon };
         let by_age = self.shared.archive.cut(compacted, by_age).await;
         let mut by_size = self.cut_to_size(&extents, max_bytes).await;
         let mut crowded_out = self.cut_to_size(&extents, history_that_fits(&extents, budget.available)).await;
+
         // Changes that were removed meanwhile count in `extents` but not in a cut, which then goes too far.
         let start = |extents: &[Extent]| extents.first().map(|extent| extent.after);
         if start(&self.shared.archive.extents()) != start(&extents) {
             by_size = Revision(0);
             crowded_out = Revision(0);
         }
+
         RetentionReport { expired: by_age.max(by_size), crowded_out, missing: self.missing_history() }
     }
 
@@ -79,6 +83,7 @@ fn history_that_fits(extents: &[Extent], disk_bytes: u64) -> u64 {
     let written = extents.iter().filter(|extent| extent.disk_bytes > 0);
     let (all_bytes, all_on_disk) =
         written.fold((1, 1), |(bytes, on_disk), it| (bytes + it.bytes, on_disk + it.disk_bytes));
+
     let mut fitting = 0;
     let mut left = disk_bytes;
     for (age, extent) in extents.iter().rev().enumerate() {
@@ -88,12 +93,14 @@ fn history_that_fits(extents: &[Extent], disk_bytes: u64) -> u64 {
         } else {
             extent.disk_bytes
         };
+
         if size > left {
             return fitting + scaled(extent.bytes, left, size);
         }
         fitting += extent.bytes;
         left -= size;
     }
+
     u64::MAX
 }
 

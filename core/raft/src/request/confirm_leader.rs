@@ -75,14 +75,17 @@ impl NodeInner {
         if leader == self.id {
             return self.confirm_leadership().await;
         }
+
         // A leader up to 0.1.3 may have to finish one quorum round and then run another.
         let timeout = self.timing.read_round_timeout();
         let rounds = 2 * self.peers.round_trip(leader).unwrap_or_default();
         let deadline = Instant::now() + timeout + rounds.min(timeout);
+
         let term = self.voted_term();
         let earlier = self.committed_log().last().filter(|id| id.leader_id.term != term);
         let sends_term = earlier.is_none() && self.shared.read().store.level().confirms_reads_by_request();
         let query = if sends_term { PeerQuery::ReadIndexWithTerm(term) } else { PeerQuery::ReadIndex };
+
         match self.call_peer(leader, &PeerRequest::Query(query), deadline).await {
             Ok(PeerResponse::ReadIndex(index)) => {
                 // The entry at a read index is of the leader's own term.
@@ -126,17 +129,20 @@ impl NodeInner {
     async fn run_quorum_round(&self, deadline: Instant) -> Option<u64> {
         let Leadership { vote, index, membership } =
             self.raft.with_raft_state(Leadership::from_state).await.ok()??;
+
         let voters = membership.get_joint_config();
         let mut agree = BTreeSet::new();
         agree.insert(self.id);
         if is_quorum(voters, &agree) {
             return Some(index);
         }
+
         let others: BTreeSet<NodeId> = voters.iter().flatten().copied().filter(|it| *it != self.id).collect();
         let mut responses: FuturesUnordered<_> = others
             .into_iter()
             .map(|voter| async move { (voter, self.newest_term(voter, vote, deadline).await) })
             .collect();
+
         while !is_quorum(voters, &agree) {
             match responses.next().await? {
                 (_, Some(term)) if term > vote.leader_id.term => return None,

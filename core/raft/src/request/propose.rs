@@ -50,6 +50,7 @@ impl NodeInner {
         if self.shared.is_epoch_pending() {
             return self.check_running().and(Err(Unavailable::NoLeader));
         }
+
         let request = PeerRequest::Write(command.clone());
         loop {
             self.check_serving()?;
@@ -66,6 +67,7 @@ impl NodeInner {
                     },
                 }
             });
+
             match self.availability.unless_outage(attempt).await.ok_or(Unavailable::CommitTimeout)? {
                 Err(Unavailable::NoLeader) => self.wait_for_leader(deadline).await?,
                 decided => return decided,
@@ -85,10 +87,12 @@ impl NodeInner {
         // change has been sent, its effect is unknown.
         let mut begun = false;
         let given_up = |begun, cause| if begun { Unavailable::Lost } else { cause };
+
         loop {
             self.check_serving().map_err(|cause| given_up(begun, cause))?;
             let leader = self.leader();
             begun |= leader.is_some() && query.changes_members();
+
             let response = match leader {
                 None => PeerResponse::Failed(PeerFailure::NotLeader),
                 Some(leader) if leader == self.id => self.handle_query(query.clone(), deadline).await,
@@ -102,6 +106,7 @@ impl NodeInner {
                     Err(other) => return Err(other),
                 },
             };
+
             match response {
                 PeerResponse::Failed(failure) => match failure.into() {
                     Unavailable::NoLeader => {
@@ -123,6 +128,7 @@ impl NodeInner {
     ) -> Result<PeerResponse, Unavailable> {
         let timer =
             matches!(request, PeerRequest::Write(_)).then(|| request_trace::time_stage(TraceStage::Forward));
+
         match self.peers.forward_async(peer, deadline, |out| request.encode(out)).await {
             Ok(bytes) => {
                 let (response, took) = PeerResponse::decode(&bytes).ok_or(Unavailable::Lost)?;
@@ -185,10 +191,12 @@ impl NodeInner {
         let mut linger = LingerPolicy::default();
         let mut handed = 0;
         let mut expected_batch = ALL;
+
         loop {
             let alone = self.peers.is_empty();
             let batch =
                 self.proposals.next_batch(if alone { SINGLE_NODE_BATCH } else { expected_batch }).await;
+
             let began = Instant::now();
             let count = batch.len();
             handed += count as u64;
@@ -200,6 +208,7 @@ impl NodeInner {
                     self.failed.fetch_add(1, Ordering::Relaxed);
                 }
             }
+
             expected_batch = ALL;
             if !alone && linger.should_linger() {
                 let answered = timeout(SLOW_COMMIT, self.completed.wait_for_count(handed)).await.is_ok();

@@ -34,6 +34,7 @@ pub(crate) fn choose(
 ) -> Result<Epoch, String> {
     let now = next_second(now);
     let known = next_second(written).max(earliest);
+
     match requested {
         Some(epoch) if epoch < earliest => Err(format!(
             "this state already has revisions of epoch {epoch} or later: use --epoch {}",

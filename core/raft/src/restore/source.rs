@@ -150,6 +150,7 @@ async fn replay(
     let mut next = checkpointed.position.map_or(0, |id| id.index + 1);
     let end = log.stamp().last.map_or(0, |last| last.index + 1);
     let shared = NodeShared::new(checkpointed, Archive::unused());
+
     while next < end {
         // A read silently starts after the purged entries.
         let entries = log.limited_get_log_entries(next, end).await?;
@@ -158,6 +159,7 @@ async fn replay(
                 "the log lacks entry {next}, which follows the checkpoint"
             )));
         }
+
         let mut applied = shared.write();
         for entry in &entries {
             apply_entry(&shared, &mut applied, entry, false);
@@ -171,6 +173,7 @@ async fn replay(
         }
         next += entries.len() as u64;
     }
+
     let applied = shared.into_applied();
     let incarnation = applied.store.incarnation();
     // The first entry is the one that each initial member writes for itself.
@@ -191,14 +194,17 @@ fn copy_directory(from: &Path, to: &Path, with_log: bool) -> Result<NodeIdentity
     let old = NodeIdentity::read(from).map_err(StartError::Data)?;
     let foreign = || data_error(from, &"there is no IDENTITY file, so this is not a Coracle data directory");
     let old = old.ok_or_else(|| unfinished_restore_error(from).unwrap_or_else(foreign))?;
+
     let files = files::current();
     let list = |folder: &str| match files.list(&from.join(folder)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         names => names.map_err(|error| data_error(&from.join(folder), &error)),
     };
+
     let has_lock_file = list(LOG)?.iter().any(|name| name == wal::LOCK_FILE);
     let lock = has_lock_file.then(|| wal::lock(&*files, &from.join(LOG))).transpose();
     let _lock = lock.map_err(|error| data_error(from, &error))?;
+
     let copy = |folder: &str, is_needed: fn(&str) -> bool| {
         let names = list(folder)?;
         let source = from.join(folder);
@@ -213,6 +219,7 @@ fn copy_directory(from: &Path, to: &Path, with_log: bool) -> Result<NodeIdentity
         };
         copy_all().map_err(|error| data_error(to, &format_args!("cannot copy {}: {error}", source.display())))
     };
+
     if with_log {
         copy("", |name| name == HIGH_WATER)?;
         copy(LOG, wal::is_segment)?;

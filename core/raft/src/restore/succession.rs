@@ -83,11 +83,13 @@ async fn stop(node: &NodeInner, successor: &Successor) {
     if let Some(reason) = node.peer_tracker.cannot_bootstrap(&successor.member) {
         return node.shared.reject(RejectionKind::Conflicting, reason);
     }
+
     let cause = format!(
         "this cluster was replaced: {} now belongs to cluster {:032x}, which `coracle recover` or `coracle snapshot restore` created from this cluster's data",
         successor.member,
         successor.cluster()
     );
+
     // The others may not reach the successor, and may be a majority without this node.
     let leave = async {
         exchange_gossip(node, false).await;

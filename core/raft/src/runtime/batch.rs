@@ -47,6 +47,7 @@ impl<T> BatchQueue<T> {
     pub async fn run_rounds<F: Future<Output = ()>>(&self, spacing: Duration, round: impl Fn(Vec<T>) -> F) {
         let mut running = FuturesUnordered::new();
         let mut due = Instant::now();
+
         loop {
             let is_busy = !running.is_empty();
             let next = async move {
@@ -58,6 +59,7 @@ impl<T> BatchQueue<T> {
                 }
                 self.next_batch(ALL).await
             };
+
             tokio::select! {
                 biased;
                 Some(()) = running.next() => {}

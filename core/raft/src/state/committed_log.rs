@@ -49,6 +49,7 @@ impl CommittedLog {
         if term < own.leader_id.term || InjectedBug::ForkedLogIgnored.is_on() {
             return Ok(());
         }
+
         let evidence = if term == committed.leader_id.term {
             let is_second_leader = own.committed && own.leader_id != leader.leader_id;
             is_second_leader.then(|| format!("it is the second leader of term {term}"))
@@ -57,6 +58,7 @@ impl CommittedLog {
             theirs.map(|id| format!("its entry {} is of term {}", id.index, id.leader_id.term))
         };
         let Some(evidence) = evidence else { return Ok(()) };
+
         let reason = format!(
             "the leader is missing acknowledged writes: {evidence}, but this node has committed entry {} of term {}. A member must have voted after losing its data. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/disaster-recovery.md",
             committed.index, committed.leader_id.term

@@ -64,9 +64,11 @@ impl ForeignClusters {
             RejectReason::Restored(restored) => (Some(&*restored.initial_cluster), true),
             _ => return None,
         };
+
         // Both reasons count as one.
         let reject = &RejectReason::ForeignCluster { theirs: 0, initial_members: None };
         let is_news = self.should_log(by, reject);
+
         let has_same_list =
             initial_members.is_some_and(|theirs| theirs.is_empty() || theirs == self.initial_cluster());
         let differs = match (is_restored, has_same_list) {
@@ -74,6 +76,7 @@ impl ForeignClusters {
             (true, false) => "it was created by a restore or recovery".into(),
             (false, _) => self.describe_difference(initial_members),
         };
+
         let refused_by = |id: &NodeId| self.logged.was_logged(&(*id, discriminant(reject)));
         if !at_home && self.members.keys().all(|id| *id == self.own || refused_by(id)) {
             if is_restored {
@@ -85,6 +88,7 @@ impl ForeignClusters {
                 self.how_to_rejoin()
             ));
         }
+
         if is_news {
             tracing::warn!(
                 "the node at the address of {} belongs to another cluster and is ignored: {differs}",

@@ -148,6 +148,7 @@ impl NodeInner {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let applied = self.shared.read();
         let store = &applied.store;
+
         NodeStatus {
             id: self.id,
             cluster: self.cluster,

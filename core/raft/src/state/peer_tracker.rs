@@ -78,6 +78,7 @@ impl PeerTracker {
             let (id, index) = line.split_once(' ')?;
             Some((id.parse().ok()?, index.parse().ok()?))
         });
+
         Self {
             id: identity.node,
             cluster: identity.cluster,
@@ -243,6 +244,7 @@ impl PeerTracker {
             Some(member) => format!("member {by} ({} at {})", member.name, member.peer),
             None => self.foreign_clusters.describe_member(by),
         };
+
         let epoch = self.epoch(&applied.store);
         let theirs = if self.is_bootstrapped_without(by, &applied) {
             // The lost members returned with empty disks and formed a majority. Only the cluster ID decides.
@@ -250,6 +252,7 @@ impl PeerTracker {
         } else {
             theirs.clone().seen_by(self.incarnation(&applied.store))
         };
+
         let succeeds = theirs.succeeds(LineageRoot::of(&applied.store, self.cluster), epoch);
         succeeds.then(|| {
             Successor::new(
@@ -334,10 +337,12 @@ impl LocalNode for PeerTracker {
             Some(_) => ClusterRelation::Predecessor,
             None => ClusterRelation::Unknown,
         };
+
         let is_earlier_restore = peer.cluster == self.cluster && peer.epoch < epoch;
         if (relation != ClusterRelation::Unknown || is_earlier_restore) && peer.last_log > 0 {
             self.succession.met_predecessor(peer.cluster, peer.from);
         }
+
         let cluster = self.cluster;
         let root = LineageRoot::of(store, self.cluster);
         let is_restored = epoch.is_some() || self.shared.is_epoch_pending();
@@ -374,6 +379,7 @@ impl LocalNode for PeerTracker {
         if let Some(successor) = self.successor(by, reject) {
             return self.succession.met_successor(successor);
         }
+
         let member = self.foreign_clusters.describe_member(by);
         let stop = |kind| self.shared.reject(kind, format!("rejected by {member}: {reject}"));
         match reject {

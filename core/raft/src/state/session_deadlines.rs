@@ -141,11 +141,13 @@ impl SessionDeadlines {
             self.elapsed += gap;
             return;
         }
+
         self.elapsed += CONFIRMATION_INTERVAL;
         let is_long = gap >= self.timing.scale(LONG_OUTAGE);
         if is_long {
             self.resumed = now;
         }
+
         for known in self.sessions.values_mut() {
             let restarts = is_long && (!known.is_extended || InjectedBug::FlappingRenewsSessions.is_on());
             let pause = if restarts { known.ttl + gap } else { gap.saturating_sub(CONFIRMATION_INTERVAL) };
@@ -160,10 +162,12 @@ impl SessionDeadlines {
         let at = now + ttl;
         let id = session.id;
         let suspect = session.suspect.is_some();
+
         // A different TTL means that this is a new etcd lease that reuses the ID.
         if self.sessions.get(&id).is_some_and(|known| known.ttl != ttl) {
             self.remove(id);
         }
+
         if let Some(known) = self.sessions.get_mut(&id) {
             if session.generation > known.generation {
                 known.generation = session.generation;
@@ -174,6 +178,7 @@ impl SessionDeadlines {
                 self.listed.remove(&id);
                 self.renewals_to_log.remove(&id);
             }
+
             known.suspect = suspect;
             // The session was renewed while the entry that marks it as suspect was in flight.
             if suspect && known.suspect_at() > now {
@@ -181,6 +186,7 @@ impl SessionDeadlines {
             }
             return;
         }
+
         self.insert(session, at, false);
     }
 
@@ -286,6 +292,7 @@ impl SessionDeadlines {
             if when > now {
                 break;
             }
+
             self.queue.pop_first();
             let Some(known) = self.sessions.get_mut(&id) else { continue };
             let expiry = Expiry { session: id, generation: known.generation };
@@ -294,6 +301,7 @@ impl SessionDeadlines {
                 due.expired.push(expiry);
                 continue;
             }
+
             known.queued = known.next_check(self.resumed);
             if known.queued <= now {
                 known.queued = known.at.min(now + SUSPECT_RETRY);
@@ -301,6 +309,7 @@ impl SessionDeadlines {
             }
             self.queue.insert((known.queued, id));
         }
+
         while due.renewed.len() < limit
             && let Some(id) = self.renewed.pop_first()
         {

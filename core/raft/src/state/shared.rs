@@ -105,6 +105,7 @@ impl NodeShared {
         let index = applied.position.map_or(0, |id| id.index);
         let revision = applied.store.revision().0;
         let now = applied.store.now();
+
         Self {
             is_epoch_pending: AtomicBool::new(applied.store.pending_epoch().is_some()),
             calendar: watch::Sender::new(applied.store.view().calendar().clone()),

@@ -76,10 +76,12 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
     {
         self.shared.archive.wait_for_writer().await;
         self.shared.begin_applying();
+
         let mut batch = Vec::new();
         while let Some(item) = entries.next().await {
             batch.push(item?);
         }
+
         let (replies, changes) = {
             let mut applied = self.shared.write();
             let before = applied.store.revision();
@@ -125,6 +127,7 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
             self.shared.apply_micros.time(locked.elapsed());
             (replies, changes)
         };
+
         self.update_identity_file();
         self.wake_waiters(changes.as_ref());
         for (responder, reply) in replies {
@@ -210,6 +213,7 @@ pub fn apply_entry(
     {
         shared.end_term(previous.leader_id.term);
     }
+
     match &entry.payload {
         EntryPayload::Blank => Reply { revision: applied.store.revision(), ..Reply::default() },
         EntryPayload::Membership(membership) => {
@@ -221,6 +225,7 @@ pub fn apply_entry(
         EntryPayload::Normal(payload) => {
             let before = applied.store.revision();
             shared.clock.observe(payload.time);
+
             // An empty command is invalid, so it only advances log time.
             let command = if is_refused { &[][..] } else { &payload.command };
             let reply = applied.store.apply(payload.time, command);
@@ -230,6 +235,7 @@ pub fn apply_entry(
                     "log entry skipped, as requested by --refuse-entry"
                 );
             }
+
             applied.unsaved += payload.command.len() as u64;
             shared.sample_hash(&applied.store, before);
             reply

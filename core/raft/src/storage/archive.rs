@@ -227,14 +227,17 @@ impl Archive {
             tokio::task::consume_budget().await;
             return self.shared.read_at(&location, read);
         }
+
         let ReadBudget { class, left, used } = ReadBudget::current();
         if left.is_zero() {
             return Err(HistoryError::Missing);
         }
+
         let shared = self.shared.clone();
         let began = Instant::now();
         let mut queued = Duration::ZERO;
         let pauses = class == ReadClass::Background || used > SHORT_READ;
+
         let work = async {
             let slot = self.reads[class as usize].enter(used).await.ok()?;
             queued = began.elapsed();
@@ -246,6 +249,7 @@ impl Archive {
             });
             task.await.ok()
         };
+
         let result = timeout(left, work).await;
         ReadBudget::charge(began.elapsed(), queued);
         result.ok().flatten().unwrap_or(Err(HistoryError::Missing))

@@ -113,6 +113,7 @@ impl NodeIdentity {
             self.format, self.cluster, self.node, self.is_initial_member, self.votes
         );
         let _ = writeln!(text, "directory {}", self.directory_id);
+
         if self.origin != 0 {
             let _ = writeln!(text, "origin {:032x}", self.origin);
         }
@@ -122,6 +123,7 @@ impl NodeIdentity {
         if let Some(incarnation) = self.incarnation {
             let _ = writeln!(text, "incarnation {:016x}", incarnation.0);
         }
+
         for directory in &self.initial_directories {
             let _ = writeln!(text, "initial-directory {}", directory.0);
         }
@@ -134,6 +136,7 @@ impl NodeIdentity {
     fn parse(text: &str) -> Result<Self, String> {
         let mut format = None;
         let mut identity = NodeIdentity::default();
+
         for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
             let (word, rest) = line.split_once(' ').ok_or_else(|| format!("damaged line {line:?}"))?;
             let damaged = || format!("damaged line {line:?}");
@@ -163,6 +166,7 @@ impl NodeIdentity {
                 _ => {}
             }
         }
+
         match format {
             None => Err("no format line: not a Coracle data directory".into()),
             Some(newer) if newer > FORMAT => Err(format!(

@@ -64,6 +64,7 @@ impl StateStorage {
     ) -> Result<(Arc<Self>, Store, CheckpointPosition), String> {
         // First, because this frees the space of snapshot files that an earlier process left behind.
         let spool = SnapshotDir::open(&data.join("snapshots")).map_err(|error| error.to_string())?;
+
         let state = data.join(super::data_dir::STATE);
         let files = files::current();
         files.create_dir(&state).map_err(|error| format!("cannot create {}: {error}", state.display()))?;
@@ -71,6 +72,7 @@ impl StateStorage {
             files.space(&state).map_or(0, |disk| (disk.size / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES));
         let options = checkpoint::Options { reserve_bytes: reserve, ..checkpoint::Options::default() };
         let (checkpoint, position) = Checkpoint::open(&state, options).map_err(|error| error.to_string())?;
+
         let store = if position.applied.is_some() {
             let mut loader = Loader::new(program());
             checkpoint
@@ -82,9 +84,11 @@ impl StateStorage {
         } else {
             Store::new(program(), FeatureLevel::FIRST)
         };
+
         let checkpoint = Arc::new(checkpoint);
         let thread = Checkpointer::start(checkpoint.clone()).map_err(|error| error.to_string())?;
         let thread = Mutex::new(Some(thread));
+
         let figures = Arc::default();
         let (installing, waiting, short, tight, room) = Default::default();
         let disk = Self {
@@ -209,6 +213,7 @@ impl StateStorage {
             let snapshot = snapshot.clone();
             let install = move || priority::in_background("install", || disk.install_blocking(&snapshot))?;
             let installed = runtime::spawn_blocking(install).await.map_err(io::Error::other)?;
+
             let full = installed.as_ref().is_err_and(files::is_full);
             if full && !self.install_waits_for_space.swap(full, Ordering::AcqRel) {
                 tracing::warn!("not enough disk space to install a snapshot; retrying until space is freed");
@@ -217,6 +222,7 @@ impl StateStorage {
                 self.install_waits_for_space.store(false, Ordering::Release);
                 return installed;
             }
+
             tokio::time::sleep(FULL_RETRY).await;
         }
     }
@@ -227,6 +233,7 @@ impl StateStorage {
     ) -> io::Result<(Store, CheckpointPosition)> {
         let file = snapshot.file()?;
         self.installing.store(true, Ordering::Release);
+
         let installed = self.checkpoint.with_reserve(|| {
             let mut loader = Loader::new((self.program)());
             let staged =
@@ -238,6 +245,7 @@ impl StateStorage {
             })
         });
         self.installing.store(false, Ordering::Release);
+
         let installed = installed??;
         self.metrics.installed.fetch_add(1, Ordering::Relaxed);
         Ok(installed)

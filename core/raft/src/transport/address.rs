@@ -110,6 +110,7 @@ impl PeerAddress {
         if !wanted {
             return;
         }
+
         let peer_address = self.clone();
         let look_up = move || {
             let began = Instant::now();

@@ -310,6 +310,7 @@ impl PeerClient {
         if !links.iter().any(|link| link.is_connected() == Some(true)) {
             return links[0].counters.missed_ping();
         }
+
         let sent = Instant::now();
         for link in links {
             let is_open = link.is_connected() == Some(true);
@@ -320,6 +321,7 @@ impl PeerClient {
                     counters.pinged(sent.elapsed());
                 }
             });
+
             if is_open || open_all {
                 link.call(
                     (&self.0.runtime, &self.0.dial),

@@ -126,6 +126,7 @@ impl PeerDialer {
                 _ => return Err(error.into()),
             }
         }
+
         match failure {
             Some(error) => Err(error.into()),
             None if credentials.allows_plain => {
@@ -163,6 +164,7 @@ impl PeerDialer {
         if theirs.from != member.id {
             return Err(DialError::Rejected(RejectReason::WrongNode { theirs: theirs.from }));
         }
+
         let twin = self.find_duplicate_process(member, &theirs, Some(peer_address)).await;
         self.with_step_timeout(async {
             let verdict = match twin {
@@ -174,6 +176,7 @@ impl PeerDialer {
                     theirs.check(&self.local.local_info()).and_then(|()| self.local.validate_peer(&theirs))
                 }
             };
+
             let verdict = match verdict {
                 Err(RejectReason::RolledBack { seen }) => {
                     request_fresh_hello(reader, seen).await?.map(|_| ())
@@ -186,6 +189,7 @@ impl PeerDialer {
             }
         })
         .await?;
+
         member.record_dialed_process(theirs.process);
         reader.allow_large_frames();
         Ok(theirs)
@@ -203,6 +207,7 @@ impl PeerDialer {
             let stream = reader.get_mut();
             stream.write_all(&out).await?;
             stream.flush().await?;
+
             let closed = || {
                 io::Error::new(
                     io::ErrorKind::ConnectionAborted,
@@ -216,12 +221,14 @@ impl PeerDialer {
             if frame.kind == FrameKind::RepeatHello {
                 continue;
             }
+
             return match FirstFrame::read(&frame)? {
                 FirstFrame::Hello(theirs) => Ok(theirs),
                 FirstFrame::Rejected(reject) => Err(DialError::Refused(reject)),
                 FirstFrame::Reject(reject) => reject_and_close(reader.get_mut(), reject).await,
             };
         }
+
         Err(io::Error::new(io::ErrorKind::InvalidData, "the peer asked too often to repeat the handshake")
             .into())
     }

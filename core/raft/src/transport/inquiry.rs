@@ -67,6 +67,7 @@ pub(crate) async fn inquire(
             }
         })
     };
+
     let addresses = peer.resolve().await.map_err(|error| error.to_string())?;
     let first = timeout(STEP_TIMEOUT, select_ok(addresses.into_iter().map(ask))).await;
     Ok(first.map_err(|_| "it does not respond")??.0)
@@ -86,6 +87,7 @@ pub(crate) async fn serve(
         let stream = socket.secure(|tcp| async { Ok(keyring.watch(acceptor.accept(tcp).await?)) }).await?;
         let mut reader = FrameReader::new(stream);
         let frame = reader.next().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+
         if frame.kind == FrameKind::Inquiry {
             return respond(reader, &report()).await;
         }
@@ -94,6 +96,7 @@ pub(crate) async fn serve(
         }
         Ok(())
     };
+
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {

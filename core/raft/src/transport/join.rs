@@ -65,6 +65,7 @@ pub(super) async fn exchange<T: for<'a> Decode<'a, ()>>(
     let credentials = keyring.current();
     let plain = credentials.allows_plain.then_some(Connector::Plain);
     let mut failures = Vec::new();
+
     for connector in credentials.connectors.iter().chain(&plain) {
         let connect = async {
             let socket = Socket::connect(address).await?;
@@ -79,11 +80,13 @@ pub(super) async fn exchange<T: for<'a> Decode<'a, ()>>(
             let frame = timeout(RESPONSE_TIMEOUT, reader.next()).await??.ok_or_else(closed)?;
             io::Result::Ok(minicbor::decode(&frame.body).map_err(|_| Malformed("response"))?)
         };
+
         match exchange.await {
             Ok(response) => return Ok(response),
             Err(error) => failures.push(describe_error(&error)),
         }
     }
+
     Err(failures.join("; "))
 }
 

@@ -73,18 +73,21 @@ impl Link {
             drop(state);
             return done(Err(error));
         }
+
         state.next += 1;
         if state.pending.is_empty() || deadline < state.earliest {
             state.earliest = deadline;
             self.deadline_changed.notify_one();
         }
         state.pending.insert(id, PendingRequest { deadline, done });
+
         if matches!(state.phase, LinkPhase::Idle | LinkPhase::Down { .. }) {
             let stop = Arc::new(Notify::new());
             state.phase = LinkPhase::Connecting(stop.clone());
             let _entered = runtime.enter();
             self.clone().spawn(dial.clone(), stop);
         }
+
         drop(state);
         self.counters.queued();
         self.wake.notify_one();
@@ -199,8 +202,10 @@ impl Link {
         if !lock(&self.state).opened(stop, &peer_address, self.counters.bytes()) {
             return CallError::Unreachable("the connection is no longer wanted".into());
         }
+
         self.counters.connected();
         let (mut reader, mut writer) = reader.split(&self.counters);
+
         // Appends are batches already. If they waited, followers would learn of a commit only after the leader had served
         // all of its watchers.
         let waiting =
@@ -211,6 +216,7 @@ impl Link {
             std::mem::swap(&mut state.buffer, batch);
             true
         };
+
         tokio::select! {
             biased;
             error = self.read(&mut reader, &dial.local, ends) => error,
@@ -264,6 +270,7 @@ impl Link {
                 Ok(due) => due,
                 Err(error) => return error,
             };
+
             if due.ping {
                 self.wake.notify_one();
             }
@@ -271,6 +278,7 @@ impl Link {
             for (pending, error) in due.expired {
                 (pending.done)(Err(error));
             }
+
             tokio::select! {
                 biased;
                 () = self.deadline_changed.notified() => {}

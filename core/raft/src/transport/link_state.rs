@@ -140,6 +140,7 @@ impl LinkState {
             }
             _ => {}
         }
+
         self.buffer.clear();
         let taken = std::mem::replace(&mut self.sent_below, self.next);
         let failed = std::mem::take(&mut self.pending);
@@ -158,11 +159,13 @@ impl LinkState {
         if !matches!(self.phase, LinkPhase::Open(..)) {
             return Ok(LinkTick { next, ping: false, expired });
         }
+
         if bytes.0 != self.heard_at.0 {
             self.heard = now;
             self.heard_at = bytes;
             self.pinged = None;
         }
+
         let max_wait = if self.pending.is_empty() { IDLE_PING_INTERVAL } else { PING_AFTER };
         let mut ping = false;
         let next_check = match self.pinged {
@@ -183,6 +186,7 @@ impl LinkState {
                 dead
             }
         };
+
         Ok(LinkTick { next: next.min(next_check), ping, expired })
     }
 
@@ -192,6 +196,7 @@ impl LinkState {
         let mut expired = Vec::new();
         let due: Vec<u64> =
             self.pending.iter().filter(|(_, p)| p.deadline <= now).map(|(id, _)| *id).collect();
+
         for id in due {
             let Some(pending) = self.pending.remove(&id) else { continue };
             if id < taken {
@@ -201,10 +206,12 @@ impl LinkState {
                 expired.push((pending, CallError::Unreachable("no connection before the deadline".into())));
             }
         }
+
         if unsent {
             let Self { buffer, pending, .. } = self;
             retain_frames(buffer, |id| id == 0 || pending.contains_key(&id));
         }
+
         self.earliest = self.pending.values().map(|p| p.deadline).min().unwrap_or(now + IDLE_PING_INTERVAL);
         expired
     }

@@ -247,9 +247,11 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
             if request.entries.is_empty() && !opens && this.send_commit(&request) {
                 return Either::Left(ready(to_stream_result(span, Ok(AppendResponse::Success))));
             }
+
             let response = this.append(&request);
             Either::Right(async move { to_stream_result(span, response.await) })
         });
+
         let until_failed = stream::unfold(Some(Box::pin(answers)), async |answers| {
             let mut answers = answers?;
             let (answer, goes_on) = answers.next().await?;

@@ -93,6 +93,7 @@ impl PeerServer {
         let counters = Arc::<ConnectionCounters>::default();
         let (closed, close) = watch::channel(false);
         let local = peers.dial().local.clone();
+
         let shared = Arc::new(PeerServerShared {
             handshake: InboundHandshake { acceptor, peers, refused: KeyedLogThrottle::default() },
             limits,
@@ -100,6 +101,7 @@ impl PeerServer {
             service,
             counters: counters.clone(),
         });
+
         runtime::spawn(accept(listener, shared, close));
         Self { address, counters, closed }
     }
@@ -142,10 +144,12 @@ async fn accept<S: PeerService>(
                 continue;
             }
         };
+
         let Ok(permit) = permits.clone().try_acquire_owned() else {
             tracing::warn!(%address, "too many connections from peers");
             continue;
         };
+
         let shared = shared.clone();
         let mut close = close.clone();
         runtime::spawn(async move {
@@ -177,6 +181,7 @@ impl<S: PeerService> PeerServerShared<S> {
         let late = |_| io::ErrorKind::TimedOut;
         let opened = timeout_at(deadline, self.handshake.open(socket)).await;
         let Some((reader, first)) = opened.map_err(late)?? else { return Ok(()) };
+
         if first.kind == FrameKind::Join {
             return join::serve(reader, &first, &*self.service).await;
         }
@@ -185,13 +190,16 @@ impl<S: PeerService> PeerServerShared<S> {
         {
             return join::respond(reader, &report).await;
         }
+
         let greeted = timeout_at(deadline, self.handshake.accept(reader, first, address)).await;
         let Some((reader, hello)) = greeted.map_err(late)?? else { return Ok(()) };
         self.counters.connected();
+
         let out = CloseOnDrop(ResponseBuffer::new(self.counters.clone()));
         let (mut reader, mut writer) = reader.split(&self.counters);
         let member = self.handshake.peers.addresses(hello.from);
         reader.get_mut().sender_total = member.and_then(|member| member.presence.total_for(hello.class));
+
         let work = pin!(async {
             match hello.class {
                 ConnectionClass::Snapshot => snapshot::receive(&mut reader, &out.0, &self.service).await,
@@ -205,6 +213,7 @@ impl<S: PeerService> PeerServerShared<S> {
                 () = self.handshake.peers.replaced(&hello) => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer was restarted")),
             }
         });
+
         let write = pin!(out.0.write_to(&mut writer));
         match futures::future::select(work, write).await {
             Either::Left((end, write)) => {
@@ -232,6 +241,7 @@ impl<S: PeerService> PeerServerShared<S> {
         check.reset();
         let mut buffered = 0;
         let mut has_received = true;
+
         loop {
             tokio::select! {
                 biased;
@@ -290,6 +300,7 @@ impl<S: PeerService> PeerServerShared<S> {
         if matches!(kind, FrameKind::Vote | FrameKind::PreVote) {
             self.reject_if_removed(peer, &out)?;
         }
+
         Ok(Some(match kind {
             FrameKind::Append => {
                 reply(out, id, raft.append_entries(m::append(&body)?), m::put_append_response)

@@ -77,9 +77,11 @@ fn server(
     let has_tls12 = suites.iter().any(|suite| suite.version() == &TLS12);
     let versions: &[_] = if has_tls12 { &[&TLS13, &TLS12] } else { &[&TLS13] };
     let builder = ServerConfig::builder_with_provider(provider.into()).with_protocol_versions(versions)?;
+
     let Some((trust, is_required)) = clients else {
         return Ok(builder.with_no_client_auth().with_cert_resolver(own.shown()));
     };
+
     let verifier = trust.clients(is_required)?;
     let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(own.shown());
     // A client that resumes a TLS session presents no certificate, so an expired or revoked one would keep working.
@@ -101,12 +103,14 @@ impl ClientPortTls {
                 return Err(TlsError("client certificates cannot be verified without a client CA".into()));
             }
         };
+
         let own = Identity::read(&self.certificate, &self.key, Role::Server)?;
         let clients = trust.as_ref().map(|trust| (trust, self.client_auth == ClientAuth::Required));
         let mut config = server(&own, clients, |suite| {
             self.tls12_ciphers.as_ref().is_none_or(|allowed| allowed.iter().any(|it| it == suite))
         })?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+
         Ok(TlsCredentials {
             servers: vec![Arc::new(config)],
             connectors: Vec::new(),
@@ -154,13 +158,16 @@ impl TlsCredentials {
             config.alpn_protocols = vec![b"coracle-peer".to_vec()];
             all.servers.push(Arc::new(config));
             all.revoked = trust.revoked();
+
             let client = tls.trust(Role::Server)?.client(Some(&tls.own(Role::Client)?), &[&TLS13])?;
             all.connectors.push(Connector::tls(Arc::new(client)));
         }
+
         for secret in secrets.map(Secret::read).transpose()?.unwrap_or_default() {
             all.servers.push(Arc::new(secret.server()?));
             all.connectors.push(Connector::Secret(Arc::new(secret.client()?).into()));
         }
+
         all.allows_plain = allows_plain || all.servers.is_empty();
         Ok(all)
     }

@@ -106,6 +106,7 @@ pub fn put_frame(
     out.put_u8(kind.code());
     out.put_u64_le(id);
     encode(out);
+
     let length = out.len() - start - PREFIX;
     if length > FRAME_MAX {
         out.truncate(start);
@@ -194,12 +195,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 let (partial, _) = self.partial.take().expect("checked");
                 return frame(partial.freeze()).map(Some);
             }
+
             if let Some(frame) = self.buffered()? {
                 return Ok(Some(frame));
             }
             if self.partial.is_some() {
                 continue;
             }
+
             self.buffer.reserve(READ_BUFFER);
             let read = self.inner.read_buf(&mut self.buffer).await?;
             if read == 0 {
@@ -222,12 +225,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         if size < OVERHEAD {
             return Err(invalid("frame shorter than its header"));
         }
+
         let present = self.buffer.len() - PREFIX;
         if present >= size {
             let body = Bytes::copy_from_slice(&self.buffer[PREFIX..PREFIX + size]);
             self.buffer.advance(PREFIX + size);
             return frame(body).map(Some);
         }
+
         if size > READ_BUFFER {
             let mut partial = BytesMut::with_capacity(size);
             partial.extend_from_slice(&self.buffer[PREFIX..]);

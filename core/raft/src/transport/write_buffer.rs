@@ -38,6 +38,7 @@ pub async fn drain(
         if batch.capacity() > MAX_RETAINED_CAPACITY {
             batch = Vec::new();
         }
+
         yield_while_growing(ALL, &waiting).await;
         let open = take(&mut batch);
         if !batch.is_empty() {
@@ -47,6 +48,7 @@ pub async fn drain(
             };
             tokio::time::timeout(WRITE_DEADLINE, write).await.map_err(|_| io::ErrorKind::TimedOut)??;
         }
+
         if !open {
             return writer.shutdown().await;
         }

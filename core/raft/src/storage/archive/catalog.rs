@@ -90,10 +90,12 @@ impl Catalog {
             last: upto.min(to),
             source,
         };
+
         let start = self.queue_start();
         if revision > self.end {
             return clipped(self.end, upto, Source::Hole(None));
         }
+
         if revision > start {
             let mut from = after.max(start).0;
             let mut to = upto.min(self.end).0;
@@ -105,12 +107,14 @@ impl Catalog {
             let changes = self.queue.range(position(from)..position(to)).cloned().collect();
             return clipped(Revision(from), Revision(to), Source::Queue(changes));
         }
+
         let position = self.parts.partition_point(|part| part.run.last < revision);
         let next = self.parts.get(position);
         if let Some(part) = next.filter(|part| part.run.after < revision) {
             let open = self.segments.get(&part.segment).and_then(|segment| segment.open.clone());
             return clipped(part.run.after, part.run.last, Source::Segment(*part, open));
         }
+
         let from = self.parts[..position].last().map_or(Revision(0), |part| part.run.last);
         let time = next.map(Part::latest_start).or(self.queue.front().map(|change| change.time));
         clipped(from, next.map_or(start, |part| part.run.after), Source::Hole(time))

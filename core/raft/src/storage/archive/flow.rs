@@ -45,6 +45,7 @@ impl Archive {
             }
         }
         skip_to(&mut catalog, tail_start);
+
         let wake_bytes = WAKE_BATCHES * shared.batch_bytes as u64;
         let mut wakes = before < wake_bytes && catalog.queued_bytes >= wake_bytes;
         if compacted > catalog.compacted {
@@ -52,9 +53,11 @@ impl Archive {
             // Below feature level 8 the archive is empty, and the writer has nothing to do.
             wakes |= !catalog.dequeue(compacted).is_empty() || !catalog.segments.is_empty();
         }
+
         if catalog.queued_bytes > MAX_QUEUE_BYTES && shared.is_stuck() {
             self.drop_oldest(&mut catalog);
         }
+
         shared.publish_queue(&catalog);
         drop(catalog);
         if wakes {
@@ -119,6 +122,7 @@ impl Archive {
                 return Ok(true);
             }
         }
+
         self.shared.wake.notify();
         loop {
             let seen = status.borrow_and_update().clone();

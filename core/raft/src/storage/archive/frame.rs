@@ -148,10 +148,12 @@ impl FrameFile {
             frame.resize(HEADER_BYTES, 0);
             self.read_exact(frame, offset)?;
         }
+
         let (fields, checksum) = frame[..HEADER_BYTES].split_at(16);
         if fields[..4] != MAGIC || checksum != self.checksum(fields, offset) {
             return Err(damaged("checksum mismatch in a frame header", offset));
         }
+
         let field =
             |at: usize| u32::from_le_bytes([fields[at], fields[at + 1], fields[at + 2], fields[at + 3]]);
         let raw = field(4) as usize;
@@ -161,16 +163,19 @@ impl FrameFile {
         if start + stored as u64 > self.length || raw > stored.saturating_mul(MAX_RATIO) {
             return Err(damaged("a frame is longer than its file allows", offset));
         }
+
         let known = frame.len();
         let end = HEADER_BYTES + stored;
         if known < end {
             frame.resize(end, 0);
             self.read_exact(&mut frame[known..], offset + known as u64)?;
         }
+
         let packed = &frame[HEADER_BYTES..end];
         if crc32c::crc32c(packed) != crc {
             return Err(damaged("checksum mismatch in a frame", offset));
         }
+
         payload.resize(raw, 0);
         match lz4_flex::block::decompress_into(packed, payload) {
             Ok(length) if length == raw => Ok(start + stored as u64),

@@ -91,6 +91,7 @@ impl OpenBlock {
             let mut add = |key: &Key, previous| {
                 Entry { key: key.as_bytes(), revision, block, previous }.write(&mut entries);
             };
+
             let mut last_session = None;
             for event in events {
                 add(&event.key, Entry::previous_of(event));
@@ -103,6 +104,7 @@ impl OpenBlock {
                 }
             }
         }
+
         Arc::new(Self { info, entries: entries.as_slice().into() })
     }
 
@@ -191,11 +193,13 @@ pub(super) fn write(
         entries.extend(block.entries());
         pause_if_due();
     }
+
     let file = directory.open(number, FileKind::NewIndex, OpenMode::Truncate)?;
     let mut frames = UnwrittenFrames::default();
     let mut offset = 0;
     let mut page = Vec::new();
     let mut pages: Vec<(ByteVec, u64)> = Vec::new();
+
     // The blocks are in revision order, and the sort is stable.
     for (position, entry) in sort::by_key(&entries).enumerate() {
         if page.is_empty() {
@@ -211,15 +215,18 @@ pub(super) fn write(
             file.write(&mut frames, offset)?;
         }
     }
+
     let blocks: Vec<BlockInfo> = blocks.iter().map(|block| block.info).collect();
     let pages_offset = file.encode(offset, &cbor::to_vec(&blocks), &mut frames)?;
     let summary_offset = file.encode(pages_offset, &cbor::to_vec(&pages), &mut frames)?;
     let summary =
         Summary { runs: block::runs(blocks.iter()), segment_bytes, blocks_offset: offset, pages_offset };
     let end = file.encode(summary_offset, &cbor::to_vec(&summary), &mut frames)?;
+
     file.write(&mut frames, end)?;
     file.file.write_at(&[&summary_offset.to_le_bytes()], end)?;
     file.file.sync()?;
+
     let path = |kind| directory.path_of(number, kind);
     directory.files.rename(&path(FileKind::NewIndex), &path(FileKind::Index))?;
     Ok(end + 8)
@@ -296,6 +303,7 @@ impl IndexFile {
             if pages.has_only(page, &finished_key) {
                 continue;
             }
+
             let offset = pages.0[page].1;
             let (payload, _) = self.file.read(offset)?;
             let mut bytes = &payload[..];
@@ -304,6 +312,7 @@ impl IndexFile {
                 let entry = Entry::take(&mut bytes);
                 entries.push(entry.ok_or_else(|| damaged("an index page cannot be decoded", offset))?);
             }
+
             for entry in in_order(entries.into_iter(), order).filter(|entry| range.contains(entry.key)) {
                 match visit(entry) {
                     Visit::NextEntry => {}
@@ -313,6 +322,7 @@ impl IndexFile {
             }
             pause_if_due();
         }
+
         Ok(())
     }
 }

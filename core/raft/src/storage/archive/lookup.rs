@@ -66,6 +66,7 @@ impl ChangedKeys {
         {
             return Visit::Stop;
         }
+
         if let Some(known) = self.found.get_mut(key) {
             if event.revision < known.revision {
                 *known = event;
@@ -77,6 +78,7 @@ impl ChangedKeys {
                 Visit::NextEntry
             };
         }
+
         self.found.insert(key.to_vec(), event);
         if self.found.len() > self.capacity {
             drop(if is_ascending { self.found.pop_last() } else { self.found.pop_first() });
@@ -128,6 +130,7 @@ fn previous_records(
             records.extend(events.filter_map(|event| Some((event.key.clone(), event.previous.clone()?))));
         }
     };
+
     match &mut reader.changes {
         Changes::Memory(changes) => take_from(changes),
         Changes::Segment(segment) => {
@@ -159,6 +162,7 @@ fn previous_records(
             }
         }
     }
+
     if records.len() != wanted.len() {
         return Err(damaged("a block lacks an event that its index has", 0));
     }
@@ -185,6 +189,7 @@ fn newest_revision(reader: &Reader<'_>, key: &Key) -> io::Result<Option<Revision
             })?;
         }
     }
+
     Ok(newest)
 }
 
@@ -213,6 +218,7 @@ impl Archive {
                 return Ok(Some((change, position.ok_or(HistoryError::Missing)?)));
             }
         }
+
         Ok(None)
     }
 
@@ -231,6 +237,7 @@ impl Archive {
     ) -> Result<PriorRecords, HistoryError> {
         let limit = limit.max(1);
         let keys = self.changed_keys(span, at, upto, order, limit).await?;
+
         let mut records = BTreeMap::new();
         let mut wanted = Vec::new();
         let mut bytes = 0;
@@ -243,6 +250,7 @@ impl Archive {
             wanted.extend((event.previous != Entry::CREATED).then(|| (event.revision, key.clone())));
             records.insert(key, None);
         }
+
         wanted.sort_unstable();
         while let Some((newest, _)) = wanted.last() {
             let location = self.shared.catalog().locate(at, *newest, Order::Descending);
@@ -250,6 +258,7 @@ impl Archive {
             let loaded = self.read(location, move |reader| previous_records(reader, &here)).await?;
             records.extend(loaded.into_iter().map(|(key, record)| (key, Some(record))));
         }
+
         let more = records.len() < keys.found.len();
         Ok(PriorRecords { records: in_order(records.into_iter(), order).collect(), more })
     }

@@ -74,6 +74,7 @@ impl Shared {
             Source::Hole(_) => return Err(HistoryError::Missing),
             Source::Segment(part, open) => (part.segment, open),
         };
+
         let result = (|| {
             let index = match open {
                 Some(open) => Index::Open(open),
@@ -85,6 +86,7 @@ impl Shared {
             {
                 return Err(damaged("an index lacks revisions of its segment", 0));
             }
+
             let segment = SegmentReader {
                 shared: self,
                 number,
@@ -96,6 +98,7 @@ impl Shared {
             };
             read(&mut Reader { after, last, changes: Changes::Segment(segment) })
         })();
+
         result.map_err(|error| {
             self.report_failed_read(number, &error);
             HistoryError::Missing
@@ -147,6 +150,7 @@ impl SegmentReader<'_> {
             None => self.shared.directory.open(self.number, FileKind::Blocks, OpenMode::Read)?,
         };
         self.shared.counters.blocks_read.fetch_add(1, Ordering::Relaxed);
+
         let mut changes =
             match Block::read_events(self.file.insert(file), info.offset, &mut self.buffers, only) {
                 Err(error) if is_damage(&error) && InjectedBug::DamagedBlockAccepted.is_on() => {
@@ -154,11 +158,13 @@ impl SegmentReader<'_> {
                 }
                 read => read?.0.changes,
             };
+
         if !block::Run::of(&changes)
             .is_some_and(|run| run.after == info.run.after && run.last >= info.run.last)
         {
             return Err(damaged("a block has other revisions than its index says", info.offset));
         }
+
         changes.retain(|change| self.after < change.revision && change.revision <= self.last);
         Ok(changes)
     }
@@ -190,6 +196,7 @@ impl SegmentReader<'_> {
             found.extend(self.covers(&entry).then_some(entry.block as usize));
             Visit::NextEntry
         };
+
         match &self.index {
             Index::Open(blocks) => {
                 for entry in
@@ -208,6 +215,7 @@ impl SegmentReader<'_> {
                 }
             }
         }
+
         Ok(Some(found))
     }
 

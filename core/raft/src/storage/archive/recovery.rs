@@ -19,6 +19,7 @@ pub(super) fn recover(directory: &Directory, compacted: Revision, end: Revision)
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(catalog),
         listed => listed?,
     };
+
     let files: Vec<_> = names.iter().filter_map(|name| FileKind::parse(name)).collect();
     let numbers: BTreeSet<u64> =
         files.iter().filter(|(_, kind)| *kind == FileKind::Blocks).map(|(number, _)| *number).collect();
@@ -27,12 +28,14 @@ pub(super) fn recover(directory: &Directory, compacted: Revision, end: Revision)
             directory.remove(number, kind)?;
         }
     }
+
     // Newest first, so that of two segments with the same revision, the one that replaced the other is used.
     for number in numbers.into_iter().rev() {
         if !load_sealed(directory, number, &mut catalog) {
             load_unsealed(directory, number, &mut catalog)?;
         }
     }
+
     for (after, upto) in catalog.holes() {
         tracing::info!(
             first = after.next().0,
@@ -54,10 +57,12 @@ fn load_sealed(directory: &Directory, number: u64, catalog: &mut Catalog) -> boo
             return false;
         }
     };
+
     let (kept, beyond): (Vec<_>, Vec<_>) = summary.runs.into_iter().partition(|run| run.last <= catalog.end);
     if beyond.iter().any(|run| run.after < catalog.end) || (!beyond.is_empty() && !kept.is_empty()) {
         return false;
     }
+
     // The writer deletes a segment that has no part.
     catalog
         .segments

@@ -86,6 +86,7 @@ impl Scan {
             if self.is_done() {
                 return false;
             }
+
             self.events += change.events.len();
             if self.selections.is_none() || change.events.iter().any(|event| self.selects(event)) {
                 let mut change = change.clone();
@@ -101,6 +102,7 @@ impl Scan {
             }
             self.pass(Revision(change.revision.0 - 1), change.revision);
         }
+
         true
     }
 
@@ -129,6 +131,7 @@ impl Scan {
         if candidates.as_ref().is_some_and(BTreeSet::is_empty) {
             return Ok(true);
         }
+
         let is_candidate = |position: &usize| candidates.as_ref().is_none_or(|it| it.contains(position));
         let blocks = segment.blocks()?;
         let mut unread = blocks.partition_point(|it| it.run.last <= after)
@@ -137,6 +140,7 @@ impl Scan {
             Some(candidates) => candidates.iter().copied().collect(),
             None => unread.clone().collect(),
         };
+
         let mut read = 0;
         for position in in_order(positions.into_iter(), self.order) {
             if !unread.contains(&position) {
@@ -145,6 +149,7 @@ impl Scan {
             if read >= MAX_READ_BYTES || self.is_done() {
                 return Ok(false);
             }
+
             // The pieces of one change form a group.
             let run = blocks[position].run;
             let is_piece = |block: &&BlockInfo| block.run == run;
@@ -155,6 +160,7 @@ impl Scan {
             } else {
                 unread.start..group.start
             };
+
             let is_trimmed = self.only_selected || self.is_oversized(run.bytes);
             let wanted: Vec<_> =
                 group.clone().filter(|it| !is_trimmed || is_candidate(it)).map(|it| blocks[it]).collect();
@@ -164,10 +170,12 @@ impl Scan {
             } else {
                 self.read_pieces(segment, &wanted, is_trimmed)?.into_iter().collect()
             };
+
             if self.too_large.is_some() || !self.examine(&changes) {
                 return Ok(false);
             }
         }
+
         Ok(true)
     }
 
@@ -191,6 +199,7 @@ impl Scan {
     ) -> io::Result<Option<Arc<Change>>> {
         let mut pieces = Vec::new();
         let mut bytes = 0;
+
         for block in blocks {
             for piece in self.read_block(segment, block)? {
                 let piece =
@@ -199,11 +208,13 @@ impl Scan {
                 bytes += (piece.bytes() - piece.piece([]).bytes()) as u64;
                 pieces.push(piece);
             }
+
             if self.is_oversized(bytes) {
                 self.too_large = Some(block.run.last);
                 return Ok(None);
             }
         }
+
         Ok(Change::join(&pieces).map(Arc::new))
     }
 }

@@ -153,6 +153,7 @@ impl Archive {
                 },
             }
         }
+
         seek
     }
 }

@@ -176,11 +176,13 @@ pub(super) fn scan(directory: &Directory, number: u64, upto: Revision) -> io::Re
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ScannedSegment::default()),
         opened => opened?,
     };
+
     let mut blocks: Vec<Arc<OpenBlock>> = Vec::new();
     // The blocks before `complete` hold whole changes. Those after it hold the first `events` events of another one.
     let mut complete = 0;
     let mut events = 0;
     let mut offset = 0;
+
     while offset < file.length {
         pause_if_due();
         // An I/O error that repeats counts as damage, or one bad sector would make the whole segment unreadable.
@@ -190,12 +192,14 @@ pub(super) fn scan(directory: &Directory, number: u64, upto: Revision) -> io::Re
             offset = next_magic(&file, offset + 1);
             continue;
         };
+
         let start = std::mem::replace(&mut offset, next);
         changes.retain(|change| change.revision <= upto);
         let Some(mut run) = Run::of(&changes) else { continue };
         if piece != Piece::default() {
             run.bytes = piece.change_bytes;
         }
+
         let continues = blocks.get(complete).is_some_and(|first| first.info.run == run);
         if !continues || piece.events_before as usize != events {
             blocks.truncate(complete);
@@ -205,6 +209,7 @@ pub(super) fn scan(directory: &Directory, number: u64, upto: Revision) -> io::Re
                 continue;
             }
         }
+
         blocks.push(OpenBlock::new(BlockInfo { offset: start, run }, blocks.len(), events_of(&changes)));
         events += changes[0].events.len();
         if piece.events_after == 0 {
@@ -212,6 +217,7 @@ pub(super) fn scan(directory: &Directory, number: u64, upto: Revision) -> io::Re
             events = 0;
         }
     }
+
     blocks.truncate(complete);
     // The index that is written next must not refer to blocks that a power failure can still take. This also fails if
     // the reads failed because the whole disk has.

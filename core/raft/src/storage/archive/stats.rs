@@ -70,6 +70,7 @@ impl Archive {
         let is_failing = self.shared.failing_since().is_some();
         let catalog = self.shared.catalog();
         let missing_changes = catalog.holes().iter().map(|(after, upto)| upto.0 - after.0).sum();
+
         ArchiveStats {
             changes: catalog.end.0.saturating_sub(catalog.compacted.0) - missing_changes,
             bytes: catalog.retained_parts().iter().map(|part| part.run.bytes).sum::<u64>()
@@ -108,6 +109,7 @@ impl Archive {
             let disk_bytes = segment.map_or(0, |segment| segment.length + segment.index_bytes);
             Extent { after, last, first_time, last_time, bytes, disk_bytes }
         });
+
         let queue = catalog.queue.front().zip(catalog.queue.back()).map(|(first, last)| Extent {
             after: catalog.queue_start(),
             last: catalog.end,
@@ -116,6 +118,7 @@ impl Archive {
             bytes: catalog.queued_bytes,
             disk_bytes: 0,
         });
+
         let mut extents: Vec<Extent> = queue.into_iter().chain(newest_first).collect();
         extents.reverse();
         extents

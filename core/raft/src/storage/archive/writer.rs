@@ -66,6 +66,7 @@ impl ArchiveWriter {
         if let Some(reason) = self.shared.failure() {
             return Err(io::Error::other(reason.to_string()));
         }
+
         let result = self.work();
         if result.is_err() && self.shared.failure().is_none() {
             // A checkpoint may go ahead without the queued changes, but not without those that are written.
@@ -73,12 +74,14 @@ impl ArchiveWriter {
             // Fetched changes would wait for as long as the failure lasts.
             lock(&self.shared.fills).clear();
         }
+
         if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             // The folder has been deleted. Checking the segments turns them into holes, and the next one creates it again.
             self.active = None;
             let mut catalog = self.shared.catalog();
             catalog.suspects = catalog.segments.keys().copied().collect();
         }
+
         self.shared.record_outcome(result.as_ref().err());
         result
     }
@@ -96,12 +99,14 @@ impl ArchiveWriter {
             if self.cleaned == Some(compacted) {
                 return Ok(());
             }
+
             let early = InjectedBug::ArchiveDeletedEarly.is_on();
             catalog.parts.retain(|part| part.run.last > compacted && !(early && part.run.after < compacted));
             let used: BTreeSet<u64> = catalog.parts.iter().map(|part| part.segment).collect();
             let unused: Vec<u64> = catalog.segments.keys().copied().filter(|it| !used.contains(it)).collect();
             (compacted, unused)
         };
+
         for number in unused {
             // An open file would keep its space.
             self.active.take_if(|active| active.number == number);
@@ -112,6 +117,7 @@ impl ArchiveWriter {
             self.shared.counters.deleted_segments.fetch_add(1, Ordering::Relaxed);
             priority::pause_if_due();
         }
+
         self.trim(compacted);
         self.cleaned = Some(compacted);
         Ok(())
@@ -142,6 +148,7 @@ impl ArchiveWriter {
         if self.active.as_ref().is_some_and(|active| active.number == number) {
             self.close_active()?;
         }
+
         let last =
             self.shared.catalog().parts.iter().rfind(|part| part.segment == number).map(|it| it.run.last);
         let scanned = last.map(|last| segment::scan(&self.shared.directory, number, last));
@@ -159,6 +166,7 @@ impl ArchiveWriter {
                 return Ok(true);
             }
         };
+
         let mut catalog = self.shared.catalog();
         let holes_before = catalog.holes();
         catalog.parts.retain(|part| part.segment != number);
@@ -166,6 +174,7 @@ impl ArchiveWriter {
         catalog.add_blocks(number, &scanned.blocks, scanned.length);
         let holes = catalog.holes();
         drop(catalog);
+
         for (after, upto) in holes.into_iter().filter(|hole| !holes_before.contains(hole)) {
             tracing::error!(
                 file = %self.shared.directory.path_of(number, FileKind::Blocks).display(),
@@ -174,6 +183,7 @@ impl ArchiveWriter {
                 "history is damaged; these revisions cannot be read here until they are fetched from a peer or compacted"
             );
         }
+
         self.cleaned = None;
         Ok(true)
     }
@@ -232,6 +242,7 @@ impl ArchiveWriter {
             catalog.queue.range(..count).cloned().collect()
         };
         let Some(last) = batch.last().map(|change| change.revision) else { return Ok(false) };
+
         let active = match self.active.take() {
             Some(active) => active,
             None => self.create_segment()?,
@@ -239,6 +250,7 @@ impl ArchiveWriter {
         let active = self.active.insert(active);
         let known = active.blocks.len();
         active.append(&self.shared, &batch).inspect_err(|_| self.cleaned = None)?;
+
         let mut catalog = self.shared.catalog();
         catalog.add_blocks(active.number, &active.blocks[known..], active.length);
         if catalog.compacted >= batch[0].revision {
@@ -246,6 +258,7 @@ impl ArchiveWriter {
         }
         let written = catalog.dequeue(last);
         self.shared.publish_queue(&catalog);
+
         drop(catalog);
         drop((written, batch));
         Ok(true)

@@ -187,11 +187,13 @@ impl Database {
         let mut dirty = 0;
         let mut sealed = Vec::new();
         let mut row = rows.next();
+
         while let Some((table, ..)) = row {
             if dirty >= self.part_pages {
                 txn = self.commit_part(txn, std::mem::take(&mut first))?;
                 dirty = 0;
             }
+
             let mut open = txn.open_table(definition(table)).map_err(Error::redb("write", &self.path))?;
             while let Some((same, key, value)) = row
                 && same == table
@@ -210,6 +212,7 @@ impl Database {
                 row = rows.next();
             }
         }
+
         self.commit_last(txn, position)?;
         Ok(moved)
     }
@@ -227,6 +230,7 @@ impl Database {
         let mut total = 0;
         let mut sealed = Vec::new();
         let mut row = rows.next()?;
+
         while let Some((table, ..)) = row {
             let mut bytes = 0;
             {
@@ -235,6 +239,7 @@ impl Database {
                 let mut end = open
                     .upper_bound_mut(Bound::Unbounded::<&[u8]>)
                     .map_err(Error::redb("fill", &self.path))?;
+
                 while let Some((same, key, value)) = row
                     && same == table
                     && bytes / PAGE_BYTES < self.part_pages
@@ -252,10 +257,12 @@ impl Database {
                 }
                 end.close().map_err(Error::redb("fill", &self.path))?;
             }
+
             if row.is_some() {
                 txn = self.commit_part(txn, std::mem::take(&mut first))?;
             }
         }
+
         self.commit_last(txn, position)?;
         Ok(total)
     }

@@ -124,8 +124,10 @@ impl Checkpoint {
                 (1, adopt(dir, database, 1)?)
             }
         };
+
         let position = database.view()?.position;
         let live = LiveFile { number, database: Some(Arc::new(database)), position: position.clone() };
+
         let checkpoint = Self {
             dir: dir.to_owned(),
             options,
@@ -167,6 +169,7 @@ impl Checkpoint {
     ) -> Result<(), Error> {
         let beside = self.in_place_growth(extent);
         let anew = new_file_bytes(extent.state);
+
         let into_file = || {
             let files = self.total_allocated_bytes() + beside;
             *lock(&self.planned_usage) = Some(PlannedUsage { peak: files, after: files });
@@ -177,6 +180,7 @@ impl Checkpoint {
                 Some(PlannedUsage { peak: self.total_allocated_bytes() + anew, after: anew });
             self.rewrite(rows, position)
         };
+
         let is_full = |result: &Result<(), Error>| matches!(result, Err(Error::Full { .. }));
         let mut result = Err(Error::Full { action: "begin", file: self.dir.clone() });
         // Allow for the log to grow in the meantime.
@@ -187,10 +191,12 @@ impl Checkpoint {
             result = self.with_reserve(into_new);
             *lock(&self.planned_usage) = None;
         }
+
         // Other programs have filled the disk, but a small in-place update may still fit.
         if is_full(&result) && self.available_bytes() >= 2 * beside {
             result = into_file();
         }
+
         *lock(&self.planned_usage) = None;
         result
     }
@@ -249,6 +255,7 @@ impl Checkpoint {
                 })
             },
         )?;
+
         self.bytes.store(bytes, Ordering::Relaxed);
         Ok(position)
     }

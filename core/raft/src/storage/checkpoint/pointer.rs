@@ -43,6 +43,7 @@ pub(super) fn recover(dir: &Path) -> Result<LiveDatabase, Error> {
     files.create_dir(dir).map_err(Error::io("create directory", dir))?;
     let current = dir.join(CURRENT);
     let pending = dir.join(CURRENT_NEW);
+
     let mut states = Vec::new();
     let mut leftovers = Vec::new();
     for name in files.list(dir).map_err(Error::io("list", dir))? {
@@ -52,6 +53,7 @@ pub(super) fn recover(dir: &Path) -> Result<LiveDatabase, Error> {
             leftovers.push(dir.join(name));
         }
     }
+
     let number = match read(&current)? {
         Some(number) => number,
         // The very first database was complete and only the pointer's rename was missing.
@@ -71,6 +73,7 @@ pub(super) fn recover(dir: &Path) -> Result<LiveDatabase, Error> {
     if !states.contains(&number) {
         return Err(Error::damaged(&state_file(dir, number), "file", "missing, but CURRENT names it"));
     }
+
     leftovers.push(pending);
     leftovers.extend(states.into_iter().filter(|other| *other != number).map(|other| state_file(dir, other)));
     remove(dir, &leftovers)?;

@@ -71,11 +71,13 @@ impl Rows for MergedRows<'_> {
                 Ordering::Equal => self.take_old().map(|_| self.take_new())?,
                 Ordering::Greater => self.take_new(),
             };
+
             // Skip removed rows.
             if self.row.as_ref().is_none_or(|row| row.value.is_some()) {
                 break;
             }
         }
+
         let row = self.row.as_ref();
         Ok(row.and_then(|row| Some((row.table, &*row.key, row.value.as_deref()?))))
     }

@@ -29,12 +29,14 @@ impl ReadView {
             let value = unseal(ABOUT_SEED, key, sealed.value());
             Ok(value.ok_or_else(|| Error::damaged(&path, "about", "wrong checksum"))?.to_vec())
         };
+
         let format = field(FORMAT_KEY)?;
         let found = format
             .try_into()
             .map(u32::from_le_bytes)
             .map_err(|_| Error::damaged(&path, "about", "no format"))?;
         Error::check_format(&path, found, FORMAT)?;
+
         if about.get(UNFINISHED_KEY).map_err(Error::redb("about", &path))?.is_some() {
             return Err(Error::damaged(&path, "about", "a write was not finished"));
         }
@@ -88,6 +90,7 @@ impl StoredRows<'_> {
                 self.open = self.view.open(table)?;
                 continue;
             };
+
             let table = open.table;
             if let Some(row) = open.rows.next() {
                 let (key, sealed) = row.map_err(Error::redb(table_name(table), &self.view.path))?;
@@ -95,6 +98,7 @@ impl StoredRows<'_> {
                 self.row = Some((table, key, sealed));
                 return Ok(());
             }
+
             if open.left != 0 {
                 return Err(Error::damaged(&self.view.path, table_name(table), "wrong number of rows"));
             }

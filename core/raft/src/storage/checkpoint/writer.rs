@@ -138,6 +138,7 @@ impl<R: MergeableRows> CheckpointWorker<R> {
         // On a busy machine, slow down the checkpoint instead of the requests.
         priority::lower_priority();
         let mut in_order = self.reclaim_space();
+
         loop {
             match queue.try_recv() {
                 Ok(job) => {
@@ -166,11 +167,13 @@ impl<R: MergeableRows> CheckpointWorker<R> {
         } else {
             self.checkpoint.write_extent(&rows, &position, extent)
         };
+
         let full = matches!(result, Err(Error::Full { .. }));
         self.set_full(full);
         let passes = result.as_ref().is_err_and(Error::is_transient);
         // Rows that an installed snapshot has superseded are not a failure, because it contains their effects.
         self.failed |= matches!(&result, Err(e) if !passes && !matches!(e, Error::Backwards { .. }));
+
         self.shared.pending.fetch_sub(1, Ordering::AcqRel);
         done(result.map(|()| position.applied));
         if passes {

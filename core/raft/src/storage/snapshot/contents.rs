@@ -89,6 +89,7 @@ pub fn verify_and_summarize(
         table: table_name(table),
         source: e.into(),
     };
+
     let mut reader = SnapshotReader::new(bytes, file)?;
     let mut head = None;
     let mut families = BTreeMap::<ResourceType, RecordTotals>::new();
@@ -102,9 +103,11 @@ pub fn verify_and_summarize(
             }
             _ => {}
         }
+
         each(table, key, value).map_err(|e| wrong(table, e))?;
         priority::pause_if_due();
     }
+
     let (level, head) = head.ok_or_else(|| wrong(Table::Head, LoadError::MissingHead))?;
     Ok(SnapshotSummary {
         position: reader.position().clone(),

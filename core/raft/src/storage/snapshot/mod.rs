@@ -251,6 +251,7 @@ where
         let reason = "the file is not the one that was verified".to_owned();
         return Err(Error::Snapshot { file: snapshot.path.clone(), offset: 0, reason });
     }
+
     checkpoint.stage(&mut rows, position, |table, key, value| {
         each(table, key, value).map_err(|e| Error::Row {
             file: snapshot.path.clone(),

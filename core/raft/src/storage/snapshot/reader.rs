@@ -105,16 +105,19 @@ impl<R: Read> SnapshotReader<R> {
         }
         let found = input.u32().map_err(|e| self.damaged(&e))?;
         Error::check_format(&self.path, found, FORMAT)?;
+
         let length = input.u32().map_err(|e| self.damaged(&e))? as usize;
         if length > POSITION_BYTES_MAX {
             return Err(self.damaged("position too long"));
         }
+
         header.resize(HEADER + length + 4, 0);
         self.take(&mut header[HEADER..])?;
         let (body, crc) = header.split_last_chunk::<4>().ok_or_else(|| self.damaged("too short"))?;
         if crc32c::crc32c(body).to_le_bytes() != *crc {
             return Err(self.damaged("wrong checksum of the header"));
         }
+
         self.hash.update(&header);
         CheckpointPosition::decode(&body[HEADER..]).map_err(|e| self.damaged(&e))
     }
@@ -137,12 +140,14 @@ impl<R: Read> SnapshotReader<R> {
         if raw > CHUNK_BYTES_MAX || stored > lz4_flex::block::get_maximum_output_size(raw) {
             return Err(self.damaged("chunk too long"));
         }
+
         let mut bytes = std::mem::take(&mut self.stored);
         bytes.resize(stored, 0);
         self.take(&mut bytes)?;
         if chunk_crc(&head[..12], &bytes) != crc {
             return Err(self.damaged("wrong checksum of a chunk"));
         }
+
         self.hash.update(head);
         self.hash.update(&bytes);
         self.chunk.resize(raw, 0);
@@ -151,6 +156,7 @@ impl<R: Read> SnapshotReader<R> {
         if unpacked != raw || raw == 0 {
             return Err(self.damaged("wrong length of a chunk"));
         }
+
         self.stored = bytes;
         self.at = 0;
         self.counts.chunks += 1;
@@ -165,6 +171,7 @@ impl<R: Read> SnapshotReader<R> {
         if crc32c::crc32c(body).to_le_bytes() != *crc {
             return Err(self.damaged("wrong checksum of the footer"));
         }
+
         let mut input = Input(&body[4..]);
         let mut expected =
             SnapshotCounts { chunks: input.u64().map_err(|e| self.damaged(&e))?, rows: [0; TABLES] };
@@ -174,12 +181,14 @@ impl<R: Read> SnapshotReader<R> {
         if expected != self.counts {
             return Err(self.damaged("wrong number of rows"));
         }
+
         if input.u128().map_err(|e| self.damaged(&e))? != self.hash.digest128() {
             return Err(self.damaged("wrong hash"));
         }
         if self.fill(&mut [0])? {
             return Err(self.damaged("bytes after the footer"));
         }
+
         self.ended = true;
         Ok(())
     }
@@ -212,6 +221,7 @@ impl<R: Read> Rows for SnapshotReader<R> {
                 return Ok(None);
             }
         }
+
         let (table, key_end, end) = self.row()?;
         let start = self.at + ROW_HEAD;
         let (previous_table, previous) = match &mut self.previous {
@@ -226,9 +236,11 @@ impl<R: Read> Rows for SnapshotReader<R> {
                 (table, key)
             }
         };
+
         *previous_table = table;
         previous.clear();
         previous.extend_from_slice(&self.chunk[start..key_end]);
+
         self.counts.rows[table as usize] += 1;
         self.at = end;
         Ok(Some((table, &self.chunk[start..key_end], &self.chunk[key_end..end])))

@@ -51,6 +51,7 @@ impl HighWaterFile {
     /// Opens the file, or creates it if the log is new.
     pub fn open(files: &dyn FileSystem, path: &Path, log_is_new: bool) -> Result<Self, WalError> {
         let failed = |e| WalError::io("open", path, e);
+
         match files.open(path) {
             Ok(file) => Self::read(file, path, log_is_new),
             Err(e) if e.kind() == io::ErrorKind::NotFound && log_is_new => {

@@ -62,6 +62,7 @@ impl EntryIndex {
                 if previous.is_some_and(|next| next != id.index) {
                     return false;
                 }
+
                 let Some(last) = self.segments.back_mut() else { return false };
                 if last.offsets.is_empty() {
                     last.first = id.index;
@@ -91,6 +92,7 @@ impl EntryIndex {
             }
             RecordEffect::Vote(_) | RecordEffect::Committed(_) => {}
         }
+
         if let Some(last) = self.segments.back_mut() {
             last.used = end;
         }
@@ -127,10 +129,12 @@ impl EntryIndex {
         let mut extents = Vec::new();
         let mut next = start;
         let mut bytes = 0;
+
         for indexed in &self.segments {
             if next >= end || next < indexed.first || next >= indexed.end() {
                 continue;
             }
+
             let mut offsets = Vec::new();
             let from = usize::try_from(next - indexed.first).unwrap_or(usize::MAX);
             for (at, place) in indexed.offsets.iter().enumerate().skip(from) {
@@ -142,6 +146,7 @@ impl EntryIndex {
                 offsets.push(*place);
                 next += 1;
             }
+
             let first = next - offsets.len() as u64;
             if offsets.is_empty() {
                 break;
@@ -151,6 +156,7 @@ impl EntryIndex {
                 break;
             }
         }
+
         extents
     }
 

@@ -223,6 +223,7 @@ impl WalShared {
                 return Err(e);
             }
         };
+
         let before = state.before();
         for entry in entries {
             if let Err(e) = state.push(entry) {
@@ -233,6 +234,7 @@ impl WalShared {
                 return Err(e);
             }
         }
+
         self.stats.appends.record_queued(before.last.map_or(state.first, |last| last.index + 1), state.batch);
         state.pending.sync = true;
         state.pending.waiters.push(SyncWaiter::Append(callback));
@@ -261,6 +263,7 @@ impl WalShared {
         if state.stamp.last.map(|id| id.index) <= last.map(|id| id.index) {
             return Ok(());
         }
+
         if let Some(committed) = state.stamp.committed.filter(|committed| Some(*committed) > last) {
             drop(state);
             let reason = format!(
@@ -271,6 +274,7 @@ impl WalShared {
             self.fail(&reason);
             return Err(stopped(&reason));
         }
+
         state.stamp.last = last;
         state.tail.truncate(last.as_ref());
         state
@@ -327,11 +331,13 @@ impl WalShared {
             found.range = start..start;
             return found;
         }
+
         found.evacuated = state.evacuated.range(start, end, limit.unwrap_or(usize::MAX));
         let start = start + found.evacuated.len() as u64;
         if limit.is_some() && !found.evacuated.is_empty() {
             return found;
         }
+
         let held = state.tail.first().unwrap_or(u64::MAX);
         if start < held {
             found.on_disk =

@@ -208,12 +208,14 @@ impl RaftLogReader<RaftTypes> for Wal {
         let mut pieces = EntryCursor::new(self, &range);
         pieces.is_finished = !leads(&pieces.wal, leader);
         let changed = pieces.is_finished;
+
         Box::pin(stream::unfold((pieces, changed), move |(mut pieces, changed)| async move {
             if changed {
                 let vote = pieces.wal.stamp().vote;
                 pieces.end = 0;
                 return Some((Err(LeaderChanged::new(leader, vote).into()), (pieces, false)));
             }
+
             if pieces.needs_fetch() && !pieces.is_finished {
                 let fetched = pieces.fetch().await;
                 // The entries belong to this leader only if it was still the leader after they were read.
@@ -230,6 +232,7 @@ impl RaftLogReader<RaftTypes> for Wal {
                     return Some((Err(e), (pieces, false)));
                 }
             }
+
             pieces.piece.next().map(|entry| (Ok(entry), (pieces, false)))
         }))
     }

@@ -182,6 +182,7 @@ impl LogReplay {
             }
             Some(_) => {}
         }
+
         let segment = Arc::new(segment);
         self.end = SegmentEnd { offset: HEADER, crc: segment.header_crc };
         self.synced = HEADER;
@@ -197,6 +198,7 @@ impl LogReplay {
             self.end.crc = record.crc;
             self.end.offset += length(record.size);
         }
+
         self.allocated = header.length.into();
         // A crash can tear a record, but never shortens the file.
         match scan.is_truncated_at(self.end.offset, self.allocated) {
@@ -232,6 +234,7 @@ impl LogReplay {
         let read = |e| WalError::io("read", &segment.path, e);
         let end = self.end.offset;
         let mut scan = SegmentScanner::new(segment).map_err(read)?;
+
         let mut leftovers = None;
         let mut page = vec![0; ZEROS.len()];
         let mut start = end;
@@ -240,6 +243,7 @@ impl LogReplay {
             if count == 0 {
                 break;
             }
+
             let page = &page[..count];
             let starts = (0..count).step_by(ALIGN).filter(|at| record::may_start(&page[*at..]));
             // Most of it is zeros that were written ahead.
@@ -254,6 +258,7 @@ impl LogReplay {
             }
             start += length(count);
         }
+
         let last_batch = (self.synced < end).then_some((self.synced, end));
         Ok(SegmentEnding { last_batch, leftovers })
     }
@@ -286,6 +291,7 @@ impl LogReplay {
             Some(spare) => spare,
             None => SpareSegment::create(files, dir, 1, options.segment_bytes).map_err(failed)?,
         };
+
         let header = SegmentHeader {
             number: 1,
             identity: options.identity,
@@ -296,6 +302,7 @@ impl LogReplay {
         };
         let header_crc = spare.prepare(&header).map_err(failed)?;
         let segment = Arc::new(Segment::begin(files, dir, spare, 1, header_crc).map_err(failed)?);
+
         self.end = SegmentEnd { offset: HEADER, crc: segment.header_crc };
         self.index.push(segment.clone(), HEADER);
         Ok(segment)

@@ -50,6 +50,7 @@ impl SegmentHeader {
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&VERSION.to_le_bytes());
         out.extend_from_slice(&[0; 4]);
+
         out.extend_from_slice(&self.number.to_le_bytes());
         out.extend_from_slice(&self.identity.cluster.to_le_bytes());
         out.extend_from_slice(&self.identity.node.to_le_bytes());
@@ -61,6 +62,7 @@ impl SegmentHeader {
         out.extend_from_slice(&self.length.to_le_bytes());
         out.extend_from_slice(&self.directory_id.to_le_bytes());
         out.resize(HEADER as usize, 0);
+
         let crc = crc32c::crc32c(&out[PREFIX..]);
         out[12..16].copy_from_slice(&crc.to_le_bytes());
         (out, crc)
@@ -75,10 +77,12 @@ impl SegmentHeader {
         if version > VERSION {
             return Err(HeaderError::Newer(version));
         }
+
         let crc = input.u32()?;
         if version == 0 || crc32c::crc32c(input.0) != crc {
             return Err(HeaderError::Malformed("header checksum"));
         }
+
         let header = Self {
             number: input.u64()?,
             identity: WalIdentity { cluster: input.u128()?, node: input.u64()? },

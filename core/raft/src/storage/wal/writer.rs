@@ -66,6 +66,7 @@ pub fn prepare(found: recovery::OpenedLog) -> (Arc<WalShared>, WalWriter) {
         tail,
         index,
     } = found;
+
     let shared = Arc::new(WalShared::new(stamp, first, tail, index));
     let writer = WalWriter {
         shared: shared.clone(),
@@ -117,17 +118,20 @@ impl WalWriter {
             self.shared.stats.set_busy(false);
             let step = self.next(batch).await;
             self.shared.stats.set_busy(true);
+
             match step {
                 WriterStep::Batch(number) => {
                     if InjectedBug::AckBeforeSync.is_on() {
                         batch.notify_durable();
                     }
+
                     let segment = self.segment.number;
                     self.write_batch(batch).await?;
                     self.shared.stats.appends.record_durable(number);
                     self.publish(number)?;
                     self.shared.stats.wrote(batch.records, batch.entries, batch.bytes.len() as u64);
                     batch.notify_durable();
+
                     self.recycle()?;
                     // Only the mark can show that the newest segment is missing.
                     self.raise_high_water(batch.vote || self.segment.number != segment)?;
@@ -157,6 +161,7 @@ impl WalWriter {
                 if state.closing || ticked {
                     return if state.closing { WriterStep::Close } else { WriterStep::Tick };
                 }
+
                 let due = state.committed_changed
                     || self.shared.is_full()
                     || self.spares.len() > self.spares_max().max(1)
@@ -179,6 +184,7 @@ impl WalWriter {
                 self.wait_for_space(&e).await?;
             }
         }
+
         let bytes = &mut batch.bytes[..];
         let mut written = 0;
         let mut sealed = 0;
@@ -194,9 +200,11 @@ impl WalWriter {
                 self.rotate(&bytes[sealed..]).await?;
                 continue;
             }
+
             self.seal(&mut bytes[sealed..sealed + size], offset)?;
             sealed += size;
         }
+
         self.write(&bytes[written..sealed]).await?;
         if batch.sync { self.sync().await } else { Ok(()) }
     }
@@ -207,12 +215,14 @@ impl WalWriter {
         if bytes.is_empty() {
             return Ok(());
         }
+
         let end = self.end.offset + length(bytes.len());
         let mut filled = self.filled;
         if end > filled {
             filled =
                 end.next_multiple_of(self.options.fill_bytes.max(1)).min(self.options.segment_bytes).max(end);
         }
+
         let mut parts = vec![bytes];
         let mut ahead = if end > self.filled { (filled - end) as usize } else { 0 };
         while ahead > 0 {
@@ -220,12 +230,14 @@ impl WalWriter {
             parts.push(part);
             ahead -= part.len();
         }
+
         while let Err(e) = self.segment.file.write_at(&parts, u64::from(self.end.offset)) {
             if !files::is_full(&e) {
                 return Err(self.failure("write", &e));
             }
             self.wait_for_space(&e).await?;
         }
+
         self.end.offset = end;
         self.filled = filled;
         Ok(())
@@ -256,6 +268,7 @@ impl WalWriter {
         self.update_index()?;
         let spare = self.take_spare(unwritten).await?;
         let filled = spare.filled;
+
         let header = SegmentHeader {
             number: self.segment.number + 1,
             identity: self.options.identity,
@@ -271,8 +284,10 @@ impl WalWriter {
                 Err(e) => return Err(self.failure("begin a segment after", &e)),
             }
         };
+
         let segment = Segment::begin(&*self.files, &self.dir, spare, header.number, header_crc);
         let segment = Arc::new(segment.map_err(|e| self.failure("begin a segment after", &e))?);
+
         self.end = SegmentEnd { offset: HEADER, crc: segment.header_crc };
         self.synced = HEADER;
         self.filled = filled.max(HEADER);

@@ -54,6 +54,7 @@ impl PeerDialer {
         if theirs.process == 0 || member.process() == theirs.process {
             return None;
         }
+
         let elsewhere =
             |peer_address: &Arc<PeerAddress>| here.is_none_or(|here| !Arc::ptr_eq(here, peer_address));
         let places = member.candidates().into_iter().filter(elsewhere);
@@ -63,6 +64,7 @@ impl PeerDialer {
                 (process != 0 && process != theirs.process).then(|| peer_address.address.clone())
             })
             .collect();
+
         let another = async {
             loop {
                 match responses.next().await {

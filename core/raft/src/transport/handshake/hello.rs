@@ -132,6 +132,7 @@ impl Hello {
         if input.bytes(MAGIC.len())? != MAGIC {
             return Err(Malformed("not a Coracle peer"));
         }
+
         let version = u16::from_le_bytes([input.u8()?, input.u8()?]);
         if version > PROTOCOL {
             return Ok(Err(RejectReason::NewerProtocol { speaks: PROTOCOL }));
@@ -139,6 +140,7 @@ impl Hello {
         if version == 0 {
             return Err(Malformed("protocol version"));
         }
+
         let hello = Self {
             version,
             cluster: input.u128()?,

@@ -53,6 +53,7 @@ impl InboundHandshake {
             FirstFrame::Reject(reject) => (Err(reject), None),
             FirstFrame::Hello(hello) => (self.validate(&mut reader, hello, address).await?, Some(hello.from)),
         };
+
         let mut out = Vec::new();
         match &verdict {
             Ok(hello) => Hello::new(self.local().local_info(), hello.from, hello.class).put(&mut out),
@@ -61,6 +62,7 @@ impl InboundHandshake {
         let stream = reader.get_mut();
         stream.write_all(&out).await?;
         stream.flush().await?;
+
         match verdict {
             Ok(hello) => {
                 reader.allow_large_frames();
@@ -94,6 +96,7 @@ impl InboundHandshake {
             Err(reject) => return Ok(Err(reject)),
             Ok(()) => {}
         }
+
         let member = self.peers.addresses(hello.from);
         if let Some(member) = &member
             && let Some(at) = self.peers.dial().find_duplicate_process(member, &hello, None).await
@@ -105,11 +108,13 @@ impl InboundHandshake {
             duplicate_process::log_duplicate(hello.from, &address.to_string(), &at);
             return Ok(Err(RejectReason::DuplicateProcess { at: at.to_string() }));
         }
+
         let verdict = match self.local().validate_peer(&hello) {
             Ok(()) => Ok(hello),
             Err(RejectReason::RolledBack { seen }) => request_fresh_hello(reader, seen).await?,
             Err(reject) => Err(reject),
         };
+
         if let Ok(hello) = &verdict
             && let Some(member) = &member
         {
@@ -121,6 +126,7 @@ impl InboundHandshake {
             }
             member.set_process(hello.process);
         }
+
         Ok(verdict)
     }
 }

@@ -139,6 +139,7 @@ impl RejectReason {
             })),
             _ => return Err(Malformed("reason to reject")),
         };
+
         input.end()?;
         Ok(reject)
     }

@@ -41,6 +41,7 @@ pub fn pipelined<F: Future>(
         appends < STALLED_APPENDS / 2
             && DISTANT_INTERVAL.as_micros() * (appends as u128) < round_trip().as_micros()
     };
+
     stream::poll_fn(move |context| {
         while in_flight.len() < WINDOW
             || (in_flight.len() < STALLED_APPENDS
@@ -55,6 +56,7 @@ pub fn pipelined<F: Future>(
                 stalled.as_mut().reset(Instant::now() + STALLED_INTERVAL);
             }
         }
+
         match in_flight.poll_next_unpin(context) {
             Poll::Ready(Some((result, size))) => {
                 bytes -= size;

@@ -134,12 +134,14 @@ impl SnapshotTransfer {
     ) -> Result<SnapshotResponse<RaftTypes>, SendError> {
         // Do not write a snapshot file for a peer that is down. It would be outdated by the time the peer returns.
         drop(self.peers.dial_snapshot(self.to).await?);
+
         let (bytes, chunks) = blocking(move || {
             let chunks = snapshot.chunks()?;
             Ok((snapshot.bytes(), chunks))
         })
         .await?;
         let head = SnapshotHead { vote, meta, bytes };
+
         let (reader, counters) = self.peers.dial_snapshot(self.to).await?;
         let (mut reader, mut writer) = reader.split(&counters);
         let send = async {
@@ -147,6 +149,7 @@ impl SnapshotTransfer {
             // From here on, only the response matters.
             std::future::pending().await
         };
+
         tokio::select! {
             biased;
             response = receive_response(&mut reader, &counters) => response,
@@ -166,6 +169,7 @@ impl SnapshotTransfer {
         let mut out = Vec::new();
         let fits = |r: Result<(), _>| r.map_err(|_| io::Error::other("a chunk does not fit a frame"));
         fits(put_frame(&mut out, FrameKind::SnapshotBegin, 1, |out| head.put(out)))?;
+
         loop {
             let chunk;
             (chunks, chunk) = blocking(move || {
@@ -173,6 +177,7 @@ impl SnapshotTransfer {
                 Ok((chunks, chunk))
             })
             .await?;
+
             match &chunk {
                 Some(chunk) => {
                     fits(put_frame(&mut out, FrameKind::SnapshotChunk, 1, |out| {
@@ -181,6 +186,7 @@ impl SnapshotTransfer {
                 }
                 None => fits(put_frame(&mut out, FrameKind::SnapshotEnd, 1, |_| {}))?,
             }
+
             let write = async {
                 writer.write_all(&out).await?;
                 writer.flush().await
@@ -188,6 +194,7 @@ impl SnapshotTransfer {
             timeout(PROGRESS_TIMEOUT, write).await.map_err(|_| SendError::Stalled)??;
             counters.queued();
             out.clear();
+
             let Some(chunk) = chunk else { return Ok(()) };
             sent += chunk.len() as u64;
             if let Some(rate) = self.rate {
@@ -209,6 +216,7 @@ async fn receive_response(
         let Some(PeerFrame { kind, body, .. }) = frame else {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         };
+
         match kind {
             FrameKind::Reply => return Ok(snapshot_response(&body).map_err(io::Error::from)?),
             FrameKind::Failed => return Err(SendError::Failed(String::from_utf8_lossy(&body).into_owned())),
@@ -237,6 +245,7 @@ pub async fn receive<S: PeerService>(
             _ = alive.tick() => out.put(FrameKind::Pong, 0, |_| {}),
         }
     };
+
     if let Err(e) = &result {
         out.fail(1, &e.to_string());
     }
@@ -253,10 +262,12 @@ async fn receive_and_install<S: PeerService>(
         return Err(protocol_error("the first frame does not begin a snapshot"));
     }
     let head = SnapshotHead::read(&begin.body)?;
+
     let meta = head.meta.clone();
     let bytes = head.bytes;
     let node = service.clone();
     let mut incoming = blocking(move || node.incoming(&meta, bytes)).await?;
+
     let mut received = 0;
     loop {
         let frame = next(reader, out).await?;
@@ -273,6 +284,7 @@ async fn receive_and_install<S: PeerService>(
             _ => return Err(protocol_error("unexpected frame during a snapshot transfer")),
         }
     }
+
     let snapshot = blocking(move || incoming.finish()).await?;
     let installed = service.raft().install_snapshot(head.vote, head.meta, snapshot).await;
     match installed {

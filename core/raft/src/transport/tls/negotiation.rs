@@ -87,6 +87,7 @@ impl Acceptor {
         // The third byte of a hello frame is 0, so a hello is not mistaken for TLS.
         let mut first = [0; 3];
         tcp.peek(&mut first).await?;
+
         let advice = Some(if self.is_for_peers { PEER_PORT_ADVICE } else { TLS_PORT_ADVICE });
         let credentials = self.keyring.current();
         let speaks_tls = matches!(first, [0x16, 3, 1..=4]);
@@ -110,6 +111,7 @@ impl Acceptor {
                 Err((tcp, reason)) => (tcp, reason, None),
             },
         };
+
         let error = self.reject(from, &reason);
         let _ = tokio::time::timeout(LINGER.0, close_with_advice(tcp, advice)).await;
         Err(error)
@@ -156,11 +158,13 @@ async fn accept_tls(
         // For example, a load balancer that only checks whether the port is open.
         _ => Err(error),
     };
+
     let mut begun = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp);
     let start = match (&mut begun).await {
         Ok(start) => start,
         Err(error) => return refused(error, begun.take_io(), None),
     };
+
     let offered: Vec<_> = start.client_hello().alpn().into_iter().flatten().map(<[u8]>::to_vec).collect();
     let is_of_secret =
         |protocols: &[Vec<u8>]| protocols.iter().any(|it| it.starts_with(Secret::PROTOCOL.as_bytes()));
@@ -174,6 +178,7 @@ async fn accept_tls(
         }
         _ => None,
     };
+
     let mut server = found.unwrap_or(&servers[0]).clone();
     if is_http1_only {
         Arc::make_mut(&mut server).alpn_protocols.retain(|protocol| protocol != b"h2");
@@ -246,6 +251,7 @@ impl Connector {
         {
             return Some(FallbackReason::NoTls);
         }
+
         let rustls::Error::AlertReceived(Alert::NoApplicationProtocol | Alert::HandshakeFailure) =
             error.get_ref()?.downcast_ref()?
         else {

@@ -46,6 +46,7 @@ impl Item {
 pub(super) fn by_key<'a>(entries: &[Entry<'a>]) -> impl Iterator<Item = Entry<'a>> {
     let count = u32::try_from(entries.len()).expect("a segment has fewer than 2^32 entries");
     let mut items: Vec<Item> = (0..count).map(|position| Item(position.into())).collect();
+
     let mut steps = 0_usize;
     let mut step = || {
         steps += 1;
@@ -53,6 +54,7 @@ pub(super) fn by_key<'a>(entries: &[Entry<'a>]) -> impl Iterator<Item = Entry<'a
             pause_if_due();
         }
     };
+
     // Groups of items, each with the number of bytes that its keys share.
     let mut unsorted = vec![(&mut items[..], 0)];
     while let Some((group, shared)) = unsorted.pop() {
@@ -60,6 +62,7 @@ pub(super) fn by_key<'a>(entries: &[Entry<'a>]) -> impl Iterator<Item = Entry<'a
             step();
             item.set_digit(entries[item.position()].key, shared);
         }
+
         group.sort_by(|one, other| {
             step();
             one.digit().cmp(&other.digit())
@@ -70,6 +73,7 @@ pub(super) fn by_key<'a>(entries: &[Entry<'a>]) -> impl Iterator<Item = Entry<'a
             }
         }
     }
+
     items.into_iter().map(|item| entries[item.position()])
 }
 

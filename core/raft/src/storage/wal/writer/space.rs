@@ -105,6 +105,7 @@ impl WalWriter {
                 if is_read { None } else { state.index.pop_purged(purged.index) }
             };
             let Some((segment, used)) = popped else { return Ok(()) };
+
             let spare = spare_path(&self.dir, segment.number);
             let path = segment.path.clone();
             let room = self.spares.len() < self.spares_max() && self.spares.iter().all(|s| s.path != spare);
@@ -112,6 +113,7 @@ impl WalWriter {
             // is copy-on-write.
             let ours = Arc::try_unwrap(segment).ok().filter(|_| room);
             let length = u64::from(self.options.segment_bytes);
+
             let step = match ours {
                 Some(segment) if segment.file.len()? == length && segment.file.is_in_place() => {
                     let renamed = self.files.rename(&path, &spare);
@@ -139,9 +141,11 @@ impl WalWriter {
         {
             self.files.remove(&spare.path).map_err(|e| self.failure("remove a spare after", &e))?;
         }
+
         if !self.spares.is_empty() || self.tried_spare.is_some_and(|at| at.elapsed() < self.options.tick) {
             return Ok(());
         }
+
         match SpareSegment::create(
             &*self.files,
             &self.dir,
