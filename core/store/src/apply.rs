@@ -134,6 +134,7 @@ fn authorize(
         }
         action => (None, action),
     };
+
     let mut action = match action {
         Action::WithComment(comment, action) if state.level.keeps_versions() => {
             check_bounds("comment", comment.len(), 1..=COMMENT_BYTES)?;
@@ -142,6 +143,7 @@ fn authorize(
         }
         action => action,
     };
+
     if !state.policy.is_auth_enabled() {
         return Ok(action);
     }
@@ -150,6 +152,7 @@ fn authorize(
     }) {
         return Err(Denial::Unauthenticated.into());
     }
+
     let rights = state.policy.rights(principal, state.now).ok_or(Denial::Unauthenticated)?;
     if !rights.is_admin() {
         Authorizer::new(View::of(state), program, principal, rights).check_command(guards, &mut action)?;
@@ -198,6 +201,7 @@ pub(crate) fn apply_atomically(
     let before = state.revision;
     let kept = state.history.bytes();
     let usage = state.usage(message_types);
+
     let mut entry =
         EntryContext { txn: Txn::begin(state, principal), program, principal, delete_budget: None };
     let result = act(&mut entry).and_then(|outcome| {
@@ -212,10 +216,12 @@ pub(crate) fn apply_atomically(
         entry.txn.state.reserve_used = reserve_used;
         Ok(outcome)
     });
+
     match &result {
         Ok(_) => entry.txn.commit(),
         Err(_) => entry.txn.roll_back(),
     }
+
     if state.revision > before {
         claim::end_released_claims(state, program, spared);
         if is_oversized(state, state.history.bytes().saturating_sub(kept)) {
@@ -331,14 +337,17 @@ impl EntryContext<'_> {
         if conditions.len() > OPERATIONS || then.len() + otherwise.len() > OPERATIONS {
             return Err(Rejection::TooManyOperations(OPERATIONS as u64));
         }
+
         conditions.iter().try_for_each(|condition| check_condition(condition, self.txn.level()))?;
         // Validate both branches, so that a mistake shows up before its branch is first chosen.
         check_no_duplicate_keys(&then, self.txn.revision())?;
         check_no_duplicate_keys(&otherwise, self.txn.revision())?;
+
         let view = self.txn.view();
         let succeeded =
             conditions.iter().all(|condition| evaluate_condition(view, self.program, condition).is_ok());
         let results = self.apply_operations(if succeeded { then } else { otherwise })?;
+
         if self.txn.level().limits_transaction_cost() {
             // The results share their values with the state, so nothing has been copied yet.
             let mut budget = ResponseBudget::new(TRANSACTION_RESPONSE_BYTES);
@@ -348,6 +357,7 @@ impl EntryContext<'_> {
                 }
             }
         }
+
         Ok(Outcome::Transaction(TransactionOutcome { succeeded, results }))
     }
 
@@ -419,6 +429,7 @@ fn evaluate_condition(
         Condition::Alive(id) => view.session(*id).is_some(),
         Condition::Program(encoded) => return program.check(view, encoded).map_err(Some),
     };
+
     if held { Ok(()) } else { Err(None) }
 }
 

@@ -149,6 +149,7 @@ impl RowSource for Delta {
         for part in earlier {
             Box::new(part).discard(yield_now);
         }
+
         for row in history.keys.into_entries() {
             drop(row);
             yield_now();
@@ -157,6 +158,7 @@ impl RowSource for Delta {
             drop(change);
             yield_now();
         }
+
         for reply in legacy_replies {
             drop(reply);
             yield_now();
@@ -188,11 +190,13 @@ impl<'a> DeltaRows<'a> {
             chunks.extend(part.history.obsolete_chunks.iter().map(|first| (*first, None)));
             chunks.extend(part.history.chunks.iter().map(|chunk| (chunk[0].revision, Some(&chunk[..]))));
         }
+
         let mut tombstones = BTreeMap::new();
         for (key, tombstone) in delta.parts().flat_map(|part| &part.tombstones) {
             tombstones.insert(key, *tombstone);
             yield_now();
         }
+
         let mut legacy_replies = BTreeMap::new();
         for change in delta.parts().flat_map(|part| &part.legacy_replies) {
             legacy_replies.insert(legacy_reply_key(&change.principal, &change.key), change.reply.as_ref());
@@ -200,6 +204,7 @@ impl<'a> DeltaRows<'a> {
         }
         let replies = delta.parts().flat_map(|part| &part.replies);
         let replies: BTreeMap<_, _> = replies.map(|(key, saved)| (&key[..], saved.as_ref())).collect();
+
         Self {
             head: delta.dirty.then_some(&delta.head),
             keys,
@@ -220,10 +225,12 @@ impl RowCursor for DeltaRows<'_> {
         if let Some(head) = self.head.take() {
             return Some((Table::Head, &[], Some(head)));
         }
+
         if let Some((key, record)) = self.keys.next() {
             let value = record.map(|record| encode(&**record, buffer));
             return Some((Table::Keys, key.as_bytes(), value));
         }
+
         if let Some((first, changes)) = self.chunks.next() {
             *key_buffer = first.0.to_be_bytes().to_vec();
             let value = changes.map(|changes| {
@@ -232,15 +239,18 @@ impl RowCursor for DeltaRows<'_> {
             });
             return Some((Table::Changes, key_buffer, value));
         }
+
         if let Some((key, tombstone)) = self.tombstones.next() {
             *key_buffer = tombstones::row_key(key);
             return Some((Table::Changes, key_buffer, tombstone.map(|it| encode(it, buffer))));
         }
+
         if let Some((key, kept)) = self.legacy_replies.next() {
             *key_buffer = key;
             let value = kept.map(|kept| encode(LegacyReplyRow::from(kept), buffer));
             return Some((Table::Replies, key_buffer, value));
         }
+
         let (key, saved) = self.replies.next()?;
         let value = saved.map(|saved| {
             saved.encode(buffer);
@@ -274,6 +284,7 @@ impl State {
                 .iter()
                 .map(|(key, record)| row(Table::Keys, key.as_bytes().to_vec(), cbor::to_vec(&**record))),
         );
+
         let mut splitter = chunk::ChunkSplitter::default();
         self.history.changes_after(self.history.start()).for_each(|change| splitter.push(change));
         for chunk in splitter.split(&self.history) {
@@ -281,10 +292,12 @@ impl State {
             chunk::encode_changes(&chunk, &mut value);
             rows.push(row(Table::Changes, chunk[0].revision.0.to_be_bytes().to_vec(), value));
         }
+
         let tombstones = self.tombstones.iter();
         rows.extend(
             tombstones.map(|(key, it)| row(Table::Changes, tombstones::row_key(key), cbor::to_vec(it))),
         );
+
         let mut replies: Vec<Row> = self
             .replies
             .legacy
@@ -299,6 +312,7 @@ impl State {
             .collect();
         replies.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         rows.extend(replies);
+
         rows.extend(self.replies.rows().chain(self.claims.rows()).map(|(key, saved)| {
             let mut value = Vec::new();
             saved.encode(&mut value);

@@ -245,6 +245,7 @@ impl EntryContext<'_> {
                     return Err(Rejection::Compacted(state.etcd_compact_revision));
                 }
                 query::check_revision(state, floor)?;
+
                 state.etcd_compact_revision = floor;
                 if state.level.compacts_stored_replies() {
                     state.compacted_by_client = state.compacted_by_client.max(Some(floor));
@@ -267,6 +268,7 @@ impl EntryContext<'_> {
                 }
             }
         }
+
         Ok(Outcome::None)
     }
 }

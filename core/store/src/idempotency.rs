@@ -100,6 +100,7 @@ impl ReplyCache {
                 Err(Rejection::IdempotencyKeyReused)
             });
         }
+
         let name = key_hash(principal, &request.key);
         let Some((number, block)) = self.find(name) else {
             let carried = embedded_time(&request.key, Timestamp(u64::MAX));
@@ -109,6 +110,7 @@ impl ReplyCache {
                 newest_evicted: self.evicted_until,
             }));
         };
+
         let (fingerprint, short) = block.get(number);
         let known = self.long.get(&number).map_or(short, |whole| whole);
         let reply = if fingerprint == request.fingerprint { stored_reply::read(known, action) } else { None };
@@ -130,12 +132,14 @@ impl ReplyCache {
         if !level.reply_blocks() {
             return self.legacy.remember(now, principal, request, reply);
         }
+
         if self.blocks.back().is_none_or(|block| block.is_full()) {
             self.blocks.push_back(Arc::default());
         }
         let last = self.first + self.blocks.len() as u64 - 1;
         let Some(block) = self.blocks.back_mut().map(Arc::make_mut) else { return };
         let number = last * BLOCK_RECORDS + block.len();
+
         self.scratch.clear();
         stored_reply::write(reply, &mut self.scratch);
         if self.scratch.len() > LONG_REPLY_BYTES {
@@ -144,12 +148,14 @@ impl ReplyCache {
             self.scratch = Vec::new();
             stored_reply::write_short(reply, &mut self.scratch);
         }
+
         let name = key_hash(principal, &request.key);
         self.bytes += block.push(name, request.fingerprint, &self.scratch);
         block.age = self.age;
         block.newest_key_time = block.newest_key_time.max(embedded_time(&request.key, now));
         self.index.insert(name, number);
         self.unsaved.blocks = self.unsaved.blocks.min(last);
+
         // Always keep the newest reply, however long it is.
         while self.long_bytes > IDEMPOTENCY_LONG_BYTES && self.long.len() > 1 {
             self.evict_long();

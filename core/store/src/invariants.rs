@@ -71,6 +71,7 @@ impl State {
         let mut sessions = SessionIndex::default();
         let mut waiters = WaiterIndex::default();
         let mut version_policies = VersionPolicies::default();
+
         for (key, record) in self.keys.iter() {
             deadlines.on_key_changed(key, None, Some(record));
             sessions.on_key_changed(key, None, Some(record));
@@ -82,6 +83,7 @@ impl State {
                 )));
             }
         }
+
         check_equal("the index of deadlines", &self.deadlines, &deadlines)?;
         check_equal("the session index", &self.sessions, &sessions)?;
         check_equal("the index of waiter expiries", &self.waiters, &waiters)?;

@@ -162,15 +162,18 @@ impl Txn<'_> {
         if self.shortage.is_role_full {
             self.state.policy.check_growth(self.principal, self.events())?;
         }
+
         let quota = self.state.settings.quota_bytes;
         let excess = after.total.saturating_sub(quota);
         let growth = after.total.saturating_sub(before.total);
+
         let lowest = if self.shortage.has_acknowledged { Purpose::Messaging } else { Purpose::Send };
         let purpose = self.shortage.purpose.map(|purpose| purpose.max(lowest));
         // Deliveries and dead letters enlarge a backlog without asking, and that must not use up the reserve.
         let is_messaging = purpose.is_some_and(|purpose| purpose <= Purpose::Messaging);
         // Nor must the versions that deletions and expiries record.
         let is_unasked = purpose.is_none() && self.level().reserves_for_claims();
+
         let ReserveUse { messaging, others } = self.state.reserve_used;
         let moved = |used: u64, from: u64, to: u64, most: u64| {
             (used + to).saturating_sub(from).min(used + most).min(excess)
@@ -184,6 +187,7 @@ impl Txn<'_> {
             ),
             others: moved(others, before.others(), after.others(), if is_unasked { 0 } else { growth }),
         };
+
         let covers = |purpose, used| self.state.reserve_covers(purpose, used, after.others());
         // What else grows with a message is a job's result, or the state of a schedule.
         let beside = if self.shortage.has_acknowledged { Purpose::Keys } else { Purpose::Coordination };
@@ -201,6 +205,7 @@ impl Txn<'_> {
             }
             Some(purpose) => covers(purpose, used.others),
         };
+
         if is_accepted { Ok(used) } else { Err(self.quota_exceeded(before.total)) }
     }
 

@@ -72,8 +72,10 @@ impl Store {
             }
             None => state.level.restores_with_short_numbers().then_some(true),
         };
+
         state.lineage.predecessors = predecessors;
         state.lineage.pending = Some(PendingRestore { earliest, operations, may_be_short });
+
         state.settings.upgrade_defaults(state.level, FeatureLevel::NEWEST);
         state.level = FeatureLevel::NEWEST;
         // A backup has no archive.

@@ -193,6 +193,7 @@ impl SessionIndex {
                 self.attached.entry(id).or_default().insert(key.clone());
             }
         }
+
         if key.resource_type() == ResourceType::SESSION {
             let session =
                 |record: &Record| Session::decode(&record.value).expect("a stored session must decode");
@@ -207,6 +208,7 @@ impl SessionIndex {
                     None => {}
                 }
             }
+
             if let Some(session) = record.map(session) {
                 if let Some(at) = session.stalls_at() {
                     self.stalling.insert((at, session.id));

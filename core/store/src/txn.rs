@@ -243,6 +243,7 @@ impl<'a> Txn<'a> {
             };
             Record { value, content_type, create_revision, mod_revision: revision, version, lifetime }
         });
+
         let version = record.version;
         self.note_detached(previous.as_ref().and_then(|previous| previous.session()), lifetime.session());
         self.record(key, previous, Some(record), cause);
@@ -284,6 +285,7 @@ impl<'a> Txn<'a> {
         let revision = self.revision();
         let bytes = |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.value.len());
         self.cost += 1 + (bytes(&previous) + bytes(&record)) / BYTES_PER_COST;
+
         // A key that was there before this entry and not written by it has no event yet.
         let fresh = match &previous {
             Some(previous) => previous.mod_revision != revision,
@@ -298,6 +300,7 @@ impl<'a> Txn<'a> {
             }
             None => self.events.push(Event { key, record, previous, cause }),
         }
+
         if is_deletion {
             self.extend_deleted_range(known.unwrap_or(self.events.len() - 1));
         }

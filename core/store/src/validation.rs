@@ -64,6 +64,7 @@ pub(crate) fn check_session(open: &OpenSession) -> Result<(), Rejection> {
             actual: open.id.0,
         });
     }
+
     if !TTL_MS.contains(&open.ttl.0) {
         let nearest = open.ttl.0.clamp(*TTL_MS.start(), *TTL_MS.end());
         return Err(Rejection::OutOfBounds { what: "ttl".into(), limit: nearest, actual: open.ttl.0 });
@@ -78,6 +79,7 @@ pub(crate) fn check_session(open: &OpenSession) -> Result<(), Rejection> {
             actual: stall_after.0,
         });
     }
+
     if let Some(delay) = open.lock_delay.filter(|delay| delay.0 > LOCK_DELAY_MS) {
         return Err(Rejection::OutOfBounds {
             what: "lock_delay".into(),
@@ -85,6 +87,7 @@ pub(crate) fn check_session(open: &OpenSession) -> Result<(), Rejection> {
             actual: delay.0,
         });
     }
+
     check_bounds("name", open.name.len(), 0..=NAME_BYTES)?;
     check_bounds("meta", open.meta.len(), 0..=META_BYTES)
 }

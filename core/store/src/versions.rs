@@ -229,6 +229,7 @@ impl Txn<'_> {
                 VersionOutcome::RolledBack(self.restore_versions(&scope, revision, if_unchanged_since)?)
             }
         };
+
         Ok(Outcome::Versions(Box::new(outcome)))
     }
 
@@ -256,6 +257,7 @@ impl Txn<'_> {
                 return Err(Rejection::OutOfBounds { what: what.into(), limit: nearest, actual });
             }
         }
+
         let policies = &self.state.version_policies;
         let old = match policies.overlapping(prefix) {
             Some((other, old)) if old.keep == 0 => {
@@ -269,6 +271,7 @@ impl Txn<'_> {
                 VersionPolicy { keep, keep_deleted, complete_since: self.state.revision, trim_from: None }
             }
         };
+
         let is_lowered = keep < old.keep;
         let policy = VersionPolicy { keep, keep_deleted, ..old };
         if is_lowered {

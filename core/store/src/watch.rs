@@ -76,6 +76,7 @@ impl Watchers {
     pub fn insert(&mut self, selection: Selection) -> WatcherId {
         let id = WatcherId(self.next);
         self.next += 1;
+
         match &selection {
             Selection::All => {
                 self.all.insert(id);
@@ -97,6 +98,7 @@ impl Watchers {
                 self.sessions.entry(*session).or_default().insert(id);
             }
         }
+
         self.selections.insert(id, selection);
         id
     }
@@ -145,11 +147,13 @@ impl Watchers {
             found(id);
         };
         self.all.iter().for_each(|id| found(*id));
+
         if let [event] = &*change.events {
             // A watcher has one selection, so a single event cannot match it twice.
             self.match_event(event, found);
             return;
         }
+
         let mut seen = BTreeSet::new();
         for event in &change.events {
             self.match_event(event, &mut |id| {

@@ -55,8 +55,10 @@ impl EntryContext<'_> {
         }
         let Put { key, value, content_type, attach, precondition, return_previous, deadline, keeps_value } =
             put;
+
         check_key(&key)?;
         check_value(&value, &content_type)?;
+
         let (key, current) = self.txn.stored(key);
         check_precondition(&key, precondition, current.as_ref())?;
         let (value, content_type) = match (keeps_value, &current) {
@@ -64,6 +66,7 @@ impl EntryContext<'_> {
             (Some(true), None) => return Err(Rejection::KeyNotFound(key)),
             (None | Some(false), _) => (value, content_type),
         };
+
         let kept = current.as_ref().map(|current| current.lifetime).unwrap_or_default();
         let lifetime = match (deadline, &attach) {
             (Some(deadline), Attach::None) => KeyLifetime::Deadline(self.txn.resolve_deadline(deadline)?),
@@ -71,9 +74,11 @@ impl EntryContext<'_> {
             (None, Attach::Keep) => kept,
             (None, _) => self.txn.attach(&attach, kept.session())?.into(),
         };
+
         let before = current.as_ref().map_or(0, |current| mvcc::quota_size(&key, current.value.len()));
         let growth = mvcc::quota_size(&key, value.len()).saturating_sub(before);
         self.txn.check_quota(Purpose::Keys, usize::try_from(growth).unwrap_or(usize::MAX))?;
+
         let draft = RecordDraft { value, content_type, lifetime };
         let version = self.txn.write(key.clone(), draft, Cause::Command);
         let previous = if return_previous { clone_record(current.as_ref()) } else { None };
@@ -117,6 +122,7 @@ impl EntryContext<'_> {
             Some(left) => left,
             None => DELETE_BATCH,
         };
+
         let span = self.txn.state.keys.range(mvcc::range_bounds(&range.start, range.end.as_ref()));
         let mut keys: Vec<Key> = span.map(|(key, _)| key).take(max + 1).cloned().collect();
         let more = keys.len() > max;
@@ -124,6 +130,7 @@ impl EntryContext<'_> {
             // No later entry continues a transaction's partial delete, so reject the whole transaction.
             *left = left.checked_sub(keys.len()).ok_or(Rejection::TooManyKeys(TRANSACTION_KEYS as u64))?;
         }
+
         keys.truncate(max);
         for key in &keys {
             self.txn.delete(key, Cause::Command);
@@ -138,6 +145,7 @@ impl EntryContext<'_> {
         check_bounds("progress", progress.unwrap_or(0).into(), 0..=100)?;
         check_bounds("note", note.as_ref().map_or(0, |note| note.len()), 0..=NAME_BYTES)?;
         check_bounds("meta", meta.as_ref().map_or(0, |meta| meta.len()), 0..=META_BYTES)?;
+
         let session = self.txn.view().session(id).ok_or(Rejection::SessionExpired(id))?;
         let mut session = Session::clone(&session);
         let rights = self.txn.state.policy.rights(self.principal, self.txn.now());
@@ -146,6 +154,7 @@ impl EntryContext<'_> {
         }) {
             session.owner = self.principal.clone();
         }
+
         session.generation += 1;
         // Any renewal shows that the session is alive. Only new progress or a new note shows that it has not stalled.
         session.suspect = None;
@@ -155,9 +164,11 @@ impl EntryContext<'_> {
             session.stalled = None;
             session.progressed_at = session.progressed_at.map(|_| self.txn.now());
         }
+
         session.progress = progress.or(session.progress);
         session.note = note.or(session.note);
         session.meta = meta.unwrap_or(session.meta);
+
         self.txn.put(session::key(id), session.encode(), ContentType::Binary, None);
         Ok(Outcome::Session(id))
     }
@@ -193,12 +204,14 @@ pub(crate) fn check_no_duplicate_keys(operations: &[Operation], revision: Revisi
     if let Some(pair) = keys.windows(2).find(|pair| pair[0] == pair[1]) {
         return Err(Rejection::DuplicateKey(pair[0].clone()));
     }
+
     let ranges = operations.iter().filter_map(|operation| match operation {
         Operation::DeleteRange(range) => Some(range),
         _ => None,
     });
     let mut ranges: Vec<&DeleteRange> = ranges.collect();
     ranges.sort_unstable_by(|a, b| a.start.cmp(&b.start));
+
     let covers = |range: &DeleteRange, key: &Key| {
         range.start <= *key
             && range.end.as_ref().is_none_or(|end| key < end)

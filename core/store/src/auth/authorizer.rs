@@ -90,18 +90,21 @@ impl Authorizer<'_> {
         if is_own {
             return self.check_attached(session.id, false);
         }
+
         let verb = match access {
             SessionAccess::Read => Verb::Read,
             SessionAccess::Claim | SessionAccess::Renew => Verb::Write,
             SessionAccess::Close => Verb::Break,
         };
         let has_rule = self.has_rule(verb, session);
+
         let is_hidden = || {
             matches!(access, SessionAccess::Read | SessionAccess::Close)
                 && self.view.level().hides_empty_sessions()
                 && self.view.attached(session.id).next().is_none()
         };
         let is_shared = !session.owner.is_authenticated() && !is_hidden();
+
         let may = (has_rule && access == SessionAccess::Close)
             || ((has_rule || is_shared)
                 && self.check_attached(session.id, access == SessionAccess::Read).is_ok());
@@ -161,6 +164,7 @@ impl Authorizer<'_> {
     /// Authorizes a command. Conditions on sessions that the principal may not see are rewritten to be false.
     pub fn check_command(self, guards: &mut [Condition], action: &mut Action) -> AuthzResult {
         self.check_conditions(guards)?;
+
         match action {
             Action::One(operation) => self.check_operation(operation),
             Action::Transaction(transaction) => {

@@ -152,12 +152,14 @@ impl Txn<'_> {
         if changes.iter().all(AuthChange::is_self_service) {
             return changes.into_iter().try_for_each(|change| apply(self, principal, change));
         }
+
         // The store cannot know who has a client certificate. It assumes one only if the caller is using one now, or if
         // the cluster already depended on certificates alone.
         let policy = &self.state.policy;
         let uses_certificate = policy.is_certificate_only(principal);
         let was_certificate_only = policy.is_auth_enabled() && !policy.has_admin_credential();
         changes.into_iter().try_for_each(|change| apply(self, principal, change))?;
+
         let policy = &self.state.policy;
         let by_certificate = || {
             (uses_certificate && policy.is_admin(principal))
@@ -277,6 +279,7 @@ fn login(txn: &mut Txn<'_>, user: &str, digest: Digest, ttl: Millis) {
             txn.delete(&key, Cause::SessionExpired);
         }
     }
+
     let token = AccessToken {
         created_at: made,
         expires: Some(made.after(ttl)),

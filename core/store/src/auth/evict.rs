@@ -90,11 +90,13 @@ impl EntryContext<'_> {
         });
         // Only the claim table knows about etcd lock keys, and about barrier arrivals without a session.
         let claimed = self.txn.state.claims.resources().flat_map(|resource| resource.keys(view));
+
         let unrecorded = of_recipes.chain(claimed).filter(|key| view.get(&record_key(key)).is_none());
         let mut positions: Vec<Key> =
             unrecorded.filter(|key| self.awaited(key, &mut etcd).is_some()).cloned().collect();
         positions.sort_unstable();
         positions.dedup();
+
         let (owned, anonymous): (Vec<_>, _) =
             positions.into_iter().partition(|key| self.txn.owner_of(key).is_some());
         for key in &owned {
@@ -125,12 +127,14 @@ impl EntryContext<'_> {
                 }
             }
         }
+
         revoked.sort_unstable();
         let take = |key: Key| self.txn.take(&key, Cause::Command).map(|record| (key, record));
         let mut gone: Vec<_> = revoked.into_iter().filter_map(take).collect();
         for (key, record) in &gone {
             claim::forget_resource(self.txn.state, self.program, record.session(), key);
         }
+
         gone.retain(|(key, _)| key.resource_type() != ResourceType::KV);
         if !gone.is_empty() {
             self.program.released(&mut self.txn, &gone, Cause::Command);

@@ -270,6 +270,7 @@ impl Policy {
         let Some((kind, name)) = AuthKeyKind::parse_key(key) else { return };
         let value = record.map(|record| &*record.value);
         self.version = PolicyVersion::default();
+
         match kind {
             AuthKeyKind::Enabled => self.is_auth_enabled = value.is_some(),
             AuthKeyKind::Role => self.set_role(name, value.map(decode_stored), keys),
@@ -317,6 +318,7 @@ impl Policy {
         let mut holder = None;
         let is_named = matches!(AuthKeyKind::parse_key(key), Some((AuthKeyKind::Token, _)));
         let warn_from = token.as_ref().filter(|_| is_named).and_then(AccessToken::warn_from);
+
         if let Some(AccessToken { digest, user, roles, expires, created_at: made, previous, .. }) = token {
             let principal = user.as_deref().map_or_else(|| Principal::token(name), Principal::user);
             let bearer = TokenEntry { principal, expires, warn_from, key: key.clone() };
@@ -334,6 +336,7 @@ impl Policy {
                 rights: OnceLock::new(),
             });
         }
+
         self.set_principal(Principal::token(name), holder);
     }
 

@@ -60,6 +60,7 @@ impl Rights {
         let is_read = |(start, end): &(Key, Key)| {
             by_verb[Verb::Read as usize].end_of(start).is_some_and(|read_until| end <= read_until)
         };
+
         Self {
             is_admin: roles.iter().any(|role| role.is_admin()),
             has_write_without_read: !by_verb[Verb::Write as usize].0.iter().all(is_read),

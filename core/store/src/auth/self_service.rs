@@ -59,6 +59,7 @@ pub(super) fn rotate(
         .filter(|key| matches!(AuthKeyKind::parse_key(key), Some((AuthKeyKind::Token, _))));
     let (mut token, key) =
         key.and_then(|key| Some((read(txn, &key)?, key))).ok_or(Denial::Unauthenticated)?;
+
     if token.digest == new {
         // A retry of a rotation that has been applied.
         return Ok(());
@@ -68,6 +69,7 @@ pub(super) fn rotate(
         return Err(Denial::MissingPermission(super::RequiredPermission::admin()));
     }
     check_unused(txn, &new)?;
+
     let until = token.expires.map_or(now.after(overlap), |end| end.min(now.after(overlap)));
     token.previous = (until > now).then_some((current, until));
     token.digest = new;
@@ -78,6 +80,7 @@ pub(super) fn rotate(
         token.expires = token.expires.map(|end| now.after(end.since(token.created_at)));
         token.created_at = now;
     }
+
     put_if_changed(txn, key, &token);
     Ok(())
 }
@@ -94,6 +97,7 @@ pub(super) fn issue(
         .user_name()
         .filter(|_| txn.state.policy.has_principal(principal))
         .ok_or(Denial::Unauthenticated)?;
+
     let key = own_key(user, label);
     let made = txn.now();
     revoke_where(txn, user, |token| token.expires <= Some(made));
@@ -102,10 +106,12 @@ pub(super) fn issue(
         Some(_) => return Err(Denial::Conflict(AuthKeyKind::Token, own_token_name(user, label).into())),
         None => check_unused(txn, &digest)?,
     }
+
     let existing = read_all::<AccessToken>(txn, own_key(user, ""));
     if existing.iter().filter(|(_, it)| it.issuer.as_deref() == Some(user)).count() >= MAX_OWN_TOKENS {
         return Err(Denial::LimitExceeded("own_tokens".into(), MAX_OWN_TOKENS as u64));
     }
+
     let token = AccessToken::new(digest, Some(user.into()), Vec::new());
     put_if_changed(
         txn,

@@ -44,10 +44,12 @@ impl UsageByRole {
         if self.by_role.get(name).map(|usage| &usage.spans.0) == spans.as_ref().map(|spans| &spans.0) {
             return;
         }
+
         if let Some(RoleUsage { spans, slot }) = self.by_role.remove(name) {
             self.update(&spans, |slots| slots.retain(|other| *other != slot));
             self.free_slots.push(slot);
         }
+
         if let Some(spans) = spans {
             let slot = self.free_slots.pop().unwrap_or_else(|| {
                 self.bytes.push(0);

@@ -127,6 +127,7 @@ impl State {
                 wait: Millis((ahead - BURST) / NANOS_PER_MILLI + 1),
             });
         }
+
         for (role, rate) in policy.write_rates(principal) {
             let cost = (u128::from(bytes) * u128::from(NANOS_PER_SECOND)).div_ceil(rate.max(1).into());
             let before = rates.ahead(role, rate, now);

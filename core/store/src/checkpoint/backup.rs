@@ -32,6 +32,7 @@ impl BackupFilter {
             Table::Changes if !tombstones::is_row(key) && *key <= self.tail_start.0.to_be_bytes()[..] => {
                 let changes = chunk::decode_changes(value).ok()?.into_iter();
                 let kept: Vec<_> = changes.filter(|it| it.revision > self.tail_start).map(Arc::new).collect();
+
                 let mut value = Vec::new();
                 chunk::encode_changes(&kept, &mut value);
                 Some((kept.first()?.revision.0.to_be_bytes().to_vec(), value))

@@ -126,6 +126,7 @@ fn write_change(
             Some(record) => e.u8(previous::HERE)?.encode(&**record)?,
         };
     }
+
     if let Some(annotations) = annotations {
         e.encode(annotations)?;
     }
@@ -168,10 +169,12 @@ fn decode_filtered(
     let Some((&FORMAT, bytes)) = bytes.split_first() else {
         return Err(Error::message("unknown chunk format"));
     };
+
     let mut d = Decoder::new(bytes);
     let mut latest: BTreeMap<Key, Option<Arc<Record>>> = BTreeMap::new();
     let mut changes = Vec::new();
     let mut pool = AnnotationPool::default();
+
     while d.position() < bytes.len() {
         let revision = Revision(d.u64()?);
         let time = Timestamp(d.u64()?);

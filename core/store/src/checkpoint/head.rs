@@ -104,6 +104,7 @@ impl State {
             calendar: Some(self.calendar.clone()).filter(Calendar::is_corrected),
             countdown: self.countdown.to_saved(),
         };
+
         let mut bytes = vec![self.level.0];
         cbor::append(&head, &mut bytes);
         hash::append_checksum(&mut bytes);

@@ -173,11 +173,13 @@ impl Loader {
         };
         state.countdown.apply(head.countdown.unwrap_or_default());
         state.tombstones.since = head.tombstones_since.unwrap_or(head.compacted);
+
         let expected = u128::from_be_bytes(*head.hash);
         let actual = state.hash();
         if actual != expected {
             return Err(LoadError::Hash { expected, actual });
         }
+
         let inconsistent = |table, reason: &str| LoadError::Row { table, reason: reason.into() };
         for (key, record) in state.keys.iter() {
             if key.resource_type() == crate::ResourceType::SESSION && Session::decode(&record.value).is_err()
@@ -190,6 +192,7 @@ impl Loader {
             state.version_policies.on_key_changed(key, Some(record));
         }
         state.policy = Policy::build(&state.keys);
+
         for chunk in self.chunks {
             let Some(first) = chunk.first() else { continue };
             let Some(last) = chunk.last() else { continue };
@@ -208,6 +211,7 @@ impl Loader {
         if state.history.newest() != head.revision {
             return Err(inconsistent(Table::Changes, "the history ends before the revision"));
         }
+
         let mut legacy = self.legacy_replies;
         legacy.sort_unstable_by_key(|(_, _, kept)| kept.number);
         for (principal, key, kept) in legacy {
@@ -216,6 +220,7 @@ impl Loader {
         state.replies.legacy.next = head.next_reply;
         state.replies.age = head.replies_age.unwrap_or(head.now);
         state.replies.evicted_until = head.replies_evicted_until.unwrap_or_default();
+
         state.unsaved.head = head_row;
         Ok(Store { state, program: self.program })
     }

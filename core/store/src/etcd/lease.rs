@@ -35,6 +35,7 @@ pub(super) fn grant(
         return Err(Rejection::SessionExists(id));
     }
     txn.check_session_limit()?;
+
     let session = Session::opened(&OpenSession::new(id, ttl), principal.clone(), txn.now(), false);
     // Clients choose lease IDs and can reuse them. Start the generation at the current time, so that a pending expiry
     // of an earlier lease with this ID does not match.
@@ -44,6 +45,7 @@ pub(super) fn grant(
         Purpose::Lease,
         usize::try_from(mvcc::quota_size(&key, value.len())).unwrap_or(usize::MAX),
     )?;
+
     let none = Revision(0);
     let content_type = ContentType::Binary;
     let row = Record {

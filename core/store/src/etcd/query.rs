@@ -137,6 +137,7 @@ impl<'a> RangeCollector<'a> {
         if self.only_counts() {
             return self.skip(1);
         }
+
         self.result.count += 1;
         let within = |bounds: Option<(i64, i64)>, revision: Revision| {
             bounds.is_none_or(|(least, max)| (least..=max).contains(&revision.0.cast_signed()))
@@ -149,6 +150,7 @@ impl<'a> RangeCollector<'a> {
             if self.query.without_values && self.query.sort != SortField::Value {
                 record.value = [].as_slice().into();
             }
+
             self.result.items.push((key.clone(), record));
             if self.result.items.len() / 2 >= self.limit {
                 self.sort_and_truncate();

@@ -45,6 +45,7 @@ impl ScanCounter<'_> {
                 if let EtcdCompareTarget::Value(value) = &compare.target { value.len() } else { 0 };
             self.range(now, &compare.keys, compared)?;
         }
+
         for step in transaction.then.iter().chain(&transaction.otherwise) {
             match step {
                 EtcdOp::Range(query)
@@ -67,6 +68,7 @@ impl ScanCounter<'_> {
                 EtcdOp::Nested(nested) => self.transaction(nested)?,
             }
         }
+
         Ok(())
     }
 

@@ -53,6 +53,7 @@ fn choose_branch<'a>(
     transaction.compares.iter().try_for_each(|compare| check_key(compare.keys.first()))?;
     let succeeded = transaction.compares.iter().all(|compare| holds(view, compare));
     let steps = if succeeded { &transaction.then } else { &transaction.otherwise };
+
     let chosen = |step: &'a EtcdOp| {
         Ok(match step {
             EtcdOp::Range(query) => {
@@ -85,6 +86,7 @@ fn choose_branch<'a>(
             EtcdOp::Nested(nested) => ChosenOp::Nested(choose_branch(state, nested, budget)?),
         })
     };
+
     Ok(ChosenBranch { succeeded, steps: steps.iter().map(chosen).collect::<Result<_, _>>()? })
 }
 
@@ -152,6 +154,7 @@ fn put(
         (None, None) => return Err(Rejection::KeyNotFound(key)),
     };
     let lifetime = current.as_ref().filter(|_| put.keeps_lease).map_or(put.lease.into(), |it| it.lifetime);
+
     let before = current.as_ref().map_or(0, |current| mvcc::quota_size(&key, current.value.len()));
     // Clients of etcd build their locks, elections and registrations from small keys with a lease.
     let is_claim = lifetime.session().is_some() && value.len() <= crate::limits::META_BYTES;
@@ -159,6 +162,7 @@ fn put(
         if is_claim { Purpose::Lease } else { Purpose::Keys },
         usize::try_from(mvcc::quota_size(&key, value.len()).saturating_sub(before)).unwrap_or(usize::MAX),
     )?;
+
     let previous = current
         .filter(|_| put.return_previous)
         .map(|record| budget.charge_item(&key, &record))

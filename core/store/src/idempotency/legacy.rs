@@ -75,6 +75,7 @@ impl LegacyReplies {
             reply: Arc::new(reply.clone()),
         };
         self.next += 1;
+
         let key: Arc<str> = request.key.as_ref().into();
         self.unsaved.push(LegacyReplyChange {
             principal: principal.clone(),
@@ -82,6 +83,7 @@ impl LegacyReplies {
             reply: Some(kept.clone()),
         });
         self.insert(principal.clone(), key, kept);
+
         while self.by_principal.get(principal).is_some_and(PrincipalReplies::is_over_limit) {
             self.drop_oldest(principal);
         }

@@ -134,6 +134,7 @@ impl ReplyCache {
                 if number != self.first + self.blocks.len() as u64 {
                     return None;
                 }
+
                 let block = ReplyBlock::decode(value)?;
                 for (number, name) in (number * BLOCK_RECORDS..).zip(block.key_hashes()) {
                     self.index.insert(name, number);
@@ -147,6 +148,7 @@ impl ReplyCache {
                 self.long.insert(number, value.into());
             }
         }
+
         self.unsaved.long = self.next_record();
         Some(())
     }

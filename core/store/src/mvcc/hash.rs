@@ -17,12 +17,14 @@ pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
     if record.is_lease() {
         return 0;
     }
+
     let (content_type, other) = match &record.content_type {
         ContentType::Text => (0, ""),
         ContentType::Binary => (1, ""),
         ContentType::Json => (2, ""),
         ContentType::Other(name) => (3, &***name),
     };
+
     // Write all numbers first, in one copy. They include the lengths of the fields that follow.
     let numbers = [
         record.create_revision.0,
@@ -34,6 +36,7 @@ pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
         other.len() as u64,
         record.value.len() as u64,
     ];
+
     scratch.clear();
     scratch.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
     scratch.extend_from_slice(key.as_bytes());
@@ -46,6 +49,7 @@ pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
     if let Some(at) = record.deadline() {
         scratch.extend_from_slice(&at.0.to_le_bytes());
     }
+
     xxh3_128(scratch)
 }
 

@@ -59,6 +59,7 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
             }
             Err(position) => position,
         };
+
         if leaf.len() == leaf.capacity() {
             leaf.reserve_exact(GROWTH);
         }
@@ -66,6 +67,7 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
         if let Some((bound, lower)) = split(leaf) {
             self.leaves.insert(bound, lower);
         }
+
         self.len += 1;
         (key, None)
     }
@@ -107,6 +109,7 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
             Bound::Excluded(start) => count_through(front, start),
             Bound::Unbounded => 0,
         }..];
+
         let (middle, back) = match (bound, end) {
             (Some(_), Bound::Unbounded) => (middle, &self.last[..]),
             (Some(bound), Bound::Included(key) | Bound::Excluded(key)) if bound < key => {

@@ -36,9 +36,11 @@ impl<'a> PastRange<'a> {
                     RangeEnd::Back => then.cmp(now),
                 },
             };
+
             let now = if turn.is_le() { pop(&mut self.now, end) } else { None };
             let then = if turn.is_ge() { self.touched.pop(end) } else { None };
             let key = now.map(|(key, _)| key).or(then.map(|(key, _)| key))?;
+
             let record = match then {
                 Some((_, Some(touch))) => self.history.previous_record(touch),
                 Some((_, None)) | None => now.map(|(_, record)| record),

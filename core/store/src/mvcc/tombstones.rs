@@ -66,18 +66,21 @@ impl Tombstones {
             .events
             .iter()
             .filter(|it| it.record.is_none() && it.key.resource_type() == ResourceType::KV);
+
         for event in deleted {
             let (key, is_prefix) = match self.covering(&event.key) {
                 Some((prefix, _)) => (prefix.clone(), true),
                 None if event.key.as_bytes().len() > KEY_BYTES => (truncated(&event.key, KEY_BYTES), true),
                 None => (event.key.clone(), false),
             };
+
             self.unsaved.insert(key.clone());
             let quiet = match self.by_key.get(&key) {
                 _ if !level.archives_history() => None,
                 Some(old) if old.revision > compacted => old.quiet,
                 old => Some((old.map_or(Revision(0), |old| old.revision), change.revision)),
             };
+
             self.by_key.insert(key, Tombstone { revision: change.revision, is_prefix, quiet });
             if self.by_key.len() > CAPACITY {
                 self.shrink();
@@ -154,11 +157,13 @@ fn merge(
     if group.len() <= budget {
         return emit(group, None);
     }
+
     let first = &group[0].0;
     let last = &group[group.len() - 1].0;
     let common = first.as_bytes().iter().zip(last.as_bytes()).take_while(|(a, b)| a == b).count();
     let mut branches: Vec<_> =
         group.chunk_by(|(a, _), (b, _)| a.as_bytes().get(common) == b.as_bytes().get(common)).collect();
+
     if branches.len() > budget {
         let revision = group.iter().map(|(_, it)| it.revision).max().unwrap_or_default();
         // A tombstone from before the archive has no interval, but it has been quiet since its revision.
@@ -167,6 +172,7 @@ fn merge(
         let quiet = earlier.zip(later);
         return emit(group, Some((truncated(first, common), Tombstone { revision, is_prefix: true, quiet })));
     }
+
     branches.sort_by_key(|branch| branch.len());
     let mut left = budget;
     for (done, branch) in branches.iter().enumerate() {

@@ -21,6 +21,7 @@ impl EntryContext<'_> {
         let mut ending: Vec<Arc<Session>> = Vec::new();
         let max = if self.txn.level().small_delete_batches() { EXPIRE_KEYS } else { LEGACY_BATCH };
         let mut keys = 0;
+
         for expiry in expiries {
             let state = &*self.txn.state;
             let Some(session) = state.sessions.get(expiry.session) else { continue };
@@ -30,12 +31,14 @@ impl EntryContext<'_> {
             if is_renewed || ending.iter().any(|other| other.id == session.id) {
                 continue;
             }
+
             keys += state.sessions.attached(session.id).len();
             if ending.len() == EXPIRE_BATCH || (keys > max && !ending.is_empty()) {
                 break;
             }
             ending.push(session.clone());
         }
+
         self.end_sessions(&ending, Cause::SessionExpired);
         ending.len() as u64
     }
@@ -78,9 +81,11 @@ impl EntryContext<'_> {
                 }
             }
         }
+
         for session in ending {
             self.txn.delete(&session::key(session.id), cause);
         }
+
         if !gone.is_empty() {
             self.program.released(&mut self.txn, &gone, cause);
         }

@@ -55,6 +55,7 @@ impl Txn<'_> {
                 .into_iter()
                 .for_each(|((at, _), it)| self.keep_value(key, at, it));
         }
+
         let revision = self.revision();
         let now = self.now();
         let mut number = 0;
@@ -72,6 +73,7 @@ impl Txn<'_> {
                 self.delete(&layout::deleted_key(prefix, at, key), Cause::Command);
             }
         }
+
         let row = VersionRow {
             number,
             first,
@@ -88,6 +90,7 @@ impl Txn<'_> {
         if record.is_none() {
             self.put_encoded(layout::deleted_key(prefix, now, key), &());
         }
+
         // One write adds one version. Any further excess comes from a lowered `keep`, and is trimmed in batches.
         self.remove_oldest(key, number, policy.keep);
     }

@@ -33,6 +33,7 @@ impl Txn<'_> {
                 done.deleted += u64::from(self.delete(&key, Cause::Command));
             }
         }
+
         Ok(done)
     }
 
@@ -47,6 +48,7 @@ impl Txn<'_> {
         let versions = self.state.versions();
         versions.check_revision(scope, revision)?;
         if_unchanged_since.map_or(Ok(()), |since| versions.check_exists(since))?;
+
         let mut differences = Vec::new();
         let mut skipped = 0;
         let mut keys = 0;
@@ -54,10 +56,12 @@ impl Txn<'_> {
         // Of the keys whose version is gone, the one that reaches back the least.
         let mut gone = None;
         let mut from = scope.first().clone();
+
         while let Some(key) = versions.next_key(scope, &from) {
             from = key.extended(&[&[0]]);
             keys += 1;
             check_bounds("rollback_keys", keys, 0..=ROLLBACK_KEYS)?;
+
             let (changed, _) = versions.newest(&key).expect("the key has versions");
             let difference = || versions.difference(&key, revision, self.state.revision);
             if versions.is_transient(&key) {
@@ -74,6 +78,7 @@ impl Txn<'_> {
                 }
             }
         }
+
         match gone {
             Some((oldest, key)) => Err(VersionError::Gone(key, oldest).into()),
             None => Ok((differences, skipped)),

@@ -80,6 +80,7 @@ impl Txn<'_> {
         let mut removed = 0;
         let mut examined = 0;
         let mut next = self.state.versions().next_key(scope, from);
+
         while let Some(key) = next {
             let (_, row) = self.state.versions().newest(&key).expect("the key has versions");
             loop {
@@ -91,9 +92,11 @@ impl Txn<'_> {
                 }
                 removed += 1;
             }
+
             examined += 1;
             next = self.state.versions().next_key(scope, &key.extended(&[&[0]]));
         }
+
         (removed, None)
     }
 

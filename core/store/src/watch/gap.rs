@@ -109,12 +109,14 @@ impl GapCheck {
         let at = view.revision();
         let events = Vec::new();
         let mut scanned = ScannedKeys { at, is_changed: false, is_empty: true, events, next_key: None };
+
         let mut work = 0;
         for (key, record) in view.span(self.next_key.as_ref().unwrap_or(&self.start), Some(&self.end)) {
             if work >= STEP {
                 scanned.next_key = Some(key.clone());
                 break;
             }
+
             work += 1 + record.value.len() / VALUE_BYTES;
             scanned.is_empty = false;
             if record.mod_revision > self.from {
@@ -124,6 +126,7 @@ impl GapCheck {
                 scanned.events.push(event(key, Some(record.clone())));
             }
         }
+
         scanned
     }
 

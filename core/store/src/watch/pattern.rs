@@ -62,6 +62,7 @@ impl Shape {
         if key.resource_type() != self.resource_type {
             return None;
         }
+
         let mut literals = Vec::new();
         let mut rest = key.name();
         for part in &self.parts {
@@ -76,6 +77,7 @@ impl Shape {
             };
             rest = &rest[length..];
         }
+
         Some(literals)
     }
 }

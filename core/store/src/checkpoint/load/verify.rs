@@ -32,6 +32,7 @@ impl RowVerifier {
     pub fn row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let loader = &mut self.loader;
         loader.row(table, key, value)?;
+
         let inconsistent = |reason: &str| LoadError::Row { table, reason: reason.into() };
         let tail_start = loader.head.as_ref().ok_or(LoadError::MissingHead)?.1.tail_start();
         for (key, record) in std::mem::take(&mut loader.keys).iter() {
@@ -40,12 +41,14 @@ impl RowVerifier {
             }
             self.sum = self.sum.wrapping_add(hash::row(key, record, &mut self.scratch));
         }
+
         for change in loader.chunks.drain(..).flatten().filter(|change| change.revision > tail_start) {
             if change.revision != self.newest.unwrap_or(tail_start).next() {
                 return Err(inconsistent("the history has a gap"));
             }
             self.newest = Some(change.revision);
         }
+
         if table == Table::Replies {
             loader.legacy_replies.clear();
             loader.replies.release_loaded();

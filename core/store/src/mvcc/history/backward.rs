@@ -40,9 +40,11 @@ impl History {
         if newest <= self.start {
             return HistorySlice::default();
         }
+
         let number = self.blocks.partition_point(|block| block.last < newest);
         let after = number.checked_sub(1).map_or(self.start, |previous| self.blocks[previous].last);
         let older = (after > self.start).then_some(after);
+
         let is_indexed = |it: &Selection| matches!(it, Selection::Key(_) | Selection::Prefix(_));
         if number < self.blocks.len() && selections.iter().all(is_indexed) {
             let index = self.block_index(number);
@@ -55,6 +57,7 @@ impl History {
             let changes = revisions.into_iter().rev().filter_map(|revision| self.change(revision));
             return HistorySlice { changes: changes.cloned().collect(), events: index.len(), older };
         }
+
         let mut slice = HistorySlice { older, ..HistorySlice::default() };
         for change in self.changes_after(after).take_while(|change| change.revision <= newest) {
             slice.events += change.events.len();

@@ -84,6 +84,7 @@ impl Window {
         let ahead = (FIRST_ROWS << self.loads.min(16)).max(self.expected_rows).min(self.max_load_rows);
         // Rows that are read ahead may never be used, so a large window loads only what was asked for.
         let is_large = self.bytes() > RETAINED_BYTES;
+
         Ok(match lacking {
             Lacking::Key(key) if self.loads == 0 || is_large => {
                 copy_rows(base, Span { end: End::after(&key), start: key }, Order::Ascending, 1)
@@ -132,6 +133,7 @@ impl Window {
         if InjectedBug::PastReadSkipsArchive.is_on() {
             changed.clear();
         }
+
         let is_changed: BTreeSet<&Key> = changed.iter().map(|(key, _)| key).collect();
         for (key, record) in rows {
             if span.contains(&key) && !is_changed.contains(&key) {
@@ -139,6 +141,7 @@ impl Window {
                 self.expected_rows = self.expected_rows.saturating_sub(1);
             }
         }
+
         for (key, record) in changed {
             if let Some(record) = record {
                 let bytes = record.value.len();
@@ -146,6 +149,7 @@ impl Window {
                 self.expected_rows = self.expected_rows.saturating_sub(1);
             }
         }
+
         self.rows.cover(span);
         self.loads = self.loads.saturating_add(1);
     }

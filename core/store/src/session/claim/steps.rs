@@ -32,6 +32,7 @@ pub(crate) fn apply_step(
         .iter()
         .filter_map(|resource| resource.session)
         .try_for_each(|id| View::of(state).check_epoch(id))?;
+
     let has_operation = operation.is_some();
     let run = |state: &mut State| operation.map_or(Ok(Outcome::None), |operation| run(state, operation));
     let is_removed = |other: &Requester| match step {
@@ -44,6 +45,7 @@ pub(crate) fn apply_step(
     let is_latest_of_only_claim = |requesters: &[Requester]| {
         requesters.last() == Some(&requester) && requesters.iter().all(|it| it.claim == requester.claim)
     };
+
     let is_last = match step {
         ClaimStep::Request => return apply_request(state, program, requester, resources, has_operation, run),
         // Without a session, nothing ends the claim of a crashed process, so the latest requester decides for all.
@@ -62,10 +64,12 @@ pub(crate) fn apply_step(
             all(&|requesters| !requesters.is_empty() && requesters.iter().all(is_removed))
         }
     };
+
     // Requesters stay as long as the resource does. A withdrawal that arrives after the grant removes neither.
     if is_last && has_operation {
         return run(state);
     }
+
     let was_there = all(&|requesters| requesters.iter().any(is_removed));
     for resource in resources {
         if step == ClaimStep::Release {
@@ -100,6 +104,7 @@ fn apply_request(
     if !were_there && !has_operation {
         return Err(Rejection::ClaimEnded);
     }
+
     let outcome = run(state)?;
     for resource in resources {
         if !resource.exists(View::of(state), program) {
@@ -107,6 +112,7 @@ fn apply_request(
             mark_ended(state, &resource, requester.claim);
             continue;
         }
+
         let is_older = were_there && has_operation;
         state.claims.update(&resource, |requesters| {
             if is_older && requesters.is_empty() {
@@ -116,6 +122,7 @@ fn apply_request(
             add_requester(requesters, requester);
         });
     }
+
     Ok(outcome)
 }
 
