@@ -67,6 +67,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
             Hash::Sha512 => &digest::SHA512,
         };
         let hash = digest::digest(hash, message);
+
         macro_rules! verify {
             ($curve:ident) => {
                 $curve::ecdsa::VerifyingKey::from_sec1_bytes(key).and_then(|key| {
@@ -74,6 +75,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
                 })
             };
         }
+
         let verified = match self.0 {
             Curve::P256 => verify!(p256),
             Curve::P384 => verify!(p384),

@@ -31,6 +31,7 @@ impl Identity {
             let found = found.map(|kind| format!(": its certificate is for {kind}")).unwrap_or_default();
             unusable("the private key", key, format!("{KINDS}{found}"))
         })?;
+
         let fit =
             |one: &CertificateDer<'static>| CertifiedKey::new(vec![one.clone()], signer.clone()).keys_match();
         let Some(own) = chain.iter().position(|one| fit(one).is_ok()) else {
@@ -41,6 +42,7 @@ impl Identity {
             };
             return Err(unusable("the certificate", certificate, reason));
         };
+
         chain[..=own].rotate_right(1);
         Ok(Self(Arc::new(CertifiedKey::new(chain, signer))))
     }

@@ -69,6 +69,7 @@ impl Refusal {
         use CertificateError as E;
         // Errors that rustls has no variant for keep their webpki name in the `Debug` output.
         let is = |name| format!("{error:?}").contains(name);
+
         Self::Theirs(match error {
             E::UnsupportedSignatureAlgorithmForPublicKeyContext { signature_algorithm_id: signature, public_key_algorithm_id: key }
                 if !algorithm::is_supported_key(key) =>

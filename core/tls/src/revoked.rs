@@ -95,12 +95,14 @@ impl Crl {
             .iter()
             .find(|ca| ca.subject == signed.issuer && signed.verifies(list.as_ref(), ca))
             .ok_or(UNSIGNED)?;
+
         if has_dropped_extensions(list) {
             return Err(DAMAGED);
         }
         if is_partial(list) {
             return Err(PARTIAL);
         }
+
         let serials = (list.revoked_certificates.iter())
             .map(|entry| (entry.raw_serial().to_vec(), der::unix_seconds(entry.revocation_date)));
         Ok(Self {

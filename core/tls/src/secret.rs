@@ -64,9 +64,11 @@ impl Secret {
                 "there is no such file. Its name is not shown, because it looks like the secret itself";
             return Err(TlsError(format!("cannot use {WHAT}: {reason}")));
         }
+
         let bytes = std::fs::read(path).map_err(|error| unusable(WHAT, path, error))?;
         let text = str::from_utf8(&bytes)
             .map_err(|_| unusable(WHAT, path, format!("the file is not UTF-8 text: {GENERATE_HINT}")))?;
+
         let mut secrets = Vec::new();
         for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
             if line.is_empty() || line.starts_with('#') {
@@ -80,6 +82,7 @@ impl Secret {
             }
             secrets.push(Self::of(line)?);
         }
+
         if secrets.is_empty() {
             return Err(unusable(WHAT, path, format!("the file holds no secret: {GENERATE_HINT}")));
         }
@@ -145,6 +148,7 @@ fn weakness(secret: &str) -> Option<&'static str> {
     const WORDS: [&str; 6] = ["secret", "password", "changeme", "example", "coracle", "qwerty"];
     let bytes = secret.as_bytes();
     let lower = secret.to_ascii_lowercase();
+
     // Count the distinct trigrams, except for runs such as `abc`, `cba` and `aaa`.
     let is_run = |three: &&[u8]| {
         let step = three[1].wrapping_sub(three[0]);
@@ -152,6 +156,7 @@ fn weakness(secret: &str) -> Option<&'static str> {
     };
     let surprises: BTreeSet<&[u8]> = bytes.windows(3).filter(|three| !is_run(three)).collect();
     let kinds = [u8::is_ascii_digit, u8::is_ascii_lowercase, u8::is_ascii_uppercase];
+
     if !bytes.iter().all(u8::is_ascii_graphic) {
         Some("contains spaces or characters other than printable ASCII")
     } else if bytes.len() < CHARACTERS_MIN {

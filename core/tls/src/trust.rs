@@ -82,6 +82,7 @@ impl Trust {
         if let Ok(own) = WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider()).build() {
             chains.insert(0, own);
         }
+
         let algorithms = provider().signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(versions)?
@@ -92,6 +93,7 @@ impl Trust {
                 chains,
                 algorithms,
             }));
+
         Ok(match presented {
             Some(identity) => builder.with_client_cert_resolver(identity.shown()),
             None => builder.with_no_client_auth(),

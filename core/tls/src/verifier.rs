@@ -74,8 +74,10 @@ impl ServerCertVerifier for ServerVerifier {
                 self.chains.iter().map(|by| by.verify_server_cert(presented, chain, host, ocsp, now));
             return verdicts.find(|verdict| verdict.as_ref().err() != Some(&unknown)).unwrap_or(Err(unknown));
         }
+
         let parsed = ParsedCertificate::try_from(presented)?;
         let facts = check(presented, Role::Server, now)?;
+
         // Like curl, accept a certificate that has only a common name, as `-subj /CN=localhost` creates it.
         let only_name = facts.common_name().filter(|_| !facts.has_alternative_names());
         if !only_name.is_some_and(|name| name.eq_ignore_ascii_case(&host.to_str())) {
