@@ -187,6 +187,7 @@ impl TypeAuthorizer<'_> {
 
     fn queue(self, operation: &queue::Operation) -> AuthResult {
         use crate::queue::Operation as It;
+
         match operation {
             // If an item with this ID exists, the send attaches it to this session, and it then ends with the session.
             It::Send(it) if it.attach != Attach::None && it.messages.iter().any(|it| it.item.is_some()) => {
@@ -249,6 +250,7 @@ impl TypeAuthorizer<'_> {
 
     fn topic(self, operation: &topic::Operation) -> AuthResult {
         use crate::topic::Operation as It;
+
         match operation {
             It::Publish(it) if it.expect_last_seq.is_some() => self.require_with_read(Verb::Write, &it.topic),
             It::Publish(it) => self.require(Verb::Write, &it.topic),
@@ -261,6 +263,7 @@ impl TypeAuthorizer<'_> {
                 self.require_on_subscription(Verb::Configure, name).or_else(|denied| {
                     if is_other { Err(denied) } else { self.require_on_subscription(Verb::Write, name) }
                 })?;
+
                 match &settings.dead_letter {
                     Some(dead) => self.require(Verb::Write, dead),
                     // The default dead-letter topic is named after the subscription, and the caller chooses that name.

@@ -154,6 +154,7 @@ pub fn poll(view: View<'_>, name: &str, id: &str, reported: &PartyPosition) -> P
     let Some(config) = handle.config(view) else {
         return PartyState::Granted(Err((reported.generation.unwrap_or_default(), BreakReason::Deleted)));
     };
+
     match (handle.find(view, id), reported.generation) {
         (Some((_, party, session)), _) => handle.party_state(view, config, id, session, &party),
         (None, Some(generation)) if config.kind == Kind::Cyclic => {
@@ -251,9 +252,11 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
     if incremental::on_timer(txn, RESOURCE_TYPE, what) {
         return;
     }
+
     let Some((name, rest)) = names::split(what) else { return };
     let handle = BarrierHandle::new(&name);
     let mut state = handle.state(txn.view());
+
     match rest {
         [admission::ENTER] if state.entering.is_some() => {
             handle.admit_batch(txn, &mut state);
@@ -292,9 +295,11 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, rest) = names::split(event.key.name())?;
     let description =
         |op, item, session, token| EventDescription { family: NAME, op, name, item, session, token };
+
     let (part, rest) = rest.split_first()?;
     let after = event.record.as_deref();
     let before = event.previous.as_deref();
+
     match *part {
         lifecycle::CONFIG => {
             let op = match (after, before) {

@@ -153,6 +153,7 @@ pub(crate) fn apply(
             let max = max.unwrap_or(MAX).min(MAX);
             let sum = previous.checked_add(delta).filter(|sum| (min..=max).contains(sum));
             let sum = sum.ok_or(Rejection::OutOfRange { value: previous, min, max })?;
+
             if delta != 0 {
                 write(txn, &counter, sum)?;
             }
@@ -164,6 +165,7 @@ pub(crate) fn apply(
             if !(MIN..=MAX).contains(&value) {
                 return Err(Rejection::OutOfRange { value: before.value, min: MIN, max: MAX }.into());
             }
+
             write(txn, &counter, value)?;
             Ok(Outcome::Value { value, previous: before.value })
         }

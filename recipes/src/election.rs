@@ -167,6 +167,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         let session = event.record.as_ref().or(event.previous.as_ref())?.session();
         Some(EventDescription { family: NAME, op, name: name.clone(), item: None, session, token })
     };
+
     match (part, &event.record, event.cause) {
         (ClaimKeyKind::Hold(_), Some(_), _) if event.previous.is_some() => None,
         (ClaimKeyKind::Hold(token), Some(_), _) => claim("leading", Some(token)),
@@ -214,11 +215,13 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     check_bounds("election", name.len(), 1, NAME_BYTES)?;
     check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
     check_bounds("value", candidacy.value.len(), 0, MAX_VALUE_BYTES)?;
+
     let session = match &attach {
         Attach::Session(id) => *id,
         Attach::Private(open) => open.id,
         Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
     };
+
     let election = Election::new(&name);
     let view = txn.view();
     // A repeated campaign refers to the same claim. A leader changes its value by proclaiming instead.
@@ -232,6 +235,7 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
         }
         None => {}
     }
+
     if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
         return Err(StoreRejection::SessionExpired(session));
     }
@@ -243,10 +247,12 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     if leader.is_some() && counts.waiting >= MAX_WAITERS {
         return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
+
     txn.attach(&attach, None)?;
     let size = KEY_OVERHEAD + 64 + name.len() + owner.len() + candidacy.value.len();
     // Reserve space for the claim, and for either the leader key or the counts.
     txn.check_quota(Purpose::Claim, 2 * size)?;
+
     let rank = rank(&candidacy);
     let since = txn.now();
     let meta = "".into();
@@ -255,8 +261,10 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     if leader.is_none() {
         return Ok(Outcome::Elected(elect(txn, &election, waiter)));
     }
+
     election.enqueue(txn, &mut counts, &waiter, rank);
     election.set_counts(txn, counts);
+
     let view = txn.view();
     let (key, waiter) = election.waiter(view, session).ok_or(StoreRejection::Malformed)?;
     Ok(Outcome::Waiting(position_without_values(election.position(view, &key, waiter))))
@@ -348,8 +356,10 @@ fn resign(txn: &mut Txn<'_>, claim: &CandidateRef, again: bool) -> Result<Outcom
         }
         return Ok(withdraw(txn, claim));
     }
+
     let hold = current_term(txn.view(), &election, claim)?;
     end_term(txn, &election, &hold)?;
+
     let Hold { session, owner, terms, meta, .. } = hold;
     let waiter =
         WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new(), within: None };
@@ -367,6 +377,7 @@ fn resign(txn: &mut Txn<'_>, claim: &CandidateRef, again: bool) -> Result<Outcom
             successor
         }
     };
+
     Ok(Outcome::Resigned(successor.map(leader_without_value)))
 }
 
@@ -384,6 +395,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &CandidateRef, to: SessionId) -> Result<Ou
     let view = txn.view();
     let hold = current_term(view, &election, claim)?;
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
+
     let terms = hold.terms.clone();
     let meta = hold.meta.clone();
     let since = txn.now();
@@ -397,6 +409,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &CandidateRef, to: SessionId) -> Result<Ou
             waiter
         }
     };
+
     txn.attach(&Attach::Session(to), None)?;
     end_term(txn, &election, &hold)?;
     Ok(Outcome::Elected(leader_without_value(elect(txn, &election, waiter))))

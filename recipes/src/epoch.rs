@@ -21,6 +21,7 @@ pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRe
     };
     // Each receipt in a batch gets its own result, as long as at least one of them can be current.
     let receipts = |newest: Option<Revision>| check_token(view, newest.unwrap_or_default());
+
     match operation {
         Operation::Lock(
             lock::Operation::Release(it) | lock::Operation::Withdraw(it) | lock::Operation::Transfer(it, _),

@@ -68,6 +68,7 @@ pub fn event_details(change: &Change, position: usize) -> EventDetails {
         details.cause = CAUSE_NAMES.get(usize::from(explanation.cause)).copied();
         details.reason = Some(explanation.reason.to_string()).filter(|reason| !reason.is_empty());
     }
+
     match event.key.resource_type() {
         lock::RESOURCE_TYPE => add_claim::<lock::Mode>(&mut details, change, event),
         semaphore::RESOURCE_TYPE => add_claim::<semaphore::Permits>(&mut details, change, event),
@@ -79,6 +80,7 @@ pub fn event_details(change: &Change, position: usize) -> EventDetails {
         }
         _ => {}
     }
+
     details.owner.take_if(|owner| owner.is_empty());
     details
 }

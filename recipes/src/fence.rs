@@ -91,6 +91,7 @@ pub(crate) fn apply(
             if token == Revision(0) {
                 return Err(StoreRejection::OutOfBounds { what: "token".into(), limit: 1, actual: 0 });
             }
+
             let seen = read(txn.view(), &resource).map(|fence| fence.token);
             match seen {
                 Some(seen) if seen > token => return Err(Rejection::Stale(seen).into()),
@@ -103,6 +104,7 @@ pub(crate) fn apply(
                     txn.put(key(&resource), stored, ContentType::Binary, None);
                 }
             }
+
             Ok(Outcome::Passed(token, seen))
         }
         Operation::Delete(resource) => {

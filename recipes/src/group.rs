@@ -256,21 +256,25 @@ fn join_group(txn: &mut Txn<'_>, join: Join) -> Result<Outcome, StoreRejection> 
     check_bounds("id", id.len(), 1, NAME_BYTES)?;
     check_bounds("payload", payload.len(), 0, META_BYTES)?;
     check_bounds("progress", progress.unwrap_or_default().into(), 0, 100)?;
+
     let before = member(txn.view(), &group, &id);
     let now = read(txn.view(), &group);
     let current = before.as_ref().map(|(session, _)| *session);
     if before.is_none() && now.size >= MAX_MEMBERS {
         return Err(Rejection::Full(MAX_MEMBERS).into());
     }
+
     let session = txn.attach(&attach, current)?.ok_or(Rejection::NotMember)?;
     let grown = payload.len().saturating_sub(before.as_ref().map_or(0, |(_, member)| member.payload.len()));
     let keys = usize::from(before.is_none()) + usize::from(now.size == 0);
     txn.check_quota(Purpose::Claim, grown + keys * (KEY_OVERHEAD + group.len() + id.len() + 48))?;
+
     let moved = current != Some(session);
     let since = before.as_ref().filter(|_| !moved).map_or(txn.now(), |(_, member)| member.since);
     let member = crate::encode_value(&Member { payload, content_type, progress, since });
     txn.put(member_key(&group, &id), member, ContentType::Binary, Some(session));
     let seen = if moved { write_summary(txn, &group, now.size + u64::from(before.is_none())) } else { now };
+
     Ok(Outcome::Joined { group: seen, session, is_new: before.is_none() })
 }
 

@@ -227,6 +227,7 @@ fn create_latch(txn: &mut Txn<'_>, create: Create) -> Result<Outcome, StoreRejec
     if !(1..=MAX_COUNT).contains(&count) {
         return Err(StoreRejection::OutOfBounds { what: "count".into(), limit: MAX_COUNT, actual: count });
     }
+
     let object = names::encode(&name);
     if let Some((latch, _)) = read(txn.view(), &name) {
         let same =
@@ -237,9 +238,11 @@ fn create_latch(txn: &mut Txn<'_>, create: Create) -> Result<Outcome, StoreRejec
         idle_ttl::set(txn, &names::object_prefix(RESOURCE_TYPE, &name), ttl)?;
         return Ok(Outcome::Latch(latch, false));
     }
+
     let keys = if ttl.is_some() { 4 } else { 2 };
     txn.check_quota(Purpose::Coordination, keys * (KEY_OVERHEAD + name.len()) + 16)?;
     declared_members::set(txn, RESOURCE_TYPE, &object, &members)?;
+
     let latch = Latch { count, left: count };
     write(txn, &name, latch);
     txn.put(key(&name, CLOSED), Value::from(&[][..]), ContentType::Binary, None);
@@ -254,10 +257,12 @@ fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRejec
     if !declared_members::admits(txn.view(), RESOURCE_TYPE, &names::encode(name), id) {
         return Err(Rejection::NotMember(id.clone()).into());
     }
+
     let counted = counted_key(name, id);
     if latch.left == 0 || has_counted(txn.view(), name, id) {
         return Ok(Outcome::Counted(latch, false));
     }
+
     txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + name.len() + id.len())?;
     txn.put(counted, Value::from(&[][..]), ContentType::Binary, None);
     latch.left -= 1;
@@ -265,6 +270,7 @@ fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRejec
     if latch.left == 0 {
         txn.delete(&key(name, CLOSED), Cause::Command);
     }
+
     idle_ttl::touch(txn, &names::object_prefix(RESOURCE_TYPE, name));
     Ok(Outcome::Counted(latch, true))
 }

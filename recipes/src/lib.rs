@@ -297,6 +297,7 @@ impl PositionScanner {
         if passed.is_none() {
             self.ahead = 0;
         }
+
         let start = passed.as_ref().unwrap_or(&line);
         let others =
             view.seek(start).map(|(other, _)| other).skip_while(|other| passed.as_ref() == Some(*other));
@@ -306,6 +307,7 @@ impl PositionScanner {
             last = Some(other);
             *rows = *rows - 1;
         }
+
         self.ahead += (most - *rows) as u64;
         self.last_key = last.cloned().or(passed);
         (*rows > 0).then_some(self.ahead + 1)
@@ -367,6 +369,7 @@ impl coracle_store::Program for Recipes {
         {
             epoch::check_token(view, token)?;
         }
+
         match condition {
             Condition::LockHeld(name, token) => lock::check(view, &name, token),
             Condition::LockTokensUpTo(name, token) => lock::check_tokens_up_to(view, &name, token),

@@ -125,6 +125,7 @@ pub fn poll_many(view: View<'_>, names: &[Box<str>], session: SessionId) -> Mult
             }
         }
     }
+
     match farthest {
         Some(position) => MultiLockClaimState::Waiting(position),
         None => MultiLockClaimState::Granted(holds),
@@ -244,6 +245,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let hold = |record: &Option<Arc<Record>>| {
         record.as_ref().map(|record| wait_queue::decoded::<Hold>(&record.value))
     };
+
     let (op, token) = match (part, &event.record, event.cause) {
         (ClaimKeyKind::Hold(token), Some(_), _) => {
             let op = match (hold(&event.previous), hold(&event.record)) {
@@ -265,6 +267,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         (ClaimKeyKind::Other(config::CONFIG), ..) => ("configured", None),
         (ClaimKeyKind::Other(_), ..) => return None,
     };
+
     let session = event.record.as_ref().or(event.previous.as_ref())?.session();
     Some(EventDescription { family: NAME, op, name, item: None, session, token })
 }
@@ -285,6 +288,7 @@ fn release(txn: &mut Txn<'_>, claim: &LockClaimRef) -> Result<Outcome, StoreReje
         Some(SessionClaim::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
         _ => return Err(Rejection::NotHolder.into()),
     };
+
     if ended.count > 1 {
         let hold = Hold { count: ended.count - 1, ..ended };
         lock.set_hold(txn, &hold);
@@ -296,6 +300,7 @@ fn release(txn: &mut Txn<'_>, claim: &LockClaimRef) -> Result<Outcome, StoreReje
         config::clear_overdue(txn, &lock, &ended);
         return Ok(Outcome::Freed { ended: vec![ended], granted: Vec::new() });
     }
+
     grant::end_hold(txn, &lock, &ended, Cause::Command)?;
     Ok(Outcome::Freed { ended: vec![ended], granted: grant::grant_waiters(txn, lock) })
 }
@@ -321,6 +326,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &LockClaimRef, to: SessionId) -> Result<Ou
         _ => return Err(Rejection::NotHolder.into()),
     };
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
+
     let mut counts = lock.counts(view);
     let terms = hold.terms;
     let meta = hold.meta.clone();
@@ -334,6 +340,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &LockClaimRef, to: SessionId) -> Result<Ou
         together: Vec::new(),
         within: None,
     };
+
     match lock.claim(view, to) {
         None => {}
         Some(SessionClaim::Wait(_, waiter)) if !waiter.together.is_empty() => {
@@ -346,17 +353,20 @@ fn transfer(txn: &mut Txn<'_>, claim: &LockClaimRef, to: SessionId) -> Result<Ou
         Some(SessionClaim::Wait(_, waiter)) => return Err(Rejection::ModeMismatch(waiter.terms).into()),
         Some(SessionClaim::Hold(own)) => return Err(Rejection::Held(vec![own], counts.waiting).into()),
     }
+
     txn.attach(&Attach::Session(to), None)?;
     lock.set_counts(txn, counts);
     grant::end_hold_without_delay(txn, &lock, &hold, Cause::Command)?;
     let mut granted = vec![grant::grant_directly(txn, &lock, claimant)];
     granted.extend(grant::grant_waiters(txn, lock));
     deadlock::check(txn.view(), to)?;
+
     Ok(Outcome::Freed { ended: vec![hold], granted })
 }
 
 fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, StoreRejection> {
     check_bounds("reason", reason.len(), 0, NAME_BYTES)?;
+
     let lock = Lock::new(name);
     let most = incremental::batch_size(txn);
     let holds = lock.holds(txn.view()).map(|(_, hold)| hold).take(most.saturating_add(1));
@@ -365,12 +375,14 @@ fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, S
     if holds.is_empty() && !was_closed {
         return Err(Rejection::NotFound.into());
     }
+
     if holds.len() > most {
         holds.truncate(most);
         lock.break_all(txn, reason)?;
         grant::cancel_upgrade(txn, &lock);
         return Ok(Outcome::BrokenMany { ended: holds, granted: grant::grant_waiters(txn, lock) });
     }
+
     for hold in &holds {
         grant::end_hold_without_delay(txn, &lock, hold, Cause::Broken)?;
         lock.record_break_reason(txn, hold, reason);

@@ -272,6 +272,7 @@ pub(crate) fn on_restore(txn: &mut Txn<'_>) {
             _ => {}
         }
     }
+
     for (name, receipts) in queues {
         let mut queue_txn = txn::QueueTxn::open(txn, &name);
         queue_txn.renumber_generation();

@@ -131,11 +131,13 @@ fn take(txn: &mut Txn<'_>, Take { name, rate, tokens, wait }: &Take) -> Result<T
     let rate = *rate;
     let tokens = *tokens;
     let now = txn.now();
+
     check_bounds("name", name.len(), 1, NAME_BYTES)?;
     rate.check()?;
     if !(1..=rate.burst).contains(&tokens) {
         return Err(Rejection::ExceedsBurst { tokens, burst: rate.burst }.into());
     }
+
     let stored = read(txn.view(), name);
     let carried = stored.map_or_else(Bucket::default, |it| it.bucket.with_rate(it.rate, rate, now));
     // After a much higher rate, repaying its tokens could take days. They cost at most that rate's refill time.
@@ -143,12 +145,14 @@ fn take(txn: &mut Txn<'_>, Take { name, rate, tokens, wait }: &Take) -> Result<T
     let mut bucket = carried.at_most(rate, refill);
     let available_at = bucket.available_at(rate, now, tokens);
     let delay = available_at.since(now);
+
     let allowed = delay <= *wait;
     // A denial records a new rate too, or a higher one might never apply. One that would forgive debt is not recorded.
     let is_new_rate = stored.is_some_and(|it| it.rate != rate) && bucket == carried;
     if allowed && !(delay.0 > 0 && InjectedBug::WaitingTakeIsFree.is_on()) {
         bucket = bucket.take(rate, now, tokens);
     }
+
     if allowed || is_new_rate {
         let timer = match stored {
             Some(stored) if stored.rate == rate => stored.timer,
@@ -163,6 +167,7 @@ fn take(txn: &mut Txn<'_>, Take { name, rate, tokens, wait }: &Take) -> Result<T
         };
         write(txn, name, RateLimit { rate, bucket, timer });
     }
+
     Ok(Taken { allowed, remaining: bucket.remaining(rate, now), available_at, delay })
 }
 

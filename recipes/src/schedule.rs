@@ -58,6 +58,7 @@ pub(crate) fn apply(
     if !txn.level().schedules() {
         return Err(StoreRejection::Malformed);
     }
+
     match operation {
         Operation::Put { name, definition, times } => admin::put(txn, &name, &definition, times),
         Operation::Pause(name) => admin::pause(txn, &name),

@@ -161,6 +161,7 @@ pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)],
             ClaimKeyKind::Hold(_) | ClaimKeyKind::Other(_) => {}
         }
     }
+
     let mut granted = Vec::new();
     for (semaphore, waiters, units) in semaphores.into_values() {
         semaphore.subtract_from_counts(txn, waiters, units);
@@ -222,11 +223,13 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
     check_bounds("meta", meta.len(), 0, META_BYTES)?;
     in_range("permits", permits)?;
     given.map_or(Ok(()), |limit| in_range("limit", limit))?;
+
     let session = match &attach {
         Attach::Session(id) => *id,
         Attach::Private(open) => open.id,
         Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
     };
+
     let semaphore = Semaphore::new(&name);
     let view = txn.view();
     // A repeated request refers to the same claim, even if the limit has changed since.
@@ -240,6 +243,7 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
         }
         None => {}
     }
+
     let known = limit_of(&semaphore, view);
     let limit = match (known, given) {
         (Some(Limit { limit, .. }), Some(given)) if limit != given => {
@@ -252,6 +256,7 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
     if permits > limit.limit {
         return Err(Rejection::LimitMismatch(limit.limit).into());
     }
+
     if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
         return Err(StoreRejection::SessionExpired(session));
     }
@@ -269,12 +274,14 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
     if !free && counts.waiting >= MAX_WAITERS {
         return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
+
     txn.attach(&attach, None)?;
     let made = if known.is_none() { 2 * (KEY_OVERHEAD + name.len()) } else { 0 };
     txn.check_quota(Purpose::Claim, KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + made)?;
     if known.is_none() {
         set_limit(txn, &semaphore, limit);
     }
+
     let terms = Permits(permits);
     let waiter =
         WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new(), within: None };
@@ -285,6 +292,7 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
         semaphore.enqueue(txn, &mut counts, &waiter, RANK);
         Outcome::Waiting(waiter.into_position(counts.waiting, blockers))
     };
+
     semaphore.set_counts(txn, counts);
     Ok(outcome)
 }
@@ -318,6 +326,7 @@ fn grant_waiters_into(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Ve
     let mut counts = semaphore.counts(txn.view());
     let before = granted.len();
     let mut left = 0;
+
     while let Some((key, waiter)) = semaphore.first_waiter(txn.view()) {
         // The first waiter is granted by the entry that frees the permits, however many semaphores it affects.
         let done = granted.len() + left;
@@ -329,6 +338,7 @@ fn grant_waiters_into(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Ve
             );
             break;
         }
+
         if waiter.terms.0 > limit.limit && txn.level().evicts_oversized_waiters() {
             semaphore.evict(txn, &mut counts, &key);
             left += 1;
@@ -338,6 +348,7 @@ fn grant_waiters_into(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Ve
             break;
         }
     }
+
     semaphore.set_counts(txn, counts);
     semaphore.delete_counts_if_idle(txn);
     if !limit.is_configured && semaphore.is_idle(txn.view()) {
@@ -400,6 +411,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<
         _ => return Err(Rejection::NotHolder.into()),
     };
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
+
     let mut counts = semaphore.counts(view);
     let meta = hold.meta.clone();
     let since = txn.now();
@@ -412,6 +424,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<
         together: Vec::new(),
         within: None,
     };
+
     match semaphore.claim(view, to) {
         None => {}
         Some(SessionClaim::Wait(key, waiter)) if waiter.terms == hold.terms => {
@@ -420,6 +433,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<
         }
         Some(claimed) => return Err(Rejection::OtherClaim(claimed.terms().0).into()),
     }
+
     txn.attach(&Attach::Session(to), None)?;
     semaphore.end_hold(txn, &mut counts, &hold, Cause::Command)?;
     let mut granted = vec![semaphore.grant(txn, &mut counts, claimant)];
@@ -432,9 +446,11 @@ fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, S
     check_bounds("reason", reason.len(), 0, NAME_BYTES)?;
     let semaphore = Semaphore::new(name);
     let Some(limit) = limit_of(&semaphore, txn.view()) else { return Err(Rejection::NotFound.into()) };
+
     let most = incremental::batch_size(txn);
     let holds = semaphore.holds(txn.view()).map(|(_, hold)| hold).take(most.saturating_add(1));
     let mut holds: Vec<Hold> = holds.collect();
+
     let are_many = holds.len() > most;
     if are_many {
         holds.truncate(most);
@@ -447,9 +463,11 @@ fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, S
             semaphore.record_break_reason(txn, hold, reason);
         }
     }
+
     if limit.is_configured {
         set_limit(txn, &semaphore, Limit { is_configured: false, ..limit });
     }
+
     let granted = grant_waiters(txn, &semaphore);
     Ok(if are_many {
         Outcome::BrokenMany { ended: holds, granted }

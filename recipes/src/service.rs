@@ -203,6 +203,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, part) = keys::parse_key(&event.key)?;
     let described =
         |op, item, session, token| EventDescription { family: NAME, op, name, item, session, token };
+
     match part {
         keys::ServiceKeyKind::Instance(id) => {
             let (_, previous, current) = instance_change(event)?;

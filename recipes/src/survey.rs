@@ -43,11 +43,13 @@ pub fn objects<'a>(
         let start = past.map_or_else(|| first.clone(), |past| past.max(first.clone()));
         view.span(&start, end.as_ref()).peekable()
     };
+
     let mut keys = keys_after(after);
     let walk = iter::from_fn(move || {
         let (key, _) = *keys.peek()?;
         let (name, rest) = names::split(key.name())?;
         let encoded = &key.name()[..key.name().len() - rest.len()];
+
         let own = iter::from_fn(|| keys.next_if(|(key, _)| key.name().starts_with(encoded)));
         let own = own.map(|(key, record)| (&key.name()[encoded.len()..], &**record));
         let parts: Vec<_> = own.take(KEYS_PER_OBJECT + 1).collect();
@@ -55,8 +57,10 @@ pub fn objects<'a>(
         if parts.is_none() {
             keys = keys_after(Some(&name));
         }
+
         Some(SurveyedObject { name, view, resource_type, parts })
     });
+
     // The empty name holds the keys that span all objects of a recipe.
     walk.filter(|object| !object.name.is_empty())
 }
@@ -67,6 +71,7 @@ impl SurveyedObject<'_> {
     pub fn exists(&self) -> bool {
         let view = self.view;
         let name = self.name.as_str();
+
         match self.resource_type {
             lock::RESOURCE_TYPE => self.has_tag(|tag| !matches!(tag, BROKEN | COUNT)).unwrap_or_else(|| {
                 !WaitQueue::<lock::Mode>::new(name).is_idle(view) || lock::read(view, name, 0).is_some()

@@ -194,6 +194,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, rest) = names::split(event.key.name())?;
     let (&part, rest) = rest.split_first().filter(|_| !name.is_empty())?;
+
     let there = event.record.is_some();
     let (op, item) = match part {
         log::MESSAGE => {
@@ -220,6 +221,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         }
         _ => return None,
     };
+
     let session = event.record.as_ref().and_then(|record| record.session());
     Some(EventDescription { family: NAME, op, name, item, session, token: None })
 }
@@ -248,6 +250,7 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
     messages.iter().try_for_each(check_draft)?;
     let bytes: usize = messages.iter().map(|m| m.body.len() + headers_size(&m.headers)).sum();
     check_bounds("publish_bytes", bytes, 0, MAX_PUBLISH_BYTES)?;
+
     let topic = TopicHandle::new(&name);
     let mut log = topic.open(txn);
     if let Some(expected) = expect_last_seq {
@@ -257,17 +260,20 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
     if !retention.admits(messages.len(), messages.iter().map(NewTopicMessage::size).sum()) {
         return Err(Rejection::TooLarge.into());
     }
+
     let before = log.bytes;
     let count = messages.len() as u64;
     let published = PublishSummary::of(&messages);
     topic.append(txn, &mut log, messages);
     let first = log.last_seq + 1 - count;
     let last = log.last_seq;
+
     retention::enforce(txn, &topic, &mut log, &retention, &published)?;
     if log.bytes > before {
         // The new messages, and any that retention removed for them, are already counted in the quota.
         txn.check_quota(Purpose::Send, 1)?;
     }
+
     topic.save(txn, log);
     Ok(Outcome::Published { first, last })
 }
@@ -303,6 +309,7 @@ fn configure(txn: &mut Txn<'_>, name: &str, retention: Option<Retention>) -> Res
         let per_key = max_per_key.map_or(1, |most| usize::try_from(most).unwrap_or(usize::MAX));
         check_bounds("max_per_key", per_key, 1, usize::try_from(MAX_PER_KEY).unwrap_or(usize::MAX))?;
     }
+
     let topic = TopicHandle::new(name);
     let before = topic.retention(txn.view());
     if retention.is_some() && before.is_none() {
@@ -312,6 +319,7 @@ fn configure(txn: &mut Txn<'_>, name: &str, retention: Option<Retention>) -> Res
     if retention != before {
         topic.set_retention(txn, retention.as_ref());
     }
+
     let bounds = retention.unwrap_or_default();
     let mut log = topic.open(txn);
     if before.as_ref() != Some(&bounds) {
@@ -328,10 +336,12 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
     if known.is_none() && subscriptions.is_empty() {
         return Err(Rejection::NoTopic.into());
     }
+
     for subscription in &subscriptions {
         let name = SubscriptionName { subject: name.into(), name: subscription.as_str().into() };
         subscription::unsubscribe(txn, &name);
     }
+
     let mut messages = 0;
     if let Some(mut log) = known {
         topic.set_retention(txn, None);
@@ -341,6 +351,7 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
         }
         topic.save(txn, log);
     }
+
     let more = topic.log(txn.view()).is_some() || subscriptions.len() == UNSUBSCRIBE_BATCH;
     Ok(Outcome::Deleted { messages, subscriptions: subscriptions.len() as u64, more })
 }

@@ -32,12 +32,14 @@ pub fn crowds(count: usize, meter: &mut Meter) {
         };
         Operation::Lock(lock::Operation::Acquire(wanted))
     };
+
     fixture.open(1);
     fixture.run(&acquire(0, lock::Mode::Exclusive));
     fixture.repeat(readers, |fixture, id| {
         fixture.open(id as u64 + 2);
         fixture.run(&acquire(id + 1, lock::Mode::Shared));
     });
+
     meter
         .measure("let readers in", 1, |_| {
             let claim = lock::LockClaimRef { lock: "db".into(), session: SessionId(1), token: None };
@@ -45,6 +47,7 @@ pub fn crowds(count: usize, meter: &mut Meter) {
         })
         .grows(GROWS);
     measure_continuation(&mut fixture, meter, "go on letting them in");
+
     meter
         .measure("break their holds", 1, |_| {
             fixture
@@ -52,6 +55,7 @@ pub fn crowds(count: usize, meter: &mut Meter) {
         })
         .grows(GROWS);
     measure_continuation(&mut fixture, meter, "clear them away");
+
     let config =
         barrier::Config { kind: barrier::Kind::Cyclic, parties: readers as u64, exact: false, timeout: None };
     let create = barrier::Create { barrier: "b".into(), config, members: Vec::new(), ttl: None };
@@ -63,6 +67,7 @@ pub fn crowds(count: usize, meter: &mut Meter) {
         let enter = barrier::Enter { barrier, id, attach, wait: true, generation: None };
         Operation::Barrier(barrier::Operation::Enter(enter))
     };
+
     fixture.repeat(readers - 1, |fixture, id| drop(fixture.run(&enter(id))));
     meter.measure("be the last at a barrier", 1, |_| drop(fixture.run(&enter(readers)))).grows(GROWS);
     measure_continuation(&mut fixture, meter, "clear away who passed");

@@ -100,6 +100,7 @@ const ELECTION: RecipeOperations = RecipeOperations {
 
 pub fn locks(count: usize, meter: &mut Meter) {
     let mut fixture = measure_wait_queue(LOCK, count, meter);
+
     // Somebody waits for what the session holds: so its own waiting might close a cycle.
     let few = meter.times(10);
     for number in 0..few {
@@ -111,9 +112,11 @@ pub fn locks(count: usize, meter: &mut Meter) {
         fixture.run(&(LOCK.claim)(&name, holder, true));
         fixture.run(&(LOCK.claim)(&name, waiter, true));
     }
+
     meter.measure("wait while another waits for it", few, |number| {
         fixture.run(&(LOCK.claim)(&named(0), extra(2_000 + number), true));
     });
+
     // Both ways are long: whoever of the line holds what all the others want.
     let other = named(1_000);
     let holder = extra(4_000);
@@ -124,6 +127,7 @@ pub fn locks(count: usize, meter: &mut Meter) {
         fixture.open(extra(10_000 + number));
         fixture.run(&(LOCK.claim)(&other, extra(10_000 + number), true));
     }
+
     meter
         .measure("wait behind a line, with a line behind it", 1, |_| {
             fixture.run(&(LOCK.claim)(&named(0), holder, true));
@@ -158,11 +162,13 @@ fn measure_wait_queue(words: RecipeOperations, count: usize, meter: &mut Meter) 
         fixture.open(session(number));
         fixture.run(&(words.claim)(&named(number / (length + 1)), session(number), true));
     });
+
     let few = meter.times(FEW);
     for number in 0..few {
         fixture.open(extra(number));
         fixture.open(extra(FEW + number));
     }
+
     let busy = named(0);
     meter.measure("join the line", few, |number| {
         fixture.run(&(words.claim)(&busy, extra(number), true));
@@ -171,12 +177,14 @@ fn measure_wait_queue(words: RecipeOperations, count: usize, meter: &mut Meter) 
         let claim = (words.claim)(&busy, extra(FEW), false);
         assert!(fixture.try_act(coracle_store::Action::One(claim.encode())).is_err());
     });
+
     meter.measure("leave from the middle", few, |number| {
         fixture.run(&(words.give_up)(&busy, session(length / 2 - number)));
     });
     meter.measure("expire in the middle", few, |number| {
         fixture.expire([session(length / 2 + 1 + number)].into_iter());
     });
+
     meter.measure("give back, the next is granted", few, |number| {
         fixture.run(&(words.give_up)(&busy, session(number)));
     });
@@ -189,12 +197,14 @@ fn measure_wait_queue(words: RecipeOperations, count: usize, meter: &mut Meter) 
         "{} were granted",
         2 * few
     );
+
     meter.measure("take and give back another", few, |number| {
         let other = format!("other-{number}");
         let who = extra(FEW + number);
         fixture.run(&(words.claim)(&other, who, true));
         fixture.run(&(words.give_up)(&other, who));
     });
+
     meter.measure("list the first 20", few, |_| {
         assert_eq!((words.first)(fixture.view(), &busy, 20), 20);
     });
@@ -218,14 +228,17 @@ pub fn held(count: usize, meter: &mut Meter) {
         }
         fixture.run(&(LOCK.claim)(&name(number), session, false));
     });
+
     fixture.open(extra(0));
     let few = meter.times(900);
+
     meter.measure("take another", few, |number| {
         drop(fixture.run(&(LOCK.claim)(&name(count + number), extra(0), false)));
     });
     meter.measure("release one of many", few, |number| {
         drop(fixture.run(&(LOCK.give_up)(&name(count + number), extra(0))));
     });
+
     meter.measure("take three together", few.min(100), |number| {
         let locks =
             (0..3).map(|part| (format!("{}-{part}", name(count + number)).into(), lock::Mode::Shared));
@@ -234,6 +247,7 @@ pub fn held(count: usize, meter: &mut Meter) {
         let wanted = lock::AcquireMany { locks, attach, owner: "".into(), wait: false, within: None };
         fixture.run(&Operation::Lock(lock::Operation::AcquireMany(wanted)));
     });
+
     meter.measure("list 50 names", few, |number| {
         let after = name(scattered_index(number, count / 2));
         assert_eq!(lock::names(fixture.view(), "lock-", Some(&after), 50).len(), 50);

@@ -41,11 +41,13 @@ impl Meter {
         mut work: impl FnMut(usize),
     ) -> &mut Measurement {
         let times = self.times(times);
+
         // Some tenths are disturbed by what else the machine does: by its caches if by nothing more.
         let tenth = times.div_ceil(10);
         let before = taken();
         let mut nanos = f64::INFINITY;
         let mut done = 0;
+
         while done < times {
             let upto = (done + tenth).min(times);
             let begin = cpu_nanos();
@@ -53,6 +55,7 @@ impl Meter {
             nanos = nanos.min((cpu_nanos() - begin) / (upto - done) as f64);
             done = upto;
         }
+
         let Steps { rows, bytes } = taken();
         let steps = Steps { rows: rows - before.rows, bytes: bytes - before.bytes };
         self.figures.push(Measurement { what, times, steps, nanos, grows: None });

@@ -29,10 +29,12 @@ pub fn groups(count: usize, meter: &mut Meter) {
         Operation::Group(group::Operation::Join(join))
     };
     let attach = |number| Attach::Session(SessionId(session(number)));
+
     fixture.repeat(count, |fixture, number| {
         fixture.open(session(number));
         fixture.run(&join(object(number), number, attach(number)));
     });
+
     let few = meter.times(FEW);
     (0..few).for_each(|number| fixture.open(session(count + number)));
     meter.measure("join", few, |number| {
@@ -41,6 +43,7 @@ pub fn groups(count: usize, meter: &mut Meter) {
     meter.measure("say something new", few, |number| {
         drop(fixture.run(&join(object(0), number, Attach::Keep)));
     });
+
     meter.measure("leave", few, |number| {
         let leave = group::Leave { group: object(0), id: named(count + number), session: None };
         fixture.run(&Operation::Group(group::Operation::Leave(leave)));
@@ -48,6 +51,7 @@ pub fn groups(count: usize, meter: &mut Meter) {
     meter.measure("expire", few, |number| {
         fixture.expire([session(count.min(WAITERS_PER_QUEUE) / 2 + number)].into_iter());
     });
+
     meter.measure("how many are there", few, |_| assert!(group::read(fixture.view(), &object(0)).size > 0));
 }
 
@@ -66,6 +70,7 @@ pub fn barriers(count: usize, meter: &mut Meter) {
         let generation = None;
         barrier::PartyRef { barrier: object(0), id: named(number), session, generation, failed: None }
     };
+
     // Who has entered together is inside; who comes then waits for the next time.
     for first in (0..count).step_by(WAITERS_PER_QUEUE) {
         let parties = parties.min(count - first) as u64;
@@ -73,11 +78,13 @@ pub fn barriers(count: usize, meter: &mut Meter) {
         let create = barrier::Create { barrier: object(first), config, members: Vec::new(), ttl: None };
         fixture.run(&Operation::Barrier(barrier::Operation::Create(create)));
     }
+
     fixture.repeat(count, |fixture, number| drop(fixture.run(&enter(number))));
     fixture.apply_continuations();
     let inside =
         |fixture: &Fixture| barrier::read(fixture.view(), &object(0)).map_or(0, |barrier| barrier.inside);
     assert_eq!(inside(&fixture), parties as u64);
+
     let few = meter.times(FEW);
     let late = |number: usize| {
         let id = format!("late-{number}").into();
@@ -85,6 +92,7 @@ pub fn barriers(count: usize, meter: &mut Meter) {
             barrier::Enter { barrier: object(0), id, attach: Attach::None, wait: true, generation: None };
         Operation::Barrier(barrier::Operation::Enter(enter))
     };
+
     meter.measure("come, and wait", few, |number| drop(fixture.run(&late(number))));
     meter.measure("step out of the line", few, |number| {
         let claim = barrier::PartyRef { id: format!("late-{number}").into(), ..claim(0) };
@@ -93,6 +101,7 @@ pub fn barriers(count: usize, meter: &mut Meter) {
     meter.measure("leave, others are inside", few / 2, |number| {
         fixture.run(&Operation::Barrier(barrier::Operation::Leave(claim(number))));
     });
+
     let config = barrier::Config {
         kind: barrier::Kind::Cyclic,
         parties: barrier::MAX_PARTIES,
@@ -101,6 +110,7 @@ pub fn barriers(count: usize, meter: &mut Meter) {
     };
     let create = barrier::Create { barrier: "cyclic".into(), config, members: Vec::new(), ttl: None };
     fixture.run(&Operation::Barrier(barrier::Operation::Create(create)));
+
     let come = |number: usize| {
         let barrier = "cyclic".into();
         let id = named(number);
@@ -108,6 +118,7 @@ pub fn barriers(count: usize, meter: &mut Meter) {
         let enter = barrier::Enter { barrier, id, attach, wait: true, generation: None };
         Operation::Barrier(barrier::Operation::Enter(enter))
     };
+
     fixture.repeat(parties, |fixture, number| drop(fixture.run(&come(number))));
     meter.measure("come to a cyclic one", few, |number| drop(fixture.run(&come(parties + number))));
 }

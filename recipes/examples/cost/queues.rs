@@ -39,6 +39,7 @@ impl Queue {
             headers: Vec::new(),
             item: None,
         };
+
         let send = Send {
             queue: "q".into(),
             messages: vec![message; count],
@@ -93,8 +94,10 @@ pub fn queues(count: usize, meter: &mut Meter) {
     queue.fill(tenth, None, HOUR);
     queue.fill(tenth, Some("one"), Millis(0));
     queue.fill(count - 3 * tenth, None, Millis(0));
+
     meter.measure("send", FEW, |_| queue.send(1, None, Millis(0)));
     meter.measure("send to the group", FEW, |_| queue.send(1, Some("one"), Millis(0)));
+
     let mut receipts = Vec::new();
     meter.measure("receive", FEW, |_| receipts.extend(queue.receive(1)));
     let half = meter.times(FEW) / 2;
@@ -104,14 +107,17 @@ pub fn queues(count: usize, meter: &mut Meter) {
         let later = Nack { delay: Some(Millis(1_000)), ..Nack::default() };
         queue.settle(given_back.next().expect("received"), Some(later));
     });
+
     queue.stage.now += 2_000;
     let due = half.min(256);
     meter.measure("come due", half / due, |_| drop(queue.stage.act(Action::Advance))).per(due);
+
     meter.measure("send and receive a hundred", FEW / 100, |_| {
         queue.send(100, None, Millis(0));
         assert_eq!(queue.receive(100).len(), 100);
     });
     meter.figures.last_mut().expect("just measured").per(100);
+
     meter.measure("statistics", FEW, |_| assert!(queue::read(queue.stage.view(), "q").is_some()));
 }
 
@@ -146,14 +152,17 @@ pub fn waiters(count: usize, meter: &mut Meter) {
         let queue = if line == 0 { "q".into() } else { format!("q{line}").into() };
         Any::Queue(Operation::Receive(Receive { queue, terms, attach, wait: true, acks, owner: None }))
     };
+
     queue.stage.repeat(count, |fixture, number| {
         fixture.open(number as u64 + 1);
         fixture.run(&wait(number as u64 + 1, number / WAITERS_PER_QUEUE));
     });
+
     let few = meter.times(100);
     let extra = |number: usize| 1_000_000_000 + number as u64;
     (0..few).for_each(|number| queue.stage.open(extra(number)));
     meter.measure("join the line", few, |number| drop(queue.stage.run(&wait(extra(number), 0))));
+
     let middle = count.min(WAITERS_PER_QUEUE) / 2;
     meter.measure("expire in the middle", few, |number| {
         queue.stage.expire([(middle + number) as u64].into_iter());

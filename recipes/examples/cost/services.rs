@@ -58,6 +58,7 @@ pub fn services(count: usize, meter: &mut Meter) {
     for number in 0..few {
         fixture.open(number as u64 + 1);
     }
+
     meter.measure("register", few, |number| {
         let attach = Attach::Session(SessionId(number as u64 + 1));
         fixture.run(&register(new(number), number, attach));
@@ -69,6 +70,7 @@ pub fn services(count: usize, meter: &mut Meter) {
     meter.measure("deregister", few / 2, |number| {
         fixture.run(&Any::Service(Operation::Deregister(new(few - 1 - number))));
     });
+
     meter.measure("list 50", few.min(500), |number| {
         let after = named(scattered_index(number, first / 4)).id;
         assert_eq!(service::ids(fixture.view(), "web-00", Some(&after), 50).len(), 50);
@@ -78,6 +80,7 @@ pub fn services(count: usize, meter: &mut Meter) {
             assert!(!Pool::of(fixture.view(), "web-00", Filter::default()).is_empty());
         })
         .grows("reads all instances, once");
+
     let mut pool = Pool::of(fixture.view(), "web-00", Filter::default());
     for (what, strategy) in [
         ("pick in turn", Strategy::RoundRobin),
@@ -101,6 +104,7 @@ pub fn services(count: usize, meter: &mut Meter) {
             assert_eq!(pool.pick(&pick_request, draw).candidates.len(), 1);
         });
     }
+
     let before = fixture.store.revision();
     for number in 0..few {
         fixture.run(&renew(scattered_index(number, first), (number + 500) % 1_000));

@@ -26,6 +26,7 @@ pub fn keys(count: usize, meter: &mut Meter) {
     fixture.repeat(count, |fixture, number| fixture.put(key(2 * number)));
     let then = fixture.store.revision();
     let old = |number| key(2 * scattered_index(number, count));
+
     meter.measure("put a new key", FEW.min(count / 2), |number| {
         fixture.put(key(2 * scattered_index(number, count) + 1));
     });
@@ -35,14 +36,17 @@ pub fn keys(count: usize, meter: &mut Meter) {
         let seen = fixture.view().get(&old(number)).map_or(Revision(0), |record| record.mod_revision);
         fixture.put_as(old(number), Attach::None, Precondition::Matches(seen));
     });
+
     meter.measure("get as it was", FEW, |number| {
         assert!(fixture.store.get_at(&old(number), then).expect("kept").is_some());
     });
+
     let page = |start, at| RangeRead { start, end: None, order: Order::Ascending, limit: 50, at };
     meter.measure("list 50", FEW / 10, |number| {
         let range = page(key(2 * scattered_index(number, count / 2)), None);
         assert_eq!(fixture.store.range(&range).expect("now").items.len(), 50);
     });
+
     meter.measure("delete", FEW.min(count / 2), |number| {
         let key = key(2 * scattered_index(number, count) + 1);
         let precondition = Precondition::Present;
@@ -59,10 +63,12 @@ pub fn sessions(count: usize, meter: &mut Meter) {
         stall_after: Some(Millis(HOUR + id)),
         ..OpenSession::new(SessionId(id), Millis(10_000))
     };
+
     fixture.repeat(count, |fixture, number| {
         fixture.one(StoreOperation::OpenSession(open(id(number))));
         fixture.put_as(key(number), Attach::Session(SessionId(id(number))), Precondition::None);
     });
+
     let new = |number| id(count + number);
     meter.measure("open", few, |number| {
         fixture.one(StoreOperation::OpenSession(open(new(number))));
@@ -70,6 +76,7 @@ pub fn sessions(count: usize, meter: &mut Meter) {
     meter.measure("attach a key", few, |number| {
         fixture.put_as(key(count + number), Attach::Session(SessionId(new(number))), Precondition::None);
     });
+
     meter.measure("say progress", few, |number| {
         let id = SessionId(id(count / 4 + number));
         let progress = Some(50);
@@ -78,12 +85,14 @@ pub fn sessions(count: usize, meter: &mut Meter) {
     meter.measure("close, with its key", few, |number| {
         fixture.one(StoreOperation::CloseSession(SessionId(new(number))));
     });
+
     meter.measure("expire, with its key", few, |number| fixture.expire([id(count / 2 + number)].into_iter()));
     let slice = meter.times(256).min(count / 8);
     meter.measure("expire, 256 in an entry", 1, |_| {
         fixture.expire((0..slice).map(|number| id(count * 3 / 4 + number)));
     });
     meter.figures.last_mut().expect("just measured").per(slice);
+
     meter.measure("stall", few, |number| {
         fixture.now = 1 + HOUR + id(number);
         fixture.act(Action::Advance);

@@ -38,6 +38,7 @@ pub fn schedules(count: usize, meter: &mut Meter) {
         max_attempts: None,
         priority: None,
     };
+
     let put = |number: usize| {
         schedule::Operation::Put {
             name: format!("job-{number:07}").into(),
@@ -47,6 +48,7 @@ pub fn schedules(count: usize, meter: &mut Meter) {
         .into()
     };
     fixture.repeat(count, |fixture, number| drop(fixture.run(&put(number))));
+
     fixture.now = due.0;
     meter.measure("find the next and fire it", FEW, |_| {
         let name: Box<str> = schedule::due(fixture.view()).next().expect("a schedule is due").1.into();

@@ -65,12 +65,15 @@ pub fn topics(count: usize, meter: &mut Meter) {
         publish(fixture, "orders.paid", batch);
         publish(fixture, &format!("other.{}", number / 20), batch);
     });
+
     meter.measure("publish", few, |_| publish(&mut fixture, "orders.paid", 1));
     fixture.discard_history();
+
     let kept = topic::newest(fixture.view(), "orders.paid").seq;
     keep(&mut fixture, Some(kept));
     meter.measure("publish, and drop the oldest", few, |_| publish(&mut fixture, "orders.paid", 1));
     fixture.discard_history();
+
     let view = fixture.view();
     let last = topic::newest(view, "orders.paid").seq;
     let newest = view.revision().0;
@@ -84,9 +87,11 @@ pub fn topics(count: usize, meter: &mut Meter) {
             assert!(topic::before_time(view, "orders.*", Timestamp(1)).revision < view.revision());
         })
         .grows("halves what is left, step by step");
+
     let name = subscribe(&mut fixture, "orders.*", "s");
     let start = Start::After(MessagePosition::after(Revision(newest - 2 * few as u64 + 1)));
     run(&mut fixture, Operation::Seek(name.clone(), start));
+
     let mut receipts = Vec::new();
     meter.measure("receive from a subscription to a pattern", few, |_| {
         receipts.extend(receive(&mut fixture, &name));

@@ -12,6 +12,7 @@ pub fn streams(count: usize, meter: &mut Meter) {
     let few = meter.times(5_000);
     let mut fixture = Fixture::new();
     fixture.repeat(few, |fixture, number| fixture.open(number as u64 + 1));
+
     let mut watchers = Watchers::default();
     for number in 0..count {
         watchers.insert(Selection::Key(key(10 * number)));
@@ -19,6 +20,7 @@ pub fn streams(count: usize, meter: &mut Meter) {
         watchers.insert(Selection::Range { start: key(10 * number), end: key(10 * number + 10) });
         watchers.insert(Selection::Session(SessionId(number as u64 + 1)));
     }
+
     let mut measure = |what, key: &dyn Fn(usize) -> Key, session: &dyn Fn(usize) -> Attach, how_many| {
         let before = fixture.store.revision();
         (0..few).for_each(|number| fixture.put_as(key(number), session(number), Precondition::None));
@@ -30,6 +32,7 @@ pub fn streams(count: usize, meter: &mut Meter) {
         });
         fixture.discard_history();
     };
+
     let none = |_| Attach::None;
     measure(
         "a write that nobody watches",
@@ -44,6 +47,7 @@ pub fn streams(count: usize, meter: &mut Meter) {
         &none,
         3,
     );
+
     let own = |number| Attach::Session(SessionId((scattered_index(number, few.min(count)) + 1) as u64));
     measure(
         "a key that comes to a session",
@@ -51,6 +55,7 @@ pub fn streams(count: usize, meter: &mut Meter) {
         &own,
         1,
     );
+
     for (what, selection) in [
         ("begin and end a stream of a key", Selection::Key(key(5))),
         ("begin and end a stream of a range", Selection::Range { start: key(5), end: key(6) }),
@@ -60,5 +65,6 @@ pub fn streams(count: usize, meter: &mut Meter) {
             watchers.remove(id);
         });
     }
+
     assert!(fixture.store.revision() > Revision(0));
 }

@@ -40,10 +40,12 @@ impl BarrierHandle {
         let line = line.take_while(|(place, _)| self.arrival_of(place) <= Some(last));
         let ids: Vec<String> =
             line.take(most).map(|(_, index)| String::from_utf8_lossy(&index.value).into_owned()).collect();
+
         for id in &ids {
             self.admit_party(txn, id, next);
             next += 1;
         }
+
         state.entering = (ids.len() == most).then_some(PendingAdmission { last, next });
         if state.entering.is_some() {
             incremental::schedule_continuation(

@@ -66,6 +66,7 @@ fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRe
             actual: config.parties,
         });
     }
+
     let timeout_fits = config.timeout.is_none_or(|timeout| (1..=MAX_TIMEOUT_MS).contains(&timeout.0));
     if !timeout_fits || (config.timeout.is_some() && config.kind != Kind::Cyclic) {
         return Err(StoreRejection::OutOfBounds {
@@ -74,6 +75,7 @@ fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRe
             actual: config.timeout.map_or(0, |it| it.0),
         });
     }
+
     if config.exact && config.kind != Kind::Double {
         return Err(StoreRejection::Malformed);
     }
@@ -84,6 +86,7 @@ fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRe
             actual: members.len() as u64,
         });
     }
+
     let handle = BarrierHandle::new(name);
     if let Some(current) = handle.config(txn.view()) {
         if current == *config
@@ -97,6 +100,7 @@ fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRe
             return Err(Rejection::InUse(current).into());
         }
     }
+
     handle.configure(txn, *config, members, *ttl)?;
     Ok(Outcome::Barrier(true))
 }
@@ -113,6 +117,7 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
     if !declared_members::admits(view, RESOURCE_TYPE, &names::encode(&name), &id) {
         return Err(Rejection::NotMember(id).into());
     }
+
     let state = handle.state(view);
     if let Some(requested) = generation.filter(|requested| *requested != state.generation) {
         return match state.outcome_of(requested) {
@@ -127,9 +132,11 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
             }
         };
     }
+
     if matches!(attach, Attach::Keep) {
         return Err(StoreRejection::Malformed);
     }
+
     let here = handle.find(view, &id);
     let is_waiting = matches!(here, Some((PartyStage::Waiting, ..)));
     let is_admitted = match here {
@@ -137,6 +144,7 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
         Some((PartyStage::Waiting, ..)) => false,
         Some((PartyStage::Out, ..)) | None => state.admits_immediately(config),
     };
+
     if let Attach::Session(session) = attach
         && view.session(session).is_none()
     {
@@ -148,6 +156,7 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
     if !is_admitted && !is_waiting && state.waiting >= MAX_WAITERS {
         return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
+
     let current = here.as_ref().and_then(|(.., session)| *session);
     let session = txn.attach(&attach, current)?;
     match here {
@@ -171,6 +180,7 @@ fn leave(txn: &mut Txn<'_>, claim: &PartyRef) -> Result<Outcome, StoreRejection>
     if config.kind == Kind::Gate {
         return Err(Rejection::OtherKind(config.kind).into());
     }
+
     let state = handle.state(view);
     if let Some(requested) = claim.generation.filter(|requested| *requested != state.generation) {
         return match state.outcome_of(requested) {
@@ -178,6 +188,7 @@ fn leave(txn: &mut Txn<'_>, claim: &PartyRef) -> Result<Outcome, StoreRejection>
             Some(_) => Ok(Outcome::Left { generation: requested, inside: 0 }),
         };
     }
+
     let found = handle.find(view, &claim.id);
     let found = found.filter(|(.., session)| claim.session.is_none() || claim.session == *session);
     match found.ok_or(Rejection::NotInside)? {

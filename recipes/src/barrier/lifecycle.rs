@@ -144,6 +144,7 @@ impl BarrierHandle {
         if state.is_entering(party) {
             return Outcome::Waiting(party_position(&state, config, id, session, party, 1));
         }
+
         let own = self.queue_key(party.arrival);
         let line = self.queue_entries(view, state.waiters_start());
         let ahead = count_ahead(line.map(|(key, _)| key), &own, || state.waiting);
@@ -176,8 +177,10 @@ impl BarrierHandle {
                 state.exits_deleted_upto = Some(now);
             }
         }
+
         let keys = if ttl.is_some() { 4 } else { 2 };
         txn.check_quota(Purpose::Coordination, keys * (KEY_OVERHEAD + self.prefix.len() + 64))?;
+
         self.delete_all(txn, declared_members::DECLARED_TAG, Cause::Command);
         declared_members::set(txn, RESOURCE_TYPE, &self.prefix[1..], members)?;
         txn.put(self.key(CONFIG, &[]), encoded(config), ContentType::Binary, None);
@@ -206,6 +209,7 @@ impl BarrierHandle {
         if txn.take(&self.exit_key(id), Cause::Command).is_some_and(|record| state.is_exit_valid(&record)) {
             state.leaving -= 1;
         }
+
         let mut party = PartyRecord { since: txn.now(), arrival: self.next_arrival(txn), inside: None };
         if config.kind == Kind::Double && state.is_running() && !config.exact {
             let index = state.entered.unwrap_or(state.inside + state.leaving);
@@ -216,6 +220,7 @@ impl BarrierHandle {
             self.write_state(txn, &state);
             return self.outcome(txn.view(), config, id, session, &party);
         }
+
         state.waiting += 1;
         if config.kind == Kind::Cyclic && state.waiting >= config.parties {
             let generation = state.generation;
@@ -224,10 +229,12 @@ impl BarrierHandle {
             self.write_state(txn, &state);
             return Outcome::Passed(BarrierPassage { id: id.into(), session, generation, index });
         }
+
         self.write_party(txn, id, session, &party);
         txn.record_waiter(&self.member_key(id));
         let index = Value::from(id.as_bytes());
         txn.put(self.queue_key(party.arrival), index, ContentType::Binary, None);
+
         if state.waiting == 1
             && let Some(timeout) = config.timeout
             && config.kind == Kind::Cyclic
@@ -236,6 +243,7 @@ impl BarrierHandle {
             timer::set(txn, due, RESOURCE_TYPE, &self.timer_payload(state.generation));
             state.due = Some(due);
         }
+
         self.admit_waiters(txn, config, &mut state, Some(id));
         self.write_state(txn, &state);
         if let Some((PartyStage::Inside, party, _)) = self.find(txn.view(), id) {
@@ -277,12 +285,14 @@ impl BarrierHandle {
         if *failed == Some(true) && txn.level().records_removed_parties() {
             state.record_incomplete();
         }
+
         let generation = state.generation;
         let others = state.inside - 1;
         txn.delete(&self.member_key(id), Cause::Command);
         txn.put(self.exit_key(id), encoded(party), ContentType::Binary, session);
         state.inside = others;
         state.leaving = state.leaving + 1;
+
         self.finish_if_empty(txn, config, &mut state);
         self.write_state(txn, &state);
         Outcome::Left { generation, inside: others }
@@ -295,6 +305,7 @@ impl BarrierHandle {
         let was_running = state.is_running();
         let inside_before = state.inside;
         let mut waited = false;
+
         for (key, record) in gone {
             let party: PartyRecord = decoded(record);
             match (key.as_bytes()[self.prefix.len()], party.inside) {
@@ -312,6 +323,7 @@ impl BarrierHandle {
                 }
             }
         }
+
         if waited && config.kind == Kind::Cyclic {
             self.break_generation(txn, &mut state, BreakReason::Lost);
         }
@@ -321,6 +333,7 @@ impl BarrierHandle {
         if was_running {
             self.finish_if_empty(txn, config, &mut state);
         }
+
         self.write_state(txn, &state);
     }
 

@@ -25,11 +25,13 @@ pub(super) fn apply(txn: &mut Txn<'_>, operation: Operation) -> Result<Event, St
     if path != Path::new(path.as_str()) {
         return Err(StoreRejection::Malformed);
     }
+
     let newest = history::index(txn.view());
     let index = newest + 1;
     if let TreeOperation::Append(_) = verb {
         path = path.child(&format!("{index:020}"));
     }
+
     check_bounds("key_bytes", path.as_str().len(), 0, MAX_PATH_BYTES)?;
     check_bounds("key_depth", path.depth(), 0, MAX_DEPTH)?;
     if let TreeOperation::Set(write)
@@ -40,6 +42,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, operation: Operation) -> Result<Event, St
     {
         check_bounds("value_bytes", write.value.len(), 0, VALUE_BYTES)?;
     }
+
     let change = TreeChange { txn, action: verb.action(), path, index };
     change.apply(verb).map_err(|reason| Rejection { reason, index: newest }.into())
 }
@@ -58,6 +61,7 @@ impl TreeChange<'_, '_> {
         if self.path.is_root() && !matches!(verb, TreeOperation::CompareAndDelete(_)) {
             return Err(Reason::Root);
         }
+
         let found = tree::find(self.txn.view(), &self.path);
         match (verb, found) {
             (TreeOperation::Set(write), Err(Reason::NotFound(first))) if !write.is_refresh => {

@@ -105,12 +105,14 @@ pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_reported: bool) {
         head.bytes += row.len();
         txn.put(key(event.index), row, ContentType::Binary, None);
     }
+
     loop {
         let oldest = txn.view().forward_from_prefix(Key::new(RESOURCE_TYPE, EVENT)).next();
         // Never evict events of this entry, because watchers have not seen them yet.
         let Some((key, record)) = oldest.filter(|(_, record)| record.mod_revision < txn.revision()) else {
             break;
         };
+
         let index = u64::from_be_bytes(*key.name().last_chunk().expect("an event key ends with its index"));
         // A backlog of messages must not cost watchers the latest events.
         let uses_reserve = txn.level().quota_by_net_growth()
@@ -119,10 +121,12 @@ pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_reported: bool) {
         if index > head.cleared && head.bytes <= MAX_EVENT_BYTES && (uses_reserve || txn.has_space_for(1)) {
             break;
         }
+
         head.cleared = head.cleared.max(index);
         head.bytes -= record.value.len();
         txn.delete(&key.clone(), Cause::Command);
     }
+
     txn.put(Key::new(RESOURCE_TYPE, HEAD), crate::encode_value(&head), ContentType::Binary, None);
 }
 

@@ -19,6 +19,7 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
     check_bounds("meta", meta.len(), 0, META_BYTES)?;
     let session = session(&attach)?;
+
     let lock = Lock::new(&name);
     let view = txn.view();
     // Most locks have no keys at all. One lookup detects that and saves the others.
@@ -45,6 +46,7 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
         }
         None => {}
     }
+
     check_session_alive(view, &attach, session)?;
     let (mut counts, closed, held) = if idle {
         (ClaimCounts::default(), None, None)
@@ -54,6 +56,7 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     let free = (counts.waiting == 0 || InjectedBug::ReaderJumpsLine.is_on())
         && mode.can_join(held)
         && closed.is_none();
+
     if !free && !wait {
         return Err(match closed {
             Some(until) if held.is_none() => Rejection::Closed(until, counts.waiting),
@@ -64,9 +67,11 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     if !free && counts.waiting >= MAX_WAITERS {
         return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
+
     txn.attach(&attach, None)?;
     let counter = if free || counts.waiting > 0 { 0 } else { KEY_OVERHEAD + name.len() };
     txn.check_quota(Purpose::Claim, KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + counter)?;
+
     let since = txn.now();
     let together = Vec::new();
     let mut waiter = WaitingClaim { session, owner, terms: mode, since, meta, together, within: None };
@@ -77,11 +82,13 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
             grant::grant_directly(txn, &lock, waiter)
         }));
     }
+
     let blockers = lock.blockers(txn.view(), &mode, None);
     waiter.within = nesting::enclosing_sessions(txn, session, within)?;
     lock.enqueue(txn, &mut counts, &waiter, RANK_NORMAL);
     lock.set_counts(txn, counts);
     check_deadlock(txn, &name, &waiter)?;
+
     let mut position = waiter.into_position(counts.waiting, blockers);
     position.closed_until = closed;
     Ok(Outcome::Waiting(position))
@@ -96,6 +103,7 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     let Some(SessionClaim::Hold(hold)) = lock.claim(view, session) else {
         return Err(Rejection::NotHolder.into());
     };
+
     if hold.terms == mode {
         // Asking for the current mode cancels a pending upgrade.
         let converts = |(key, _): &(Key, _)| lock.rank(key) == RANK_UPGRADE && txn.level().cancels_upgrades();
@@ -104,15 +112,18 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
         }
         return Ok(Outcome::Held(hold));
     }
+
     if mode == Mode::Shared {
         let hold = Hold { terms: mode, ..hold };
         lock.set_hold(txn, &hold);
         grant::grant_waiters(txn, lock);
         return Ok(Outcome::Held(hold));
     }
+
     if let Some((key, waiter)) = lock.waiter(view, session) {
         return Ok(Outcome::Waiting(grant::upgrade_position(&lock, view, &key, waiter)));
     }
+
     let mut counts = lock.counts(view);
     let others: Vec<Hold> =
         lock.blockers(view, &mode, None).into_iter().filter(|other| other.session != session).collect();
@@ -121,6 +132,7 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     let meta = hold.meta.clone();
     let mut waiter =
         WaitingClaim { session, owner, terms: mode, since, meta, together: Vec::new(), within: None };
+
     if others.is_empty() {
         lock.end_hold(txn, &mut counts, &hold, Cause::Command)?;
         let converted = lock.grant(txn, &mut counts, waiter);
@@ -130,6 +142,7 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
         deadlock::check(txn.view(), session)?;
         return Ok(Outcome::Held(converted));
     }
+
     if let Some((_, first)) = lock.first_waiter(view).filter(|(key, _)| lock.rank(key) == RANK_UPGRADE) {
         // Two upgrades would each wait for the other to release its shared hold.
         let link = |session, owner: &str| DeadlockLink { session, owner: owner.into(), lock: name.clone() };
@@ -139,11 +152,13 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     if !wait {
         return Err(Rejection::Held(others, counts.waiting).into());
     }
+
     txn.attach(&Attach::Session(session), None)?;
     txn.check_quota(
         Purpose::Claim,
         2 * KEY_OVERHEAD + 64 + name.len() + waiter.owner.len() + waiter.meta.len(),
     )?;
+
     waiter.within = nesting::enclosing_sessions(txn, session, within)?;
     lock.enqueue(txn, &mut counts, &waiter, RANK_UPGRADE);
     lock.set_counts(txn, counts);
@@ -156,6 +171,7 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
     let AcquireMany { mut locks, attach, owner, wait, within } = request;
     check_bounds("locks", locks.len(), 1, MAX_LOCKS_PER_CLAIM)?;
     check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
+
     locks.sort_by(|(one, _), (other, _)| one.cmp(other));
     if locks.windows(2).any(|pair| pair[0].0 == pair[1].0) {
         return Err(StoreRejection::Malformed);
@@ -164,12 +180,14 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
         check_bounds("lock", name.len(), 1, NAME_BYTES)?;
     }
     let session = session(&attach)?;
+
     let together: Vec<Box<str>> = locks.iter().map(|(name, _)| name.clone()).collect();
     let view = txn.view();
     if let Some(outcome) = existing_claim(view, &locks, &together, session)? {
         return Ok(outcome);
     }
     check_session_alive(view, &attach, session)?;
+
     let mut blockers = Vec::new();
     let mut free = true;
     let mut waiting = 0;
@@ -186,6 +204,7 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
         }
     }
     blockers.truncate(crate::wait_queue::MAX_BLOCKERS);
+
     if !free && !wait {
         return Err(match closed {
             Some(until) if blockers.is_empty() => Rejection::Closed(until, waiting),
@@ -196,6 +215,7 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
     if !free && waiting >= MAX_WAITERS {
         return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
+
     let names: usize = together.iter().map(|name| name.len()).sum();
     if let Attach::Private(_) = &attach {
         txn.attach(&attach, None)?;
@@ -203,12 +223,14 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
         return Err(StoreRejection::TooManyHolds(session, coracle_store::limits::HOLDS as u64));
     }
     txn.check_quota(Purpose::Claim, locks.len() * (2 * KEY_OVERHEAD + 64 + owner.len() + names) + 2 * names)?;
+
     let since = txn.now();
     let waiter = |terms, together: &[Box<str>]| {
         let owner = owner.clone();
         let together = together.to_vec();
         WaitingClaim { session, owner, terms, since, meta: "".into(), together, within: None }
     };
+
     if free {
         let token = txn.next_token();
         let grant = |(name, mode): (Box<str>, Mode)| {
@@ -217,6 +239,7 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
         };
         return Ok(Outcome::HeldMany(locks.into_iter().map(grant).collect()));
     }
+
     let within = nesting::enclosing_sessions(txn, session, within)?;
     let entry = |mode| WaitingClaim { within: within.clone(), ..waiter(mode, &together) };
     for (name, mode) in &locks {
@@ -226,6 +249,7 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
         lock.set_counts(txn, counts);
     }
     check_deadlock(txn, &locks[0].0, &entry(locks[0].1))?;
+
     let mut position = waiter(locks[0].1, &[]).into_position(waiting + 1, blockers);
     position.closed_until = closed;
     Ok(Outcome::Waiting(position))
@@ -257,6 +281,7 @@ fn existing_claim(
             Some(_) => claims += 1,
         }
     }
+
     if claims == 0 {
         return Ok(None);
     }
@@ -264,6 +289,7 @@ fn existing_claim(
         // The session has claims on some of the locks but not on this one, so they come from a different request.
         return Err(Rejection::OtherClaim(name.clone()).into());
     }
+
     Ok(match super::poll_many(view, together, session) {
         ClaimState::Granted(holds) => Some(Outcome::HeldMany(holds)),
         ClaimState::Waiting(position) => Some(Outcome::Waiting(position)),

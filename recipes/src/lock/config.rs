@@ -78,6 +78,7 @@ pub(super) fn configure(txn: &mut Txn<'_>, name: &str, config: Config) -> Result
     most("lock_delay", config.lock_delay, MAX_LOCK_DELAY_MS)?;
     most("min_hold", config.min_hold, MAX_HOLD_MS)?;
     most("max_hold", config.max_hold, MAX_HOLD_MS)?;
+
     let lock = Lock::new(name);
     let key = lock.part(CONFIG);
     let is_new = txn.get(&key).is_none();
@@ -89,6 +90,7 @@ pub(super) fn configure(txn: &mut Txn<'_>, name: &str, config: Config) -> Result
         }
         txn.put(key, encode_value(&config), ContentType::Binary, None);
     }
+
     Ok(Outcome::Configured(config, is_new))
 }
 
@@ -144,6 +146,7 @@ pub(super) fn clear_overdue(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold) {
 pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
     let Some((name, rest)) = names::split(what) else { return };
     let lock = Lock::new(&name);
+
     match rest.split_first() {
         Some((&CLOSED, _)) if closed_until(&lock, txn.view()).is_some_and(|until| until <= txn.now()) => {
             txn.delete(&lock.part(CLOSED), Cause::Command);

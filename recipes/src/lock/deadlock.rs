@@ -104,6 +104,7 @@ fn check_node(view: View<'_>, start: &GraphNode) -> Result<(), Rejection> {
             _ => {}
         }
     };
+
     let mut path: Vec<_> = ahead.path_to_start(start, &meeting).collect();
     path.reverse();
     // The incoming search followed edges backwards, so each lock belongs to the preceding node.
@@ -112,6 +113,7 @@ fn check_node(view: View<'_>, start: &GraphNode) -> Result<(), Rejection> {
         path.push((at, lock));
         at = next;
     }
+
     let link = |(node, lock): (&GraphNode, &str)| match node {
         GraphNode::Session(_) => None,
         GraphNode::Claim(session, _) => {
@@ -154,6 +156,7 @@ impl<'a> GraphSearch<'a> {
                 self.current = None;
                 continue;
             };
+
             let Some((node, lock)) = edge.filter(|(node, _)| !self.seen.contains_key(node)) else {
                 return SearchStep::NothingNew;
             };
@@ -187,12 +190,14 @@ fn outgoing_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges
         }
         GraphNode::Claim(session, first) => (*session, first),
     };
+
     let mut edges: Vec<Edges<'a>> = Vec::new();
     for (name, key, waiter) in queue_entries(view, session, first) {
         let lock = Lock::new(&name);
         let mode = waiter.terms;
         let of = name.clone();
         let line = (name.clone(), mode == Mode::Shared);
+
         if !read.holders.contains(&line) {
             let holds = matches!(lock.claim(view, session), Some(SessionClaim::Hold(_)));
             if !holds {
@@ -203,6 +208,7 @@ fn outgoing_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges
                 blocks.then(|| (GraphNode::Session(hold.session), of.clone()))
             })));
         }
+
         let from = read.waiters.get(&line).cloned().unwrap_or_else(|| lock.start_key());
         let waiters = lock.waiters_between(view, &from, Some(&key));
         read.waiters.insert(line, from.max(key));
@@ -216,6 +222,7 @@ fn outgoing_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges
             }
         })));
     }
+
     Box::new(edges.into_iter().flatten())
 }
 
@@ -234,6 +241,7 @@ fn incoming_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges
                     LockClaimKind::Holds(hold) => (hold.terms, None),
                     LockClaimKind::Waits(place, waiter) => (waiter.terms, Some(place)),
                 };
+
                 let both = place.is_none() && Lock::new(&name).waiter(view, session).is_some();
                 let mut unnoted = BTreeMap::new();
                 let known = if both { &mut unnoted } else { &mut read.waiters };
@@ -243,14 +251,17 @@ fn incoming_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges
                 });
                 edges.push(Box::new(waiters));
             }
+
             return Box::new(edges.into_iter().flatten());
         }
         GraphNode::Claim(session, first) => (*session, first),
     };
+
     let enclosing = Lock::new(first).waiter(view, session).and_then(|(_, waiter)| waiter.within);
     let sessions = std::iter::once(session).chain(enclosing.unwrap_or_default());
     let lock = first.clone();
     edges.push(Box::new(sessions.map(move |session| Some((GraphNode::Session(session), lock.clone())))));
+
     for (name, key, waiter) in
         queue_entries(view, session, first).filter(|(.., waiter)| !waiter.together.is_empty())
     {
@@ -259,6 +270,7 @@ fn incoming_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges
             other.terms.can_join(Some(waiter.terms)).then(|| (other.node(&name), name.clone()))
         })));
     }
+
     Box::new(edges.into_iter().flatten())
 }
 

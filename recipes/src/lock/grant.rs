@@ -166,12 +166,14 @@ fn grant_waiters_of_one(txn: &mut Txn<'_>, lock: &Lock, granted: &mut Vec<Hold>,
     let mut counts = lock.counts(txn.view());
     let mut present = held_mode(lock, txn.view());
     let before = granted.len();
+
     while let Some((key, waiter)) = lock.first_waiter(txn.view()) {
         // The first waiter of each queue is granted by the entry that frees the lock, however many locks it frees.
         if granted.len() > before && granted.len() >= incremental::batch_size(txn) {
             incremental::schedule_continuation(txn, RESOURCE_TYPE, &lock.timer_payload(&[WAIT]));
             break;
         }
+
         if lock.rank(&key) == RANK_UPGRADE {
             let Some(hold) = sole_hold(lock, txn, &waiter) else { break };
             present = Some(waiter.terms);
@@ -206,6 +208,7 @@ fn grant_waiters_of_one(txn: &mut Txn<'_>, lock: &Lock, granted: &mut Vec<Hold>,
             present = held_mode(lock, txn.view());
         }
     }
+
     lock.set_counts(txn, counts);
 }
 
@@ -249,6 +252,7 @@ pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)],
         waiters: u64,
         holds: Vec<Hold>,
     }
+
     let mut locks: BTreeMap<String, Gone> = BTreeMap::new();
     for (key, record) in gone {
         let Some((lock, name, part)) = Lock::parse_key(key) else { continue };
@@ -264,6 +268,7 @@ pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)],
             ClaimKeyKind::Other(_) => {}
         }
     }
+
     // Push the locks in reverse, so that they are popped and granted in name order.
     let mut left = Vec::new();
     for Gone { lock, waiters, holds } in locks.into_values().rev() {

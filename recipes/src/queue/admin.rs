@@ -35,6 +35,7 @@ pub(super) fn purge(
 ) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
     let mut queue_txn = QueueTxn::open(txn, queue);
+
     let mut ids = Vec::with_capacity(MAX_MESSAGES_PER_ENTRY);
     let keys = &queue_txn.keys;
     let view = queue_txn.txn.view();
@@ -43,6 +44,7 @@ pub(super) fn purge(
         let found = view.with_prefix(part).filter_map(|(key, _)| last_id(key));
         ids.extend(found.filter(|id| id.revision <= until).take(MAX_MESSAGES_PER_ENTRY - ids.len()));
     }
+
     let mut gone = 0;
     for id in &ids {
         queue_txn.remove(*id, ItemOutcome::Dropped, EventCause::Purged);
@@ -51,6 +53,7 @@ pub(super) fn purge(
             break;
         }
     }
+
     queue_txn.finish();
     Ok(Outcome::Moved(gone as u64, gone == MAX_MESSAGES_PER_ENTRY || gone < ids.len()))
 }
@@ -76,11 +79,13 @@ pub(super) fn configure(
     let key = queue_txn.keys.config();
     let before = queue_txn.config.clone();
     let fresh = queue_txn.txn.get(&key).is_none();
+
     match config {
         Some(mut config) => {
             check(queue, &config)?;
             config.flow = change.apply_to(before.flow(), config.kind)?;
             check_kind_change(&queue_txn, &config)?;
+
             let ids = config.barrier.as_ref().map_or(&[][..], |barrier| &barrier.contains);
             let room: usize = ids.iter().map(|id| KEY_OVERHEAD + key.as_bytes().len() + id.len()).sum();
             let purpose = if room == 0 { purpose_of_settings(&queue_txn) } else { Purpose::Messaging };
@@ -88,6 +93,7 @@ pub(super) fn configure(
                 purpose,
                 if fresh { KEY_OVERHEAD + key.as_bytes().len() + 512 + room } else { room },
             )?;
+
             queue_txn.config = config;
             let barrier = queue_txn.config.barrier.clone();
             queue_txn.set_barrier(barrier.as_ref())?;
@@ -102,6 +108,7 @@ pub(super) fn configure(
             queue_txn.save_config(false);
         }
     }
+
     if before.retention != queue_txn.config.retention && queue_txn.head.retention.is_some() {
         let oldest = queue_txn.txn.view().forward_from_prefix(queue_txn.keys.bodies()).next();
         let sent = oldest.map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
@@ -109,10 +116,12 @@ pub(super) fn configure(
             queue_txn.set_retention_timer(sent.after(queue_txn.config.retention).max(queue_txn.txn.now()));
         }
     }
+
     queue_txn.on_flow_changed(before.flow());
     if before.single_active && !queue_txn.config.single_active {
         queue_txn.delete(&queue_txn.keys.active());
     }
+
     queue_txn.finish();
     Ok(Outcome::Configured(fresh))
 }
@@ -126,14 +135,17 @@ pub(super) fn change_flow(
     let mut queue_txn = QueueTxn::open(txn, queue);
     let before = queue_txn.config.flow();
     let fresh = !queue_txn.head.configured;
+
     if fresh {
         let purpose = purpose_of_settings(&queue_txn);
         queue_txn.txn.check_quota(purpose, KEY_OVERHEAD + queue_txn.keys.config().as_bytes().len() + 512)?;
     }
+
     queue_txn.config.flow = change.apply_to(before, queue_txn.config.kind)?;
     queue_txn.config.implied = None;
     queue_txn.save_config(true);
     queue_txn.on_flow_changed(before);
+
     queue_txn.finish();
     Ok(Outcome::Configured(fresh))
 }
@@ -155,17 +167,20 @@ pub(super) fn check(queue: &str, config: &Config) -> Result<(), StoreRejection> 
     super::check_duration("retention", config.retention, MIN_VISIBILITY.0)?;
     super::check_duration("dedup_window", config.dedup_window, 1)?;
     check_bounds("max_deliveries", config.max_deliveries as usize, 0, 1_000)?;
+
     if let Some(dead_letter) = &config.dead_letter {
         check_queue(dead_letter)?;
         if **dead_letter == *queue {
             return Err(StoreRejection::OutOfBounds { what: "dead_letter".into(), limit: 0, actual: 0 });
         }
     }
+
     if let Some(Backoff { min, max, factor }) = config.retry {
         super::check_duration("min", min, 0)?;
         super::check_duration("max", max, min.0)?;
         check_bounds("factor", factor as usize, 1, 10)?;
     }
+
     if config.max_length == Some(0) {
         return Err(StoreRejection::OutOfBounds { what: "max_length".into(), limit: 1, actual: 0 });
     }
@@ -180,6 +195,7 @@ fn check_barrier(barrier: &BarrierQueueConfig) -> Result<(), StoreRejection> {
     let items = usize::try_from(MAX_ITEMS).unwrap_or(usize::MAX);
     let size = barrier.size.map_or(1, |size| usize::try_from(size).unwrap_or(usize::MAX));
     check_bounds("size", size, 1, items)?;
+
     for (what, names, most) in [
         ("contains", &barrier.contains, MAX_DECLARED_IDS),
         ("absent", &barrier.absent, MAX_CONDITION_NAMES),
@@ -188,6 +204,7 @@ fn check_barrier(barrier: &BarrierQueueConfig) -> Result<(), StoreRejection> {
         check_bounds(what, names.len(), 0, most)?;
         names.iter().try_for_each(|name| check_bounds(what, name.len(), 1, NAME_BYTES))?;
     }
+
     barrier.deadline.map_or(Ok(()), |deadline| super::check_duration("deadline", deadline.after, 1))?;
     // Broadcast items are not settled individually, so there is no order to enforce and no end to finalize.
     if barrier.delivery == DeliveryMode::Broadcast && (barrier.finalizer.is_some() || barrier.strict) {
@@ -197,12 +214,14 @@ fn check_barrier(barrier: &BarrierQueueConfig) -> Result<(), StoreRejection> {
         )
         .into());
     }
+
     Ok(())
 }
 
 pub(super) fn pause(txn: &mut Txn<'_>, queue: &str, paused: bool) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
     let mut queue_txn = QueueTxn::open(txn, queue);
+
     if queue_txn.config.paused != paused {
         queue_txn.config.paused = paused;
         let remains = if queue_txn.txn.level().implied_queue_config() {
@@ -218,6 +237,7 @@ pub(super) fn pause(txn: &mut Txn<'_>, queue: &str, paused: bool) -> Result<Outc
         }
         queue_txn.save_config(remains);
     }
+
     queue_txn.finish();
     Ok(Outcome::Done)
 }
@@ -237,6 +257,7 @@ pub(super) fn transfer(
     if from == to {
         return Ok(Outcome::Done);
     }
+
     queue_txn.txn.attach(&coracle_store::Attach::Session(to), None)?;
     let view = queue_txn.txn.view();
     let keys = view.attached_under(from, queue_txn.keys.all_in_flight().as_bytes());
@@ -245,6 +266,7 @@ pub(super) fn transfer(
     for in_flight in flights {
         queue_txn.fail_delivery(in_flight, &DeliveryFailure { revoked: true, ..DeliveryFailure::default() });
     }
+
     queue_txn.revoke_assignments(from);
     queue_txn.activate(to);
     queue_txn.finish();

@@ -74,6 +74,7 @@ pub fn longest_ready(view: View<'_>, queue: &str) -> Vec<ReadyAge> {
     let keys = QueueKeys::current(view, queue);
     let query = MessageQuery { state: Some(MessageStateKind::Ready), after: None, limit: 1 };
     let next = positions(view, queue, &query).pop().map(|position| keys.all_ready().extended(&[&position]));
+
     let barrier = progress(view, queue);
     let oldest = || {
         let (key, record) = view.forward_from_prefix(keys.bodies()).next()?;
@@ -82,6 +83,7 @@ pub fn longest_ready(view: View<'_>, queue: &str) -> Vec<ReadyAge> {
     };
     // The oldest item of a barrier queue may still be held.
     let oldest = if barrier.is_none() { oldest() } else { None };
+
     let released = barrier.and_then(|barrier| Some(barrier.draining?.released?.at));
     let age = |key: Key| {
         let body = view.get(&keys.body(MessageId::from_end(key.as_bytes())?))?;
@@ -91,5 +93,6 @@ pub fn longest_ready(view: View<'_>, queue: &str) -> Vec<ReadyAge> {
             revision: view.get(&key)?.mod_revision,
         })
     };
+
     next.into_iter().chain(oldest).filter_map(age).collect()
 }

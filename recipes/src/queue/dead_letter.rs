@@ -26,17 +26,20 @@ impl QueueTxn<'_, '_> {
             Some(reason) => reason.clone(),
             None => why.into(),
         };
+
         if let Some(ItemArrival { role: BarrierMessageRole::Batch, number, .. }) = body.item {
             // Dead-letter the items that the batch message represents, not the batch message itself.
             self.delete_body(id, &body, EventCause::DeadLettered, &reason);
             return self.on_batch_ended(number, SweepReason::Dead(reason));
         }
+
         let dead = read::dead_letter(&self.config, &self.keys.name());
         let cause = if dead.is_some() { EventCause::DeadLettered } else { EventCause::Deleted };
         self.delete_body(id, &body, cause, &reason);
         self.end_item(&body, ItemOutcome::Dead);
         let Some(dead) = dead else { return self.count_dropped() };
         self.count(|totals| &mut totals.dead);
+
         let mut origin = DeadLetterOrigin {
             queue: self.keys.name().into(),
             id,
@@ -57,6 +60,7 @@ impl QueueTxn<'_, '_> {
             origin.group = group.map(Into::into);
             origin.item = item.or(before.and_then(|before| before.item.as_deref())).map(Into::into);
         }
+
         let draft = NewMessage {
             value: body.value,
             content_type: record.content_type.clone(),
@@ -76,6 +80,7 @@ impl QueueTxn<'_, '_> {
     /// Enforces `max_length` before a send: rejects it, or dead-letters the oldest messages of the lowest priority.
     pub fn enforce_max_length(&mut self) -> Result<(), StoreRejection> {
         let Some(most) = self.config.max_length else { return Ok(()) };
+
         let mut gone = 0;
         // If the excess is too large for one entry, each new message evicts two: one for itself and one more.
         while self.head.length() >= most && (gone < 2 || !self.is_over_budget()) {
@@ -84,18 +89,21 @@ impl QueueTxn<'_, '_> {
             if self.config.overflow == Overflow::Reject || self.config.kind == Kind::Barrier {
                 return Err(full.into());
             }
+
             // There is none if all messages are in flight, delayed or blocked.
             let Some((id, key)) = self.message_to_evict() else { return Err(full.into()) };
             let record = self.record(id).expect("a waiting message must have a body");
             let body: MessageBody<'_> = decoded(&record.value);
             let history: DeliveryHistory =
                 self.txn.get(&key).map(|record| decoded(&record.value)).unwrap_or_default();
+
             let was_ready = self.remove_state(id, &body, true);
             self.move_to_dead_letters(id, &record, &history, "overflow");
             if was_ready {
                 self.leave_group(id, &body);
             }
         }
+
         Ok(())
     }
 

@@ -22,6 +22,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRej
     if !queue_txn.head.configured && !queue_txn.head.is_visible() {
         return Err(Rejection::NotFound.into());
     }
+
     let length = queue_txn.head.length();
     queue_txn.invalidate_dedup_ids();
     queue_txn.reset_dropped();
@@ -30,6 +31,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRej
     queue_txn.delete(&queue_txn.keys.active());
     queue_txn.config = read::default_config(queue);
     queue_txn.save_config(false);
+
     queue_txn.finish();
     Ok(Outcome::Moved(length, false))
 }
@@ -46,6 +48,7 @@ impl QueueTxn<'_, '_> {
             self.head.incarnation = Some(incarnation);
             timers::set_cleanup(self.txn, &self.keys, old_incarnation);
         }
+
         if let Some(at) = self.head.retention.take() {
             timers::clear_retention(self.txn, &self.keys, at);
         }
@@ -84,6 +87,7 @@ impl QueueTxn<'_, '_> {
                 if self.is_over_budget() {
                     return false;
                 }
+
                 // A consumer with a message in flight gets a `taken` event.
                 let cause = if part == INCARNATION_TAGS[0] { Cause::Broken } else { Cause::Command };
                 if let Some(record) = self.txn.take(&key, cause)
@@ -96,6 +100,7 @@ impl QueueTxn<'_, '_> {
                 }
             }
         }
+
         true
     }
 
@@ -103,6 +108,7 @@ impl QueueTxn<'_, '_> {
     fn on_key_deleted(&mut self, part: QueueKeyKind, record: &Record) {
         let txn = &mut *self.txn;
         let keys = &self.keys;
+
         match part {
             QueueKeyKind::InFlight(id) => {
                 if let Some(until) = decoded::<InFlightMessage>(&record.value).until {

@@ -63,6 +63,7 @@ impl QueueTxn<'_, '_> {
         if slot == self.head.filling {
             return aside();
         }
+
         match barrier.delivery {
             DeliveryMode::Work if barrier.strict && self.head.in_flight + self.head.delayed > 0 => None,
             DeliveryMode::Work => first(self.keys.slot(slot)),
@@ -87,6 +88,7 @@ impl QueueTxn<'_, '_> {
             Some(id) => HOLDS.saturating_sub(self.txn.view().attached(id).take(HOLDS).count()),
             None => usize::MAX,
         };
+
         while deliveries.len() < terms.max as usize && bytes < MAX_RECEIVE_BYTES && room > 0 {
             let departs = |queue_txn: &mut Self, in_flight, record: &Record, body: MessageBody<'_>| {
                 queue_txn.start_delivery(in_flight, terms, &record.content_type, body)
@@ -96,6 +98,7 @@ impl QueueTxn<'_, '_> {
             bytes += delivery.value.len();
             deliveries.push(delivery);
         }
+
         deliveries
     }
 
@@ -132,6 +135,7 @@ impl QueueTxn<'_, '_> {
             let (position, mut history) = self.next_ready()?;
             let record = self.record(position.id).expect("a ready message must have a body");
             let body: MessageBody<'_> = decoded(&record.value);
+
             if body.expiry(&history).is_some_and(|at| at <= self.txn.now()) {
                 if self.is_over_budget() {
                     self.schedule_continuation();
@@ -140,6 +144,7 @@ impl QueueTxn<'_, '_> {
                 self.drop_counted(position.id, EventCause::Expired);
                 continue;
             }
+
             if !self.activate_message(position, &body) {
                 if self.is_over_budget() {
                     self.schedule_continuation();
@@ -147,6 +152,7 @@ impl QueueTxn<'_, '_> {
                 }
                 continue;
             }
+
             self.release_dedup_id(position.id, &body);
             self.take_token();
             history.deliveries = history.deliveries.saturating_add(1);
@@ -172,6 +178,7 @@ impl QueueTxn<'_, '_> {
         in_flight.since = self.txn.now();
         let id = in_flight.position.id;
         self.record_attempt_start(&body, &in_flight);
+
         if terms.at_most_once {
             self.write_in_flight(&in_flight);
             // Build the delivery before the message and its generation are deleted.
@@ -179,6 +186,7 @@ impl QueueTxn<'_, '_> {
             self.remove(id, ItemOutcome::Acked, EventCause::Acked);
             return delivery;
         }
+
         let visibility = terms.visibility.or(in_flight.session.is_none().then_some(self.config.visibility));
         in_flight.until = visibility.map(|span| self.txn.now().after(span));
         if let Some(until) = in_flight.until {
@@ -223,6 +231,7 @@ impl QueueTxn<'_, '_> {
         let mut history = in_flight.history;
         let Some(record) = self.record(id) else { return };
         let body: MessageBody<'_> = decoded(&record.value);
+
         if failure.counted || failure.fatal {
             self.count(|totals| &mut totals.failed);
         }
@@ -236,6 +245,7 @@ impl QueueTxn<'_, '_> {
         if in_flight.ticket.is_none() {
             self.record_attempt_end(id, &body, &mut history, failure);
         }
+
         let most = body.max_deliveries.unwrap_or(self.config.max_deliveries);
         // A dead-letter queue normally has no dead-letter queue of its own.
         let mortal = read::dead_letter(&self.config, &self.keys.name()).is_some();

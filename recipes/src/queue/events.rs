@@ -19,6 +19,7 @@ use crate::EventDescription;
 pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, part) = QueueKeys::parse(&event.key)?;
     let record = event.record.as_ref().or(event.previous.as_ref())?;
+
     let (op, item) = match (part, event.record.is_some()) {
         (QueueKeyKind::Body(id), true) => ("sent", Some(id)),
         (QueueKeyKind::Body(id), false) => ("removed", Some(id)),
@@ -46,6 +47,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         }
         _ => return None,
     };
+
     let item = item.map(|id| id.to_string());
     Some(EventDescription { family: NAME, op, name, item, session: record.session(), token: None })
 }

@@ -95,9 +95,11 @@ impl FlowChange {
             },
             dedup_while_waiting: self.dedup_while_waiting.unwrap_or(stored.dedup_while_waiting),
         };
+
         check_bounds("group_concurrency", flow.group_concurrency as usize, 0, MAX_CONCURRENCY as usize)?;
         check_bounds("max_in_flight", flow.max_in_flight as usize, 0, MAX_CONCURRENCY as usize)?;
         flow.rate.map_or(Ok(()), Rate::check)?;
+
         match kind {
             _ if flow == Flow::default() => Ok(None),
             Kind::Barrier => Err(Rejection::WrongKind(kind, "flow control".into()).into()),

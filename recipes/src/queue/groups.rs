@@ -58,6 +58,7 @@ impl QueueTxn<'_, '_> {
     pub fn make_ready(&mut self, id: MessageId, body: &MessageBody<'_>, history: &DeliveryHistory) {
         let position = Self::ready_position(id, body);
         let Some(name) = body.group else { return self.put_ready(position, history) };
+
         match self.group(name) {
             None => {
                 let position = self.with_next_turn(position);
@@ -135,16 +136,19 @@ impl QueueTxn<'_, '_> {
         let groups: Vec<String> = keys
             .filter_map(|(key, _)| Some(names::split(&key.as_bytes()[all.as_bytes().len()..])?.0))
             .collect();
+
         for (reviewed, name) in groups.iter().enumerate() {
             if reviewed == batch || self.is_over_budget() {
                 return timers::set_group_review(self.txn, &self.keys, name);
             }
+
             let Some(mut group) = self.group(name) else { continue };
             let has_turn = |position: &ReadyPosition| position.slot != 0;
             let misplaced = group.ready.take_if(|position| has_turn(position) != self.config.flow().fair);
             if let Some(position) = misplaced {
                 self.demote(name, position);
             }
+
             if misplaced.is_some() || group.ready.is_some() != (group.active < self.concurrency(name)) {
                 self.refill(name, group);
             }

@@ -18,6 +18,7 @@ fn check_counts(queue: &Object<'_>, keys: &QueueKeys, head: &QueueHead) -> Check
     let view = queue.view;
     // The items of a barrier queue have ready keys, and count as `held` until their generation is delivered.
     queue.check_key_count("ready + held", head.ready + head.held, keys.all_ready())?;
+
     let is_barrier = read::configured(view, keys).is_some_and(|config| config.kind == Kind::Barrier);
     let positions = view.with_prefix(keys.all_ready()).filter_map(|(key, _)| ReadyPosition::from_key(key));
     let items = positions.filter(|it| is_barrier && it.order == BarrierMessageRole::Item.order());
@@ -27,12 +28,14 @@ fn check_counts(queue: &Object<'_>, keys: &QueueKeys, head: &QueueHead) -> Check
     if head.held != (front.len() + others.len()) as u64 {
         queue.check_count("held", head.held, others.iter())?;
     }
+
     queue.check_key_count("blocked", head.blocked, keys.all_blocked())?;
     queue.check_key_count("delayed", head.delayed, keys.all_delayed())?;
     queue.check_key_count("in_flight", head.in_flight, keys.all_in_flight())?;
     queue.check_key_count("waiting", head.waiting, keys.waiters())?;
     queue.check_key_count("declared", head.declared, keys.all_declared())?;
     queue.check_key_count("length", head.length(), keys.bodies())?;
+
     let bodies = view.with_prefix(keys.bodies()).map(|(_, record)| decoded::<MessageBody<'_>>(&record.value));
     queue.check_equal("bytes", &head.bytes, &bodies.map(|body| body.value.len() as u64).sum())
 }
@@ -45,8 +48,10 @@ fn check_timers(queue: &Object<'_>, keys: &QueueKeys, head: &QueueHead) -> Check
         let start = prefix.as_bytes().len();
         view.with_prefix(prefix).map(move |(key, record)| (&key.as_bytes()[start..], &record.value))
     };
+
     queue.check_timer("retention", head.retention, &payload(timers::RETENTION, &[]))?;
     queue.check_timer("rate_timer", head.rate_timer, &payload(timers::NEXT_TOKEN, &[]))?;
+
     for (id, value) in records(keys.all_delayed()) {
         queue.check_timer("delay", Some(decoded::<Delayed>(value).until), &payload(timers::DELAY, id))?;
     }
@@ -64,6 +69,7 @@ fn check_timers(queue: &Object<'_>, keys: &QueueKeys, head: &QueueHead) -> Check
             &payload(timers::COLLECT, ticket),
         )?;
     }
+
     for (id, value) in records(keys.bodies()) {
         // A message that is in flight when its TTL ends outlives its timer.
         let expires = decoded::<MessageBody<'_>>(value).expires.filter(|at| *at > view.now());

@@ -129,6 +129,7 @@ impl QueueKeys {
             (&INCARNATION, rest) => rest.get(8..)?.split_first()?,
             base => base,
         };
+
         let part = match *part {
             HEAD => QueueKeyKind::Head,
             CONFIG => QueueKeyKind::Config,

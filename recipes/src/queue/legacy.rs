@@ -29,6 +29,7 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
         .map(|position| position.id)
         .take(*limit)
         .collect();
+
     let mut letters = Vec::with_capacity(ids.len());
     for id in ids {
         let record = queue_txn.record(id).expect("a ready message must have a body");
@@ -40,6 +41,7 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
         letters.push((target, record));
     }
     queue_txn.save();
+
     for (target, record) in &letters {
         let body: MessageBody<'_> = decoded(&record.value);
         txn.check_quota(Purpose::Send, 1)?;
@@ -58,5 +60,6 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
         queue_txn.add_unchecked(draft, None, EventCause::Redriven, "");
         queue_txn.finish();
     }
+
     Ok(Outcome::Moved(letters.len() as u64, letters.len() == *limit))
 }

@@ -35,10 +35,12 @@ pub(super) fn longest(
         if it.until.is_some() && record.mod_revision == it.delivery {
             return None;
         }
+
         // A receiver may have asked for a longer timeout than the queue's.
         let visibility = it.until.map_or(0, |until| until.since(now).0).max(config.visibility.0);
         (now.since(it.since).0 > visibility.saturating_mul(VISIBILITIES))
             .then_some((Receipt { id: it.position.id, delivery: it.delivery }, it.since))
     };
+
     deliveries.filter_map(|(_, record)| if_overdue(record)).min_by_key(|(_, since)| *since)
 }

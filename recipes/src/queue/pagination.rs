@@ -51,6 +51,7 @@ pub fn positions(view: View<'_>, queue: &str, request: &MessageQuery) -> Vec<Vec
         Some(MessageStateKind::Delayed) => full_range(keys.all_delayed()),
         Some(MessageStateKind::InFlight) => full_range(keys.all_in_flight()),
     };
+
     let behind = request.after.as_ref().map(|after| part.extended(&[after, &[0]]));
     let found = stretches.into_iter().flat_map(|KeyStretch { from, prefix }| {
         let from = behind.clone().map_or(from.clone(), |behind| behind.max(from));
@@ -58,6 +59,7 @@ pub fn positions(view: View<'_>, queue: &str, request: &MessageQuery) -> Vec<Vec
             .map(|(key, _)| key)
             .take_while(move |key| key.as_bytes().starts_with(prefix.as_bytes()))
     });
+
     // Batch and finalizer messages are not items, and are never held.
     let item = |key: &&Key| {
         ReadyPosition::from_key(key)

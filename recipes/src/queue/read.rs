@@ -208,6 +208,7 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
     if head.is_none() && !configured {
         return None;
     }
+
     let head = head.unwrap_or_default();
     let QueueHead { ready, blocked, delayed, in_flight, held, bytes, waiting, dropped, totals, .. } = head;
     let config = super::barrier::progress::with_large_fields(view, &keys, config(view, &keys, queue));
@@ -215,6 +216,7 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
     let dead = dead_letter.as_ref().and_then(|dead| self::head(view, &QueueKeys::new(dead)));
     let oldest = view.forward_from_prefix(keys.bodies()).next();
     let overdue = if in_flight > 0 { overdue::longest(view, &keys, &config, view.now()) } else { None };
+
     Some(Statistics {
         overdue_since: overdue.map(|(_, since)| since),
         configured,
@@ -361,6 +363,7 @@ pub(super) fn message_handle(
         let (status, history) = undelivered_status(view, keys, id, &body);
         (status, history, None)
     };
+
     let place = body.item.as_ref().and_then(|arrival| generation_info(view, keys, arrival));
     let waiting_for = waiting_for::waiting_for(view, keys, &body, &status);
     drop(body);

@@ -29,6 +29,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
     check_bounds("max", terms.max as usize, 1, MAX_RECEIVE_BATCH)?;
     check_bounds("acks", acks.len(), 0, MAX_RECEIVE_BATCH)?;
     terms.visibility.map_or(Ok(()), |span| super::check_duration("visibility", span, MIN_VISIBILITY.0))?;
+
     let session = match &attach {
         Attach::None => None,
         Attach::Session(id) if txn.view().session(*id).is_none() => {
@@ -41,6 +42,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
     if session.is_none() && (wait || terms.bound) {
         return Err(StoreRejection::Malformed);
     }
+
     let mut queue_txn = QueueTxn::open(txn, &queue);
     if queue_txn.config.single_active && !terms.bound {
         return Err(Rejection::SessionRequired.into());
@@ -51,9 +53,11 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
         // The items of a broadcast queue are read, not received.
         return Err(Rejection::WrongKind(queue_txn.config.kind, "receive".into()).into());
     }
+
     let acked = settle::acknowledge(&mut queue_txn, &acks);
     // Messages that the acks made ready go first to receivers that were already waiting.
     queue_txn.assign();
+
     let mut attached = false;
     let mut messages = Vec::new();
     if queue_txn.may_receive(session) {
@@ -69,6 +73,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
     {
         queue_txn.activate(session);
     }
+
     if messages.is_empty() && wait {
         let session = session.ok_or(StoreRejection::Malformed)?;
         if queue_txn.head.waiting >= MAX_WAITERS {
@@ -81,6 +86,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
         queue_txn.finish();
         return Ok(Outcome::Waiting { ticket, session, acked });
     }
+
     queue_txn.finish();
     let session = session.filter(|_| terms.bound && !terms.at_most_once && !messages.is_empty());
     Ok(Outcome::Delivered(Delivered { messages, acked, session }))
@@ -125,9 +131,11 @@ pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<
             None => Err(Rejection::TicketGone.into()),
         };
     };
+
     queue_txn.delete(&key);
     let Assignment { waiter, messages, until } = assignment;
     timers::clear_collect_timeout(queue_txn.txn, &queue_txn.keys, ticket, until);
+
     let mut delivered = Delivered {
         session: (waiter.terms.bound && !waiter.terms.at_most_once).then_some(waiter.session),
         ..Delivered::default()
@@ -147,6 +155,7 @@ pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<
             body,
         ));
     }
+
     queue_txn.finish();
     Ok(Outcome::Delivered(delivered))
 }

@@ -60,11 +60,13 @@ pub(super) fn redrive(
     to.map_or(Ok(()), check_queue)?;
     let limit = limit as usize;
     check_bounds("limit", limit, 1, MAX_MESSAGES_PER_ENTRY)?;
+
     let letters = RedriveBatch { source: source_for(txn.view(), queue, to)?, to, limit, after };
     let queue_txn = QueueTxn::open(txn, &letters.source);
     if !queue_txn.txn.level().lossless_redrive() {
         return legacy::redrive(txn, &letters);
     }
+
     let (found, next) = letters.find(&queue_txn);
     let count = found.len() as u64;
     remove_all(queue_txn, &found);
@@ -86,8 +88,10 @@ pub(super) fn redrive_ids(
     check_queue(queue)?;
     to.map_or(Ok(()), check_queue)?;
     check_bounds("id", ids.len(), 1, MAX_REDRIVE_IDS)?;
+
     let source = source_for(txn.view(), queue, to)?;
     let queue_txn = QueueTxn::open(txn, &source);
+
     let mut found = Vec::<RedrivenMessage>::new();
     let mut skipped = Vec::new();
     let mut bytes = 0;
@@ -106,6 +110,7 @@ pub(super) fn redrive_ids(
             Err(reason) => skipped.push(SkippedMessage { id, reason }),
         }
     }
+
     let count = found.len() as u64;
     remove_all(queue_txn, &found);
     send_all(txn, principal, found)?;
@@ -137,6 +142,7 @@ fn send_all(
 ) -> Result<(), StoreRejection> {
     // Restore the send order, which can differ from the order in which the messages were dead-lettered.
     letters.sort_by_key(|letter| letter.death.as_ref().map_or(letter.id, |origin| origin.id));
+
     for letter in &letters {
         let need = Verb::Write.on(NameSet::One(Key::new(super::RESOURCE_TYPE, letter.target.as_bytes())));
         if !txn.view().is_allowed(principal, &need) {
@@ -147,6 +153,7 @@ fn send_all(
         } else {
             txn.check_quota(Purpose::Send, 1)?;
         }
+
         letter.send(txn);
     }
     Ok(())
@@ -159,6 +166,7 @@ impl RedriveBatch<'_> {
         let mut found = Vec::new();
         let mut last = None;
         let mut bytes = 0;
+
         let view = queue_txn.txn.view();
         let from = self
             .after
@@ -166,6 +174,7 @@ impl RedriveBatch<'_> {
         let bodies = view
             .seek(&from)
             .take_while(|(key, _)| key.as_bytes().starts_with(queue_txn.keys.bodies().as_bytes()));
+
         let mut more = false;
         for (looked_at, (key, record)) in bodies.enumerate() {
             more = looked_at == MAX_SCANNED
@@ -174,6 +183,7 @@ impl RedriveBatch<'_> {
             if more {
                 break;
             }
+
             last = MessageId::from_end(key.as_bytes());
             let Some(id) = last else { continue };
             if let Ok(letter) = RedrivenMessage::new(queue_txn, id, record, self.to) {
@@ -181,6 +191,7 @@ impl RedriveBatch<'_> {
                 found.push(letter);
             }
         }
+
         (found, last.filter(|_| more))
     }
 }
@@ -197,6 +208,7 @@ impl RedrivenMessage {
         let death = body.death.take();
         let target =
             to.or(death.as_ref().map(|origin| &*origin.queue)).ok_or(SkipReason::NoOrigin)?.to_owned();
+
         queue_txn
             .txn
             .get(&queue_txn.keys.ready(groups::position_if_ready(
@@ -215,6 +227,7 @@ impl RedrivenMessage {
         let mut queue_txn = QueueTxn::open(txn, &self.target);
         let kind = queue_txn.config.kind;
         let was = self.death.as_ref();
+
         let draft = NewMessage {
             value: body.value,
             content_type: self.record.content_type.clone(),
@@ -226,9 +239,11 @@ impl RedrivenMessage {
             dedup_id: None,
             schedule: None,
         };
+
         let slot = queue_txn.head.filling;
         let taken = |name: &&str| queue_txn.txn.get(&queue_txn.keys.named_item(slot, name)).is_some();
         let name = was.and_then(|was| was.item.as_deref()).filter(|name| !taken(name));
+
         queue_txn.add_unchecked(draft, name, EventCause::Redriven, "");
         queue_txn.finish();
     }

@@ -103,6 +103,7 @@ impl QueueTxn<'_, '_> {
         if body.expires.is_some_and(|at| failure.counted || failure.fatal || at <= self.txn.now()) {
             history.has_started = Some(true);
         }
+
         let reason = failure.reason.filter(|reason| !reason.is_empty()).unwrap_or(match failure.cause {
             Some(EventCause::Nacked) => "the worker gave no reason",
             Some(EventCause::TimedOut) => {

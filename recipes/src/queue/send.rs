@@ -18,6 +18,7 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
     check_queue(&queue)?;
     check_bounds("messages", messages.len(), 1, MAX_SEND_BATCH)?;
     messages.iter().try_for_each(check)?;
+
     let mut queue_txn = QueueTxn::open(txn, &queue);
     messages.iter().try_for_each(|message| check_kind(queue_txn.config.kind, message, &attach))?;
     match queue_txn.config.kind {
@@ -27,6 +28,7 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
         }
         Kind::Fifo | Kind::Priority | Kind::Barrier => {}
     }
+
     if let Attach::Private(open) = &attach {
         if queue_txn.config.kind == Kind::Barrier {
             // In a barrier queue, `ttl` is the TTL of the private session, as it is for the other recipes.
@@ -43,6 +45,7 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
         }
     }
     let session = queue_txn.txn.attach(&attach, None)?;
+
     let mut sent = Vec::with_capacity(messages.len());
     let generations = generation.map(|requested| (requested, queue_txn.filling_number()));
     for message in &messages {
@@ -58,6 +61,7 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
         }
         sent.push(send_one(&mut queue_txn, message, session, None)?);
     }
+
     queue_txn.finish();
     Ok(Outcome::Sent(sent))
 }
@@ -76,14 +80,17 @@ pub(super) fn send_one(
     if let Some(known) = queue_txn.existing_item(message, session)? {
         return Ok(known);
     }
+
     queue_txn.check_delay(message.delay, message.ttl)?;
     queue_txn.enforce_max_length()?;
+
     // A schedule whose earlier runs have ended builds no backlog.
     let is_only_run = schedule.is_some()
         && message.group.as_deref().map_or(queue_txn.head.ready == 0, |group| !queue_txn.has_group(group));
     let purpose = if is_only_run { Purpose::Messaging } else { Purpose::Send };
     let bytes = quota_bytes(queue_txn, message);
     queue_txn.txn.check_quota(purpose, bytes)?;
+
     let now = queue_txn.txn.now();
     let draft = NewMessage {
         value: &message.value,
@@ -96,6 +103,7 @@ pub(super) fn send_one(
         dedup_id: message.dedup_id.as_deref().filter(|_| queue_txn.indexes_waiting_messages()),
         schedule,
     };
+
     let sent = if queue_txn.config.kind == Kind::Barrier {
         queue_txn.check_items()?;
         queue_txn.add_item(draft, message.item.as_deref(), session)?
@@ -108,6 +116,7 @@ pub(super) fn send_one(
         }
         Sent { id, duplicate: false, generation: None, session: None }
     };
+
     if let Some(dedup_id) = &message.dedup_id {
         queue_txn.record_dedup_id(dedup_id, sent.id);
     }

@@ -24,10 +24,12 @@ pub(super) fn ack(txn: &mut Txn<'_>, request: &Receipts) -> Result<Outcome, Stor
 pub(super) fn nack(txn: &mut Txn<'_>, request: &Receipts, nack: &Nack) -> Result<Outcome, StoreRejection> {
     check_bounds("reason", nack.reason.len(), 0, NAME_BYTES)?;
     nack.delay.map_or(Ok(()), |delay| super::check_duration("delay", delay, 0))?;
+
     let mut queue_txn = open_queue(txn, request)?;
     if let Some(delay) = nack.delay.filter(|_| !nack.fatal) {
         queue_txn.check_delay(delay, None)?;
     }
+
     let mut settled = Vec::with_capacity(request.receipts.len());
     for receipt in &request.receipts {
         let in_flight = current_delivery(&queue_txn, *receipt);
@@ -45,6 +47,7 @@ pub(super) fn nack(txn: &mut Txn<'_>, request: &Receipts, nack: &Nack) -> Result
             queue_txn.fail_delivery(in_flight, &failure);
         }
     }
+
     finish(queue_txn, request, settled)
 }
 
@@ -57,6 +60,7 @@ pub(super) fn renew(
     let mut queue_txn = open_queue(txn, request)?;
     let span = visibility.unwrap_or(queue_txn.config.visibility);
     let until = queue_txn.txn.now().after(span);
+
     let mut renewed = Vec::with_capacity(request.receipts.len());
     for receipt in &request.receipts {
         let in_flight = current_delivery(&queue_txn, *receipt);
@@ -66,12 +70,14 @@ pub(super) fn renew(
         if in_flight.until.is_none() && visibility.is_none() {
             continue;
         }
+
         if let Some(before) = in_flight.until.replace(until) {
             timers::clear_visibility(queue_txn.txn, &queue_txn.keys, receipt.id, before);
         }
         timers::set_visibility(queue_txn.txn, &queue_txn.keys, receipt.id, until);
         queue_txn.write_in_flight(&in_flight);
     }
+
     check_stale(request, &renewed)?;
     queue_txn.finish();
     Ok(Outcome::Settled(renewed, Some(span)))
@@ -144,6 +150,7 @@ pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, name: &str, gone: &[DetachedK
         Cause::Broken => EventCause::Broken,
         Cause::SessionClosed | Cause::Command => EventCause::SessionClosed,
     };
+
     for DetachedKey { part, key, record } in gone {
         // Keys of an earlier incarnation do not affect the current queue.
         let lives = || QueueKeys::incarnation_of(key) == queue_txn.keys.incarnation;
@@ -167,5 +174,6 @@ pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, name: &str, gone: &[DetachedK
             _ => {}
         }
     }
+
     queue_txn.finish();
 }

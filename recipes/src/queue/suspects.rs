@@ -26,15 +26,18 @@ impl QueueTxn<'_, '_> {
         if self.stays_active(body) && body.group.is_some_and(|group| self.has_suspect_in(group)) {
             return backoff;
         }
+
         let now = self.txn.now();
         let suspects = self.head.suspects.get_or_insert_default();
         if suspects.len() == MAX_SUSPECTS || suspects.iter().any(|suspect| suspect.id == id) {
             return backoff;
         }
+
         suspects.push(Suspect { id, not_before: now.after(backoff) });
         if suspects.len() == 1 {
             return backoff;
         }
+
         // The message must not expire while it waits.
         let retained = body.sent.after(self.config.retention);
         let lifetime = body.expires.map_or(retained, |at| at.min(retained)).since(now);

@@ -33,6 +33,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
     if *kind == DEDUP {
         return dedup::end_window(txn, &name, rest);
     }
+
     let mut queue_txn = QueueTxn::open(txn, &name);
     let slot = || rest.first_chunk().map(|slot| u64::from_be_bytes(*slot)).unwrap_or_default();
     match (*kind, MessageId::from_bytes(rest)) {
@@ -48,6 +49,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
         (RETENTION, _) => enforce_retention(&mut queue_txn),
         _ => {}
     }
+
     queue_txn.finish();
 }
 
@@ -57,6 +59,7 @@ fn time_out(queue_txn: &mut QueueTxn<'_, '_>, id: MessageId) {
     if in_flight.until.is_none_or(|until| until > queue_txn.txn.now()) {
         return;
     }
+
     let session = in_flight.session;
     queue_txn.fail_delivery(
         in_flight,
@@ -67,6 +70,7 @@ fn time_out(queue_txn: &mut QueueTxn<'_, '_>, id: MessageId) {
             ..DeliveryFailure::default()
         },
     );
+
     if let Some(session) = session
         && queue_txn.config.single_active
         && queue_txn.active_consumer() == Some(session)
@@ -109,11 +113,13 @@ fn enforce_retention(queue_txn: &mut QueueTxn<'_, '_>) {
     if queue_txn.head.retention.is_none_or(|at| at > queue_txn.txn.now()) {
         return;
     }
+
     queue_txn.head.retention = None;
     for _ in 0..MAX_MESSAGES_PER_ENTRY {
         if queue_txn.is_over_budget() {
             break;
         }
+
         let oldest = queue_txn.txn.view().forward_from_prefix(queue_txn.keys.bodies()).next();
         let Some((key, record)) = oldest else { return };
         let id = MessageId::from_bytes(&key.as_bytes()[key.as_bytes().len() - 12..]);
@@ -124,6 +130,7 @@ fn enforce_retention(queue_txn: &mut QueueTxn<'_, '_>) {
         };
         queue_txn.drop_counted(id, EventCause::Expired);
     }
+
     // There may be more. Continue in the next entry.
     queue_txn.set_retention_timer(queue_txn.txn.now().after(Millis(1)));
 }

@@ -78,6 +78,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         }
         self.head.turns.take_if(|_| empty);
         self.update_rate_timer();
+
         let remains = self.config.kind == Kind::Barrier
             || self.head.incarnations_to_clean.is_some()
             || self.keeps_dropped_count()
@@ -86,6 +87,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             self.txn.delete(&self.keys.head(), Cause::Command);
             return;
         }
+
         self.start_totals();
         if self.head != self.before {
             self.txn.put(self.keys.head(), encoded(&self.head), ContentType::Binary, None);
@@ -137,11 +139,13 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             schedule: draft.schedule.map(|it| it.name),
             max_deliveries: draft.schedule.and_then(|it| it.max_attempts),
         };
+
         if let Some(at) = body.expires {
             timers::set_expiry(self.txn, &self.keys, id, at);
         }
         self.txn.put(self.keys.body(id), encoded(&body), draft.content_type, None);
         self.count_message(&body, |totals| &mut totals.sent);
+
         if self.head.retention.is_none() {
             self.set_retention_timer(self.txn.now().after(self.config.retention));
         }
@@ -193,8 +197,10 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             return;
         }
         let Some(record) = self.record(id) else { return };
+
         self.delete(&key);
         self.head.delayed -= 1;
+
         let body: MessageBody<'_> = decoded(&record.value);
         let dies = delayed
             .dead_letter_reason
@@ -242,6 +248,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             self.end_delivery(&in_flight, taken);
             return true;
         }
+
         let delayed = self.keys.delayed(id);
         if let Some(waits) = self.txn.get(&delayed).map(|record| decoded::<Delayed>(&record.value)) {
             timers::clear_delay(self.txn, &self.keys, id, waits.until);
@@ -249,11 +256,13 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             self.head.delayed -= 1;
             return waits.retry;
         }
+
         let position = groups::position_if_ready(self.txn.view(), &self.keys, id, body);
         if self.delete(&self.keys.ready(position)) {
             *self.counter_for(position) -= 1;
             return true;
         }
+
         if let Some(group) = body.group
             && self.delete(&self.keys.blocked(group, position))
         {

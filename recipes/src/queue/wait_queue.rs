@@ -16,23 +16,28 @@ impl QueueTxn<'_, '_> {
     /// Assigns ready messages to waiting receivers, in arrival order.
     pub fn assign(&mut self) {
         self.activate_first_waiter();
+
         let before = self.txn.cost();
         while self.head.waiting > 0 && self.next_ready().is_some() {
             if self.is_over_budget() && self.txn.cost() - before > MIN_ASSIGN_BUDGET {
                 return self.schedule_continuation();
             }
+
             let Some((key, waiter)) = self.next_waiter() else { break };
             let Some(ticket) = Ticket::from_bytes(&key.as_bytes()[self.keys.waiters().as_bytes().len()..])
             else {
                 break;
             };
+
             let messages = self.assign_messages(&waiter, ticket);
             // Only expired messages were left.
             if messages.is_empty() {
                 break;
             }
+
             self.delete(&key);
             self.head.waiting -= 1;
+
             let session = waiter.session;
             let collect = if self.txn.level().short_collect_timeout() {
                 COLLECT_TIMEOUT
@@ -105,6 +110,7 @@ impl QueueTxn<'_, '_> {
         for key in view.attached_under(session, self.keys.all_in_flight().as_bytes()) {
             flights.extend(view.get(key).map(|record| decoded::<InFlightMessage>(&record.value)));
         }
+
         for (_, record) in view.with_prefix(self.keys.waiters()) {
             if record.session() != Some(session) {
                 next = record.session();
@@ -112,6 +118,7 @@ impl QueueTxn<'_, '_> {
             }
         }
         let Some(next) = next else { return };
+
         for in_flight in flights {
             self.fail_delivery(in_flight, &DeliveryFailure { revoked: true, ..DeliveryFailure::default() });
         }
@@ -124,6 +131,7 @@ impl QueueTxn<'_, '_> {
         if !self.txn.level().revokes_assignments() {
             return;
         }
+
         let view = self.txn.view();
         let prefix = self.keys.assignments();
         let assignment = |key: &Key| {
@@ -132,6 +140,7 @@ impl QueueTxn<'_, '_> {
         };
         let parcels: Vec<_> =
             view.attached_under(session, prefix.as_bytes()).filter_map(assignment).collect();
+
         for (key, ticket, assignment) in parcels {
             self.delete(&key);
             receive::requeue_assignment(self, ticket, &assignment);

@@ -26,10 +26,12 @@ pub(super) fn put(
         Target::Queue(queue) => queue::check_schedule_target(txn.view(), queue, definition.priority)?,
         Target::Topic(topic) => topic::check_topic(topic)?,
     }
+
     let before = state::read(txn.view(), name);
     if before.as_ref().is_some_and(|before| before.definition == *definition) {
         return Ok(Outcome::Put(false));
     }
+
     let key = state::key(name, DEFINITION);
     let value = encode_value(definition);
     txn.check_quota(
@@ -39,6 +41,7 @@ pub(super) fn put(
             None => 3 * (KEY_OVERHEAD + name.len() + 16) + value.len() + STATE_BYTES,
         },
     )?;
+
     let is_new = before.is_none();
     let is_same_timing = before.as_ref().is_some_and(|before| before.definition.timing == definition.timing);
     let mut state = before.map(|before| before.state).unwrap_or_default();
@@ -52,6 +55,7 @@ pub(super) fn put(
             after_overdue(&state, times, txn.view().calendar_time())
         }
     };
+
     txn.put(key, value, ContentType::Binary, None);
     state::plan(
         txn,

@@ -19,6 +19,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Res
     let Some(mut schedule) = state::read(txn.view(), &name).filter(is_next) else {
         return Ok(Outcome::Stale);
     };
+
     let fires_at = schedule.definition.fires_at(&name, due);
     let time_left = schedule.definition.starting_deadline.map(|span| fires_at.after(span).since(now));
     let (run, following) = match action {
@@ -52,6 +53,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Res
             return Ok(Outcome::Done);
         }
     };
+
     admin::check_times(&following)?;
     if txn.level().corrects_clocks() {
         schedule.state.remember(&run);
@@ -128,6 +130,7 @@ fn send(
     let headers = [("schedule", name), ("schedule-run", labels.id), ("schedule-time", labels.time)];
     let value = definition.value.clone();
     let content_type = definition.content_type.clone();
+
     let run = match &definition.target {
         Target::Queue(target) => {
             let headers =
@@ -163,6 +166,7 @@ fn send(
             Run::new(time, RunState::Published)
         }
     };
+
     state.last_sent = txn.view().calendar_time();
     Ok(run)
 }

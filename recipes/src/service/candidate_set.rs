@@ -55,6 +55,7 @@ impl CandidateSet {
             self.remove(&candidate.id);
             return;
         }
+
         self.sum_of_squared_weights += weight.pow(2);
         if let Some(index) = self.indexes.get(&candidate.id) {
             let was = std::mem::replace(&mut self.members[*index], candidate.clone());
@@ -68,6 +69,7 @@ impl CandidateSet {
             self.members.push(candidate.clone());
             self.weights.push(weight);
         }
+
         if let Some(ring) = &mut self.ring {
             ring.insert(candidate);
         }

@@ -54,6 +54,7 @@ impl HashRing {
         let behind = |at| self.points.range((at, before_all.clone())..).chain(self.points.iter());
         let mut probes: Vec<_> =
             (0..PROBES).map(place).map(|at| (at, behind(at).take(self.points.len()).peekable())).collect();
+
         let mut found: Vec<Arc<Candidate>> = Vec::new();
         let mut seen = BTreeSet::new();
         // Stop once every member has been seen, because the remaining points only repeat them.
@@ -70,10 +71,12 @@ impl HashRing {
             let Some((_, (_, candidate))) = nearest.and_then(|(d, n)| Some((d, probes[n].1.next()?))) else {
                 break;
             };
+
             if seen.insert(candidate.id.clone()) && !without.contains(&candidate.id) {
                 found.push(candidate.clone());
             }
         }
+
         found
     }
 }

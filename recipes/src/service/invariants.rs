@@ -8,6 +8,7 @@ pub(crate) fn check(service: &Object<'_>) -> Checked {
     let keys = ServiceKeys::new(service.name);
     let stored: Vec<_> = keys.instances(view, None).map(|instance| instance.read()).collect();
     let instances = || stored.iter().map(|(_, instance)| instance);
+
     let counts = keys.counts(view);
     service.check_count("instances", counts.instances, instances())?;
     service.check_count("up", counts.up, instances().filter(|it| it.is_up()))?;
@@ -21,6 +22,7 @@ pub(crate) fn check(service: &Object<'_>) -> Checked {
         keys.permanent(view),
         instances().filter(|it| it.session().is_none()),
     )?;
+
     stored.iter().try_for_each(|(id, instance)| {
         service.check_timer("remove_at", instance.remove_at, &keys.timer_payload(id, REMOVE))?;
         service.check_timer("ejected", instance.ejected, &keys.timer_payload(id, RESTORED))

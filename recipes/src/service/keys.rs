@@ -172,6 +172,7 @@ impl ServiceKeys {
         if was == is {
             return;
         }
+
         let permanent = txn.level().counts_permanent_instances().then(|| self.permanent(txn.view()));
         let key = self.instance_key(id);
         if let Some(instance) = is {
@@ -181,9 +182,11 @@ impl ServiceKeys {
             txn.delete(&self.id_key(LIVENESS, id), Cause::Command);
             self.set_error_reports(txn, id, None);
         }
+
         let time = |of: fn(&Instance) -> Option<Timestamp>| (was.and_then(of), is.and_then(of));
         self.update_timer(txn, id, REMOVE, time(|instance| instance.remove_at));
         self.update_timer(txn, id, RESTORED, time(|instance| instance.ejected));
+
         let before = self.counts(txn.view());
         let moved = |count: u64, of: fn(&Instance) -> bool| {
             (count + u64::from(is.is_some_and(of))).saturating_sub(u64::from(was.is_some_and(of)))

@@ -20,6 +20,7 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
     check_health_details(txn, note.as_deref(), unverified)?;
     check(&named)?;
     check_description(&mut description)?;
+
     let keys = ServiceKeys::new(&named.service);
     let was = match named.generation {
         Some(_) => Some(find(txn, &keys, &named)?),
@@ -28,10 +29,12 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
     if let Some(was) = &was {
         reject_duplicate_in_entry(txn, &keys, &named, was)?;
     }
+
     let instances = keys.counts(txn.view()).instances;
     if was.is_none() && instances >= MAX_INSTANCES {
         return Err(Rejection::TooManyInstances(MAX_INSTANCES).into());
     }
+
     let liveness = match (&attach, &was) {
         (Attach::None, _) | (Attach::Keep, None) => Liveness::Permanent,
         (Attach::Keep, Some(was)) => match (was.lost, was.session()) {
@@ -45,6 +48,7 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
         let current = was.as_ref().filter(|was| was.lost.is_none()).and_then(Instance::session);
         txn.attach(&attach, current)?;
     }
+
     let now = txn.now();
     let mut instance = Instance {
         generation: txn.revision(),
@@ -62,6 +66,7 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
         unverified: unverified.filter(|unverified| *unverified && !status.is_up()),
     };
     update_up_since(&mut instance, now);
+
     let purpose =
         if matches!(liveness, Liveness::Permanent) { Purpose::Coordination } else { Purpose::Claim };
     if was.is_none() {
@@ -70,6 +75,7 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
         let note_bytes = instance.note.as_deref().map_or(0, str::len);
         txn.check_quota(purpose, crate::encoded(&instance.description).len() + note_bytes)?;
     }
+
     keys.set_error_reports(txn, &named.id, None);
     keys.write(txn, &named.id, was.as_ref(), Some(&instance), Cause::Command);
     keys.set_liveness(txn, &named.id, instance.session());
@@ -85,6 +91,7 @@ pub fn renew(
     check(named)?;
     check_bounds("weight", update.weight.unwrap_or(0).into(), 0, SCALE.into())?;
     check_bounds("load", update.load.unwrap_or(0).into(), 0, SCALE.into())?;
+
     let keys = ServiceKeys::new(&named.service);
     let was = find(txn, &keys, named)?;
     if was.lost.is_some()
@@ -92,6 +99,7 @@ pub fn renew(
     {
         return Err(Rejection::Lost(session).into());
     }
+
     let mut instance = was.clone();
     if let Some(status) = update.status.filter(|status| *status != was.reported_status) {
         instance.reported_status = status;
@@ -101,6 +109,7 @@ pub fn renew(
     instance.description.weight = update.weight.unwrap_or(was.description.weight);
     instance.load = update.load.or(was.load);
     update_up_since(&mut instance, txn.now());
+
     keys.write(txn, &named.id, Some(&was), Some(&instance), Cause::Command);
     Ok(Outcome::Changed(instance.into()))
 }
@@ -150,16 +159,19 @@ pub fn report(txn: &mut Txn<'_>, named: &InstanceRef, succeeded: bool) -> Result
     let keys = ServiceKeys::new(&named.service);
     let was = find(txn, &keys, named)?;
     let settings = keys.settings(txn.view()).unwrap_or_default();
+
     if succeeded || settings.eject_errors == 0 {
         keys.set_error_reports(txn, &named.id, None);
         return Ok(Outcome::Changed(was.into()));
     }
+
     let now = txn.now();
     let recent = |strikes: &ErrorReports| now.since(strikes.last) <= settings.eject_for;
     let before = keys.error_reports(txn.view(), &named.id).filter(recent).map_or(0, |strikes| strikes.count);
     let count = before.saturating_add(1);
     let counts = keys.counts(txn.view());
     let may_go = was.is_healthy() && (counts.ejected + 1) * 2 <= counts.up;
+
     if count < settings.eject_errors || !may_go {
         if before == 0 {
             txn.check_quota(
@@ -172,6 +184,7 @@ pub fn report(txn: &mut Txn<'_>, named: &InstanceRef, succeeded: bool) -> Result
         keys.set_error_reports(txn, &named.id, Some(strikes));
         return Ok(Outcome::Changed(was.into()));
     }
+
     let mut instance = was.clone();
     instance.ejected = Some(now.after(settings.eject_for));
     keys.set_error_reports(txn, &named.id, None);
@@ -194,11 +207,13 @@ pub fn configure(txn: &mut Txn<'_>, service: &str, settings: &Settings) -> Resul
     if settings.strategy.is_some() && !txn.level().service_strategies() {
         return Err(StoreRejection::Malformed);
     }
+
     let before = keys.settings(txn.view());
     let created = before.is_none();
     if created {
         txn.check_quota(Purpose::Coordination, coracle_store::limits::KEY_OVERHEAD + service.len() + 32)?;
     }
+
     let strategy = settings.strategy.or(before.and_then(|before| before.strategy));
     keys.set_settings(txn, Some(&Settings { strategy, ..settings.clone() }));
     Ok(Outcome::Configured(created))

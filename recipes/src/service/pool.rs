@@ -245,6 +245,7 @@ impl Pool {
             self.remove(id);
             return;
         }
+
         let candidate = Arc::new(Candidate { id: id.into(), instance });
         let was = self.instances.insert(candidate.id.clone(), candidate.clone());
         if let Some(was) = &was {
@@ -254,10 +255,12 @@ impl Pool {
                 self.healthy.remove(was);
             }
         }
+
         self.counts.add(PoolCounts::of(&candidate.instance));
         if candidate.instance.is_healthy() {
             self.healthy.insert(&candidate);
         }
+
         if let Some((scope, tier)) = &mut self.fallback {
             if let Some(was) = &was {
                 tier.remove(was);
@@ -286,6 +289,7 @@ impl Pool {
             self.instances.values().filter(|c| scope.includes(&c.instance)).for_each(|c| tier.insert(c));
             self.fallback = Some((scope, tier));
         }
+
         let tier = match &mut self.fallback {
             Some((kind, tier)) if *kind == scope => tier,
             _ => {
@@ -293,6 +297,7 @@ impl Pool {
                 &mut self.healthy
             }
         };
+
         let strategy = request.strategy.or(self.settings.strategy);
         let mut picker = Picker {
             request,
@@ -303,10 +308,12 @@ impl Pool {
             taken: BTreeSet::new(),
             candidates: Vec::new(),
         };
+
         if let Some(group) = request.zone.as_ref().and_then(|zone| tier.zones.get_mut(zone)) {
             picker.pick_from(group);
         }
         picker.pick_from(&mut tier.all);
+
         PickResult {
             candidates: picker.candidates,
             degraded: scope != PickScope::Healthy,
@@ -362,6 +369,7 @@ impl Picker<'_> {
         if missing == 0 || group.is_empty() {
             return;
         }
+
         if self.strategy == Strategy::Sticky {
             let without = self.taken.union(&self.request.exclude).cloned().collect();
             for candidate in group.ring().order(&self.request.key, missing, &without) {
@@ -369,6 +377,7 @@ impl Picker<'_> {
             }
             return;
         }
+
         let mut held_back = Vec::new();
         // If the group is no larger than the number still needed, skip sampling and take all of it below.
         let tries = if group.len() > missing { (TRIES_PER_PICK * missing) as u64 } else { 0 };
@@ -387,12 +396,14 @@ impl Picker<'_> {
             self.take(&candidate.clone());
             self.used = self.used.max(number + 1);
         }
+
         // An instance in slow start is better than none.
         for candidate in held_back {
             if self.missing() > 0 && !self.unusable(&candidate) {
                 self.take(&candidate);
             }
         }
+
         let start = match self.strategy {
             Strategy::RoundRobin => self.nth_index(group, 0),
             _ => self.scaled(mix(self.context.random), group.len()),
@@ -412,6 +423,7 @@ impl Picker<'_> {
     fn nth_index(&self, group: &CandidateSet, n: u64) -> usize {
         let turn = self.context.cursor.wrapping_add(n);
         let random = |part: u64| mix(self.context.random.wrapping_add((2 * n + part).wrapping_mul(GOLDEN)));
+
         match self.strategy {
             Strategy::RoundRobin => usize::try_from(turn % group.len() as u64).unwrap_or(0),
             Strategy::Random | Strategy::Sticky => self.scaled(random(0), group.len()),

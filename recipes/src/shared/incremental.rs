@@ -50,17 +50,20 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, recipe: ResourceType, what: &[u8]) -> 
     let cause = if *broken == 0 { Cause::Command } else { Cause::Broken };
     let task = &what[..what.len() - from.len()];
     let prefix = Key::new(recipe, &[&task[..task.len() - 11], &[*part]].concat());
+
     let first = prefix.extended(&[from]);
     let end = Key::after_prefix(prefix.as_bytes());
     let some = txn.view().span(&first, end.as_ref()).take(batch_size(txn));
     let some: Vec<(Key, bool)> =
         some.map(|(key, record)| (key.clone(), record.mod_revision <= upto)).collect();
+
     if some.len() == batch_size(txn)
         && let Some((last, _)) = some.last()
     {
         let next = [task, &last.as_bytes()[prefix.as_bytes().len()..], &[0]].concat();
         schedule_continuation(txn, recipe, &next);
     }
+
     for (key, _) in some.iter().filter(|(_, is_over)| *is_over) {
         txn.delete(key, cause);
     }
@@ -98,11 +101,13 @@ pub(crate) fn delete_by_prefix(
         // Nodes that support only feature level 1 cannot decode this operation.
         return Err(StoreRejection::Malformed);
     }
+
     let next = names::list(txn.view(), resource_type, &named.prefix, named.after.as_deref(), BATCH_SIZE);
     let mut count = 0;
     let mut keys = 0;
     let mut last = None;
     let are_all = next.len() < BATCH_SIZE;
+
     for name in next {
         if keys >= BATCH_SIZE {
             return Ok(DeletedBatch { count, last });
@@ -113,5 +118,6 @@ pub(crate) fn delete_by_prefix(
         }
         last = Some(name.into());
     }
+
     Ok(DeletedBatch { count, last: last.filter(|_| !are_all) })
 }

@@ -21,6 +21,7 @@ pub(crate) fn list(
     let prefix = Key::new(resource_type, &encode_prefix(prefix));
     let past = |name: &str| Key::after_prefix(Key::new(resource_type, &encode(name)).as_bytes());
     let mut from = after.and_then(past).map_or(prefix.clone(), |after| after.max(prefix.clone()));
+
     let mut found = Vec::new();
     while found.len() < limit {
         let Some((key, _)) = view.seek(&from).next() else { break };
@@ -29,6 +30,7 @@ pub(crate) fn list(
         from = next;
         found.push(name);
     }
+
     found
 }
 

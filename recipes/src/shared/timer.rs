@@ -67,6 +67,7 @@ pub(crate) fn fire_due(
 ) {
     let has_backlog = txn.level().timers_take_turns() && due(txn.view()).nth(MAX_FIRED_PER_ENTRY).is_some();
     let mut in_turn = has_backlog.then(|| turns::next_batch(txn.view(), owner_of).into_iter());
+
     for _ in 0..MAX_FIRED_PER_ENTRY {
         let next = match &mut in_turn {
             _ if is_over_budget(txn) => None,
@@ -74,6 +75,7 @@ pub(crate) fn fire_due(
             None => due(txn.view()).next().cloned(),
         };
         let Some(key) = next else { break };
+
         // An earlier timer of the batch may have cleared this one.
         if txn.delete(&key, Cause::Command) {
             let (recipe, what) = payload_of(&key);

@@ -30,6 +30,7 @@ pub fn is_deadlocked(view: View<'_>, resource_type: ResourceType, name: &str, cu
         _ => WaitQueue::<Permits>::new(name).first_waiter(view).map(|(key, _)| key),
     };
     let Some(start) = first.and_then(|key| Wait::read(view, &key, cutoff)) else { return false };
+
     let mut waits = BTreeMap::new();
     let mut frontier: Vec<_> = start.sessions().collect();
     while let Some(session) = frontier.pop().filter(|_| waits.len() < EXAMINED) {
@@ -39,6 +40,7 @@ pub fn is_deadlocked(view: View<'_>, resource_type: ResourceType, name: &str, cu
             own
         });
     }
+
     let mut stuck: BTreeSet<_> = waits.keys().copied().collect();
     while let Some(free) = stuck.iter().find(|it| !waits[it].iter().any(|wait| wait.is_blocked_by(&stuck))) {
         stuck.remove(&free.clone());

@@ -76,11 +76,13 @@ pub(super) fn move_to_dead_letters(
         }
         return;
     };
+
     let to = subscription.settings.dead_letter.clone();
     let to = to.unwrap_or_else(|| dead_letter(&keys.subscription_name()).into());
     let InFlight { topic, deliveries, .. } = delivery;
     let letter =
         PendingDeadLetter { topic: topic.clone(), deliveries: *deliveries, reason: reason.into(), to };
+
     if !txn.level().bounded_entries() || dead_letters.admits(bytes) {
         return publish(txn, keys, position, letter);
     }
@@ -149,6 +151,7 @@ fn publish(
     else {
         return;
     };
+
     let Message { key, headers, body, dead: before, .. } = message;
     let before = before.filter(|_| txn.level().dead_letter_history()).map(|dead| {
         let mut names = dead.earlier_subscriptions.unwrap_or_default();
@@ -164,6 +167,7 @@ fn publish(
         earlier_subscriptions: before,
     };
     let draft = NewTopicMessage { key, ttl: None, headers, content_type, body, dead: Some(dead) };
+
     let topic = TopicHandle::new(&to);
     let mut log = topic.open(txn);
     let bounds = topic.retention(txn.view()).unwrap_or_default();
@@ -171,6 +175,7 @@ fn publish(
     let keeps_oversized = txn.level().keeps_oversized_dead_letter();
     let max_bytes = bounds.max_bytes.map(|most| if keeps_oversized { most.max(draft.size()) } else { most });
     let retention = Retention { max_bytes, overflow: Overflow::DropOldest, ..bounds };
+
     let published = PublishSummary::of(std::slice::from_ref(&draft));
     topic.append(txn, &mut log, vec![draft]);
     let kept = retention::enforce(txn, &topic, &mut log, &retention, &published);

@@ -168,10 +168,12 @@ pub(super) fn settle(
         }
         Settle::Renew(visibility) => visibility.map_or(Ok(()), check_visibility)?,
     }
+
     let mut keys = name.keys();
     let Some(mut subscription) = keys.load(txn.view()) else {
         return Err(Rejection::NoSubscription.into());
     };
+
     let visibility = match how {
         Settle::Renew(requested) => Some(requested.unwrap_or(subscription.settings.visibility)),
         Settle::Ack | Settle::Nack(_) => None,
@@ -183,6 +185,7 @@ pub(super) fn settle(
         Settle::Renew(_) => visibility.is_some_and(|visibility| renew(txn, &keys, *receipt, visibility)),
     };
     let settled: Vec<bool> = receipts.iter().map(one).collect();
+
     if settled.contains(&true) {
         suspects::advance(txn, &keys, &mut subscription);
         keys.store(txn, &subscription);
@@ -263,6 +266,7 @@ fn apply_nack(
 ) -> bool {
     let Some(mut delivery) = remove_in_flight(txn, keys, subscription, receipt) else { return false };
     delivery.deliveries -= u64::from(nack.uncounted);
+
     if nack.fatal {
         move_to_dead_letters(
             txn,
@@ -319,8 +323,10 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, keys: SubscriptionKeys<'_>, position: 
     if key != keys.in_flight(position) || delivery.until.is_none_or(|until| until > txn.now()) {
         return;
     }
+
     txn.delete(&key, Cause::Command);
     subscription.in_flight -= 1;
+
     let is_abandoned = delivery.delivered != Revision(0);
     if is_abandoned && suspects::add(txn, &keys, &mut subscription, position, delivery.deliveries) {
         delay(txn, &keys, &mut subscription, (position, delivery), MAX_WAIT);
@@ -328,6 +334,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, keys: SubscriptionKeys<'_>, position: 
         let what = (position, delivery, "not acknowledged in time");
         requeue_or_dead_letter(txn, &mut DeadLetters::for_timer(), &keys, &mut subscription, what);
     }
+
     suspects::advance(txn, &keys, &mut subscription);
     keys.store(txn, &subscription);
 }
@@ -340,10 +347,12 @@ pub(super) fn on_sessions_ended(
 ) {
     let uncounted = cause == Cause::SessionClosed && txn.level().clean_close_is_no_attempt();
     let mut dead_letters = DeadLetters::for_entry();
+
     for of_one in gone.chunk_by(|one, next| one.0 == next.0) {
         let mut keys = of_one[0].0.keys();
         let Some(mut subscription) = keys.load(txn.view()) else { continue };
         let before = subscription.clone();
+
         for (_, _, key, record) in
             of_one.iter().filter(|(_, part, ..)| matches!(part, SubscriptionKeyKind::InFlight))
         {
@@ -352,11 +361,13 @@ pub(super) fn on_sessions_ended(
             if *key != keys.in_flight(position) {
                 continue;
             }
+
             delivery.deliveries -= u64::from(uncounted);
             if let Some(at) = delivery.until {
                 timer::clear(txn, at, RESOURCE_TYPE, &keys.timer_payload(position));
             }
             subscription.in_flight -= 1;
+
             let is_abandoned = cause == Cause::SessionExpired;
             if is_abandoned && suspects::add(txn, &keys, &mut subscription, position, delivery.deliveries) {
                 delay(txn, &keys, &mut subscription, (position, delivery), MAX_WAIT);
@@ -365,6 +376,7 @@ pub(super) fn on_sessions_ended(
                 requeue_or_dead_letter(txn, &mut dead_letters, &keys, &mut subscription, what);
             }
         }
+
         suspects::advance(txn, &keys, &mut subscription);
         if subscription != before {
             keys.store(txn, &subscription);

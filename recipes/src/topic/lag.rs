@@ -96,6 +96,7 @@ fn lag_from_counters(view: View<'_>, name: &SubscriptionName, it: &Subscription)
     if subject::is_pattern(&name.subject) || it.settings.filter.is_some() || may_get_dead_letters_back() {
         return None;
     }
+
     let topic = TopicHandle::new(&name.subject);
     let Some((next, record)) = topic.messages_from(view, it.cursor.seq.saturating_add(1)).next() else {
         return Some(Lag::default());
@@ -104,6 +105,7 @@ fn lag_from_counters(view: View<'_>, name: &SubscriptionName, it: &Subscription)
     if expires.is_some_and(|at| at <= view.now()) || !it.accepts(name, None, dead.as_ref()) {
         return None;
     }
+
     let log = topic.log(view)?;
     let (first, _) = topic.messages_from(view, log.floor + 1).next()?;
     // Replaced and expired messages leave holes in the seqs, and so does a restore. They may be on either side.
@@ -124,6 +126,7 @@ impl LagCounter {
             .map(|it| (it.name, it.subscription, it.lag.unwrap_or_default()))
             .collect();
         next.sort_by_key(|number| std::cmp::Reverse(position(subject, of[*number].1.cursor)));
+
         let subject = subject.into();
         let counting = Vec::new();
         let at = MessagePosition::default();
@@ -145,6 +148,7 @@ impl LagCounter {
         if self.next.is_empty() && self.counting.is_empty() {
             return LagBatch { heads: Vec::new(), upto: self.at, scanned: 0, end: true };
         }
+
         let next = self.next.last().filter(|_| self.counting.is_empty());
         let from = next.map_or(self.at, |next| self.at.max(position(&self.subject, self.of[*next].1.cursor)));
         let scan_limit = if past { HISTORICAL_SCAN_BATCH } else { SCAN_BATCH };
@@ -154,6 +158,7 @@ impl LagCounter {
             scanned: scan_limit,
             whole_revisions: false,
         };
+
         let mut heads = Vec::new();
         let walked = read::scan(view, &self.subject, from, limits, |_, place, _, head| {
             // Messages published after the starting revision are not counted.
@@ -164,6 +169,7 @@ impl LagCounter {
             }
             Some(0)
         });
+
         let upto = position(&self.subject, walked.upto);
         LagBatch { heads, upto, scanned: walked.scanned, end: walked.end }
     }
@@ -175,6 +181,7 @@ impl LagCounter {
             while let Some(number) = next.pop_if(|next| position(subject, of[*next].1.cursor) < place) {
                 counting.push(number);
             }
+
             counting.retain(|number| {
                 let (name, it, lag) = &mut of[*number];
                 *effort = effort.saturating_sub(if it.settings.filter.is_some() { FILTER_COST } else { 1 });
@@ -186,6 +193,7 @@ impl LagCounter {
                 !lag.more
             });
         }
+
         self.at = slice.upto;
         self.scan_budget = self.scan_budget.saturating_sub(slice.scanned);
         if slice.end || (self.next.is_empty() && self.counting.is_empty()) {
@@ -194,6 +202,7 @@ impl LagCounter {
         if self.scan_budget > 0 && self.comparison_budget > 0 {
             return true;
         }
+
         for number in self.counting.drain(..).chain(self.next.drain(..)) {
             self.of[number].2.more = true;
         }

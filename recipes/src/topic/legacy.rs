@@ -56,11 +56,13 @@ fn find_gap(view: View<'_>, subject: &str, subscription: &Subscription) -> Optio
         let floor = topic.log(view).unwrap_or_else(|| topic.initial_state(view)).floor;
         return (after.seq < floor).then_some((after.seq, floor));
     }
+
     let from = after.revision;
     let floor = floor(view);
     if from >= floor {
         return None;
     }
+
     let mut newest = watermark(view).revision;
     let mut last: Option<String> = None;
     let mut scanned = 0;
@@ -73,6 +75,7 @@ fn find_gap(view: View<'_>, subject: &str, subscription: &Subscription) -> Optio
             newest = floor;
             break;
         }
+
         if subject::covers(subject, &name)
             && let Some(log) = TopicHandle::new(&name).log(view)
         {
@@ -80,5 +83,6 @@ fn find_gap(view: View<'_>, subject: &str, subscription: &Subscription) -> Optio
         }
         last = Some(name);
     }
+
     (newest > from).then_some((from.0, newest.0))
 }

@@ -248,6 +248,7 @@ impl<'n> TopicHandle<'n> {
             log.epoch_jumps.get_or_insert_default().push((log.last_seq, epoch));
             log.last_seq = epoch_start.0;
         }
+
         let newest =
             txn.view().scan(RESOURCE_TYPE, global_key(ORDER, &revision.0.to_be_bytes()).name()).next_back();
         let number = newest.map_or(0, |(key, _)| last_number(key) + 1);
@@ -256,6 +257,7 @@ impl<'n> TopicHandle<'n> {
         let first = log.last_seq + 1;
         let count = drafts.len() as u64;
         put(txn, publish_id.key(), &Publication { topic, first, count, time: txn.now() });
+
         for draft in drafts {
             log.last_seq += 1;
             let NewTopicMessage { key, ttl, headers, content_type, body, dead } = draft;
@@ -263,6 +265,7 @@ impl<'n> TopicHandle<'n> {
             let message = Message { time: txn.now(), number, key, expires, headers, body, dead };
             log.count += 1;
             log.bytes += message.size();
+
             if let Some(at) = expires {
                 timer::set(
                     txn,
@@ -275,6 +278,7 @@ impl<'n> TopicHandle<'n> {
                 let place = self.by_key(key, log.last_seq);
                 txn.put(place, Value::from(&[][..]), ContentType::Binary, None);
             }
+
             let key = self.key(MESSAGE, &log.last_seq.to_be_bytes());
             txn.put(key, encode_value(&message), content_type, None);
         }
@@ -290,6 +294,7 @@ impl<'n> TopicHandle<'n> {
         let key = self.key(MESSAGE, &seq.to_be_bytes());
         let record = txn.get(&key)?.clone();
         let message: MessageFootprint<'_> = decoded(&record.value);
+
         txn.delete(&key, Cause::Command);
         if let Some(key) = message.key {
             txn.delete(&self.by_key(key, seq), Cause::Command);
@@ -299,6 +304,7 @@ impl<'n> TopicHandle<'n> {
         }
         log.count -= 1;
         log.bytes -= message.size();
+
         let publish_id = PublishId { revision: record.mod_revision, number: message.number };
         let publication: Publication =
             decoded(&txn.get(&publish_id.key()).expect("a message has a publication").value);
@@ -306,6 +312,7 @@ impl<'n> TopicHandle<'n> {
         if left.is_none_or(|(seq, _)| seq >= publication.first + publication.count) {
             txn.delete(&publish_id.key(), Cause::Command);
         }
+
         Some((
             MessagePosition { revision: publish_id.revision, number: publish_id.number, seq },
             message.key.map(Into::into),
@@ -338,12 +345,14 @@ impl<'n> TopicHandle<'n> {
         } else {
             losses::assign_loss_number(txn, &mut log);
         }
+
         let retention = self.retention(txn.view());
         let bounds = retention.clone().unwrap_or_default();
         retention::rearm(txn, self, &mut log, &bounds);
         if log.count > 0 || retention.is_some() {
             return put(txn, key, &log);
         }
+
         txn.delete(&key, Cause::Command);
         if is_legacy {
             return legacy::record_deleted_topic(txn, &log);

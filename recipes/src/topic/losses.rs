@@ -95,6 +95,7 @@ pub(super) fn write_tombstone(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &
     if known.map_or(!is_new, |known| bucket[known].log == log) {
         return;
     }
+
     let mut losses = losses(txn.view());
     let number = log.loss_number();
     let place = log.floor_position();
@@ -103,6 +104,7 @@ pub(super) fn write_tombstone(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &
         losses.newest_gone = losses.newest_gone.max(place);
         put(txn, global_key(LOSSES, &[]), &losses);
     }
+
     if let Some(known) = known {
         bucket.remove(known);
     } else if bucket.len() == TOPICS_PER_BUCKET {
@@ -116,6 +118,7 @@ pub(super) fn write_tombstone(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &
             lost_keys::forget(txn, &name);
         }
     }
+
     bucket.push(TopicTombstone { name: topic.name.into(), log });
     put(txn, global_key(TOMBSTONES, &[hash_to_byte(topic.name)]), &bucket);
 }
@@ -155,6 +158,7 @@ pub fn find_gap(
         // If the reader is in the middle of a revision, the gap covers the rest of that revision.
         return Some((after.revision.0.min(newest - 1), newest));
     }
+
     let topic = TopicHandle::new(subject);
     let log = topic.log(view).unwrap_or_else(|| topic.initial_state(view));
     if log.floor_revision == Revision(0) {
@@ -162,6 +166,7 @@ pub fn find_gap(
         let known = last_loss_seen == 0 && after.seq > 0 && after.seq < log.floor;
         return known.then_some((after.seq, log.floor));
     }
+
     let newest =
         newest_loss_of_topic(view, &topic, &log, filter, |place| place.seq > after.seq, last_loss_seen)?;
     Some((after.seq, newest.seq))
@@ -205,6 +210,7 @@ fn newest_loss_of_pattern(
     if last_loss_seen >= losses.count || after >= losses.newest {
         return None;
     }
+
     let of = |name: &str, log: &TopicState| {
         let covered = subject::covers(pattern, name);
         let lost = || {
@@ -219,6 +225,7 @@ fn newest_loss_of_pattern(
         };
         covered.then(lost).flatten().map(|place| place.revision)
     };
+
     let mut newest = None;
     let mut last = None::<String>;
     for scanned in 0.. {
@@ -231,6 +238,7 @@ fn newest_loss_of_pattern(
         newest = newest.max(TopicHandle::new(&name).log(view).and_then(|log| of(&name, &log)));
         last = Some(name);
     }
+
     if losses.gone > last_loss_seen && losses.newest_gone > after {
         for (_, record) in view.scan(RESOURCE_TYPE, global_key(TOMBSTONES, &[]).name()) {
             let bucket: Vec<TopicTombstone> = decoded(&record.value);
@@ -241,5 +249,6 @@ fn newest_loss_of_pattern(
         let is_news = revision > after.revision && lost.unwrap_or(UNNUMBERED) > last_loss_seen;
         newest = newest.max(is_news.then_some(revision));
     }
+
     newest
 }

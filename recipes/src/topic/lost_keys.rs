@@ -80,9 +80,11 @@ pub(super) fn record_loss(
     if txn.get(&global_key(FILTERS, &[])).is_none() {
         return;
     }
+
     let before = UnknownKeyLoss { position: log.floor_position(), number: log.loss_number() };
     let nameless = log.unknown_key_loss.get_or_insert(before);
     let Some(key) = key else { return };
+
     let row = bucket_key(topic.name, &[bucket(key)]);
     let mut lost: Vec<LostKey> = txn.get(&row).map(|record| decoded(&record.value)).unwrap_or_default();
     lost.retain(|lost| *lost.key != *key);
@@ -101,14 +103,17 @@ pub(super) fn compact_for_tombstone(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, 
     if rows.iter().all(|(key, _)| *key == bucket_key(topic.name, &[TOMBSTONE_BUCKET])) {
         return;
     }
+
     let mut lost: Vec<LostKey> = rows.iter().flat_map(|(_, row)| decoded::<Vec<_>>(&row.value)).collect();
     for (key, _) in rows {
         txn.delete(&key, Cause::Command);
     }
+
     lost.sort_by_key(|lost| Reverse((lost.number, lost.position)));
     let mut keys = BTreeSet::new();
     // Keep only the newest loss of each key.
     lost.retain(|lost| keys.insert(lost.key.clone()));
+
     let mut bytes = 0;
     lost.retain(|lost| {
         bytes += lost.size();
@@ -117,6 +122,7 @@ pub(super) fn compact_for_tombstone(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, 
         }
         bytes <= MAX_TOMBSTONE_BYTES
     });
+
     put(txn, bucket_key(topic.name, &[TOMBSTONE_BUCKET]), &lost);
 }
 
@@ -138,11 +144,13 @@ pub(super) fn newest(
     let Some(UnknownKeyLoss { position, number }) = log.unknown_key_loss else {
         return Some(log.floor_position());
     };
+
     let one = (!subject::is_pattern(filter)).then(|| bucket(filter));
     let rows =
         view.scan(RESOURCE_TYPE, bucket_key(topic.name, one.as_slice()).name()).map(|(_, record)| record);
     let legacy = one.and_then(|_| view.get(&bucket_key(topic.name, &[TOMBSTONE_BUCKET])));
     let lost = rows.chain(legacy).flat_map(|record| decoded::<Vec<LostKey>>(&record.value));
+
     let lost =
         lost.filter(|lost| subject::covers(filter, &lost.key)).map(|lost| (lost.position, lost.number));
     let lost = lost

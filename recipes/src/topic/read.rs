@@ -112,12 +112,14 @@ fn gather(
             if !wanted(head) {
                 return None;
             }
+
             let message = decoded::<Message>(&record.value);
             let content_type = record.content_type.clone();
             let bytes = size(&message);
             found.push(LocatedMessage { topic: topic.clone(), position, content_type, message });
             Some(bytes)
         });
+
     TopicScan { found, upto, scanned, end }
 }
 
@@ -138,6 +140,7 @@ pub(super) fn scan(
 ) -> ScanProgress {
     let walked = ScanProgress { upto: after, scanned: 0, end: false };
     let mut scanner = TopicScanner { now: view.now(), limits, progress: walked, taken: 0, bytes: 0, take };
+
     if !subject::is_pattern(subject) {
         let name: Arc<str> = subject.into();
         for (seq, record) in TopicHandle::new(subject).messages_from(view, after.seq.saturating_add(1)) {
@@ -148,6 +151,7 @@ pub(super) fn scan(
         scanner.progress.end = true;
         return scanner.progress;
     }
+
     for (publish_id, publication) in log::publications(view, after.publish_id()) {
         let last = publication.first + publication.count - 1;
         let end = MessagePosition { revision: publish_id.revision, number: publish_id.number, seq: last };
@@ -160,6 +164,7 @@ pub(super) fn scan(
             }
             continue;
         }
+
         let first = if publish_id == after.publish_id() { after.seq + 1 } else { publication.first };
         let name: Arc<str> = publication.topic.as_ref().into();
         for (seq, record) in
@@ -170,6 +175,7 @@ pub(super) fn scan(
             }
         }
     }
+
     scanner.progress.end = true;
     scanner.progress
 }
@@ -281,6 +287,7 @@ pub fn before_last(
         return Ok(newest
             .map_or_else(|| self::newest(view, subject), |(seq, _)| MessagePosition::after_seq(seq - 1)));
     }
+
     let mut last = None;
     for (publish_id, publication) in
         log::publications_back(view, before.map(MessagePosition::publish_id)).take(scan_limit)

@@ -30,16 +30,19 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     check_bounds("max", max, 1, MAX_RECEIVE_BATCH)?;
     check_bounds("acks", acks.len(), 0, MAX_RECEIPTS)?;
     visibility.map_or(Ok(()), check_visibility)?;
+
     let mut keys = from.keys();
     let Some(mut subscription) = keys.load(txn.view()) else {
         return Err(Rejection::NoSubscription.into());
     };
     let before = subscription.clone();
+
     let mut acked = Vec::new();
     if txn.level().acks_before_receive() {
         // Acknowledge first, because that frees capacity in the session.
         acked = acknowledged(txn, &keys, &mut subscription, acks);
     }
+
     let mut receiving =
         ReceiveContext { subscriber: keys, session: txn.attach(attach, None)?, until: None, needs_ack: !ack };
     receiving.become_consumer(txn, &subscription)?;
@@ -52,15 +55,18 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     if !txn.level().acks_before_receive() {
         acked = acknowledged(txn, &receiving.subscriber, &mut subscription, acks);
     }
+
     let max = max.min(receiving.session_capacity(txn));
     let mut deliveries = receiving.redeliver(txn, &mut subscription, max)?;
     let gap = report_gap(txn, from, &mut subscription);
+
     let left = max - deliveries.len();
     let unsettled = subscription.in_flight + subscription.returned;
     let room = usize::try_from(MAX_IN_FLIGHT.saturating_sub(unsettled)).unwrap_or(usize::MAX);
     if room == 0 && deliveries.is_empty() {
         return Err(Rejection::TooManyInFlight(MAX_IN_FLIGHT).into());
     }
+
     let mut more = false;
     if left.min(room) > 0 {
         let limits = ScanLimits {
@@ -82,6 +88,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
             deliveries.push(receiving.deliver(txn, &mut subscription, found, 1)?);
         }
     }
+
     suspects::advance(txn, &receiving.subscriber, &mut subscription);
     save_subscription(txn, &receiving.subscriber, &before, subscription);
     let received = Received { deliveries, acks: acked, more, gap, session: receiving.session };
@@ -99,11 +106,13 @@ pub fn is_idle(view: View<'_>, wanted: &Receive, now: Timestamp) -> bool {
         Attach::Session(id) if view.session(*id).is_some() => Some(*id),
         Attach::Session(_) | Attach::Private(_) | Attach::Keep => return false,
     };
+
     let mut keys = from.keys();
     let Some(subscription) = keys.load(view) else { return false };
     let may_receive = subscription.settings.mode == Mode::Shared
         || view.get(&keys.consumer()).is_some_and(|consumer| consumer.session() == session);
     let ahead = pending(view, from, &subscription, subscription.cursor, MAX_SCANNED);
+
     may_receive
         && acks.is_empty()
         && visibility.is_none_or(|visibility| check_visibility(visibility).is_ok())
@@ -196,8 +205,10 @@ impl ReceiveContext<'_> {
             if deliveries.len() == max || bytes >= MAX_BODY_BYTES {
                 break;
             }
+
             txn.delete(&self.subscriber.returned(position), Cause::Command);
             subscription.returned -= 1;
+
             let Some(found) = read::message(txn.view(), &returned.topic, position.seq) else {
                 if txn.level().numbers_losses() {
                     subscription.record_missed(
@@ -211,9 +222,11 @@ impl ReceiveContext<'_> {
                 }
                 continue;
             };
+
             bytes += found.message.body.len();
             deliveries.push(self.deliver(txn, subscription, found, returned.deliveries + 1)?);
         }
+
         Ok(deliveries)
     }
 
@@ -227,6 +240,7 @@ impl ReceiveContext<'_> {
         let LocatedMessage { topic, position, content_type, message } = found;
         let topic = Box::from(&*topic);
         let delivered = txn.revision();
+
         subscription.delivered += 1;
         if self.needs_ack {
             if let Some(session) = self.session {
@@ -242,6 +256,7 @@ impl ReceiveContext<'_> {
         } else {
             subscription.acked += 1;
         }
+
         let receipt = Receipt { position, delivered };
         let until = self.until;
         Ok(Delivery { receipt, topic, deliveries, content_type, message, until })
@@ -253,6 +268,7 @@ fn report_gap(txn: &Txn<'_>, name: &SubscriptionName, subscription: &mut Subscri
     if !txn.level().numbers_losses() {
         return legacy::report_gap(txn, name, subscription);
     }
+
     let last_loss_seen = subscription.last_loss_seen;
     let filter = subscription.settings.filter.as_deref();
     let after = subscription.cursor;
@@ -262,10 +278,12 @@ fn report_gap(txn: &Txn<'_>, name: &SubscriptionName, subscription: &mut Subscri
     let ahead = ahead.filter(|(_, to)| last_loss_seen.is_some() || *to > subscription.gap_reported_upto);
     let reported_upto = if subject::is_pattern(&name.subject) { 0 } else { subscription.gap_reported_upto };
     let ahead = ahead.map(|(from, to)| (from.max(reported_upto), to));
+
     if let Some((_, to)) = ahead {
         subscription.last_loss_seen = Some(losses::latest_loss_number(txn.view()));
         subscription.gap_reported_upto = to;
     }
+
     let gap = losses::merge_gaps(subscription.missed.take(), ahead);
     subscription.gaps += u64::from(gap.is_some());
     gap

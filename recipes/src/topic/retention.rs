@@ -163,10 +163,12 @@ pub(super) fn enforce(
     for key in &published.keys {
         supersede(txn, topic, log, retention, key);
     }
+
     if log.sweeps.is_some() && retention.overflow == Overflow::DropOldest {
         // Superseded messages are removed first. The sweep enforces the other limits when it finishes.
         return Ok(());
     }
+
     // Every message counts at least its overhead, which bounds the number of removals.
     for _ in 0..=published.bytes / MESSAGE_OVERHEAD as u64 {
         if !retention.exceeded(log) {
@@ -253,6 +255,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
             return dead_letters::on_timer(txn, &SubscriptionKeys::new(subject, name, None));
         }
     };
+
     let topic = TopicHandle::new(&name);
     let Some(mut log) = topic.log(txn.view()) else { return };
     let retention = topic.retention(txn.view()).unwrap_or_default();
@@ -274,6 +277,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
         | TopicTimer::DeleteDeliveries { .. }
         | TopicTimer::DeadLetter { .. } => {}
     }
+
     topic.save(txn, log);
 }
 
@@ -338,6 +342,7 @@ fn sweep(
             }
             return;
         };
+
         place = next;
         let newer = topic.with_key(txn.view(), &key).rev().take_while(|other| *other > seq);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
@@ -345,6 +350,7 @@ fn sweep(
             topic.remove(txn, log, seq);
         }
     }
+
     timer::set(
         txn,
         next_entry_time(txn),

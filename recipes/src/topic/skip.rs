@@ -33,10 +33,12 @@ pub(super) fn matching(
     let mut search = Search { view, filter: subscription.settings.filter.as_deref(), lookups: MAX_LOOKUPS };
     let mut all = TopicScan { found: Vec::new(), upto: after, scanned: 0, end: false };
     let mut left = limits;
+
     while !all.end && left.messages > 0 && left.bytes > 0 && left.scanned > 0 {
         let stride = ScanLimits { scanned: left.scanned.min(STRIDE), ..left };
         let TopicScan { found, upto, scanned, end } =
             read::matching(view, &name.subject, all.upto, stride, wanted);
+
         left.messages -= found.len();
         left.bytes = left.bytes.saturating_sub(found.iter().map(|it| it.message.body.len()).sum());
         left.scanned -= scanned;
@@ -48,6 +50,7 @@ pub(super) fn matching(
         all.scanned += scanned;
         all.end = end;
     }
+
     all
 }
 
@@ -70,6 +73,7 @@ impl Search<'_> {
             let seq = self.next_in_topic(&topic, after.seq)?.map_or(end, |next| next - 1);
             return Ok(if seq > after.seq { MessagePosition::after_seq(seq) } else { after });
         }
+
         let skipped = match self.next_in_pattern(subject, after)? {
             Some(next) => Some(MessagePosition { seq: next.seq - 1, ..next }),
             None => log::publications_back(self.view, None).next().map(|(id, publication)| MessagePosition {
@@ -88,6 +92,7 @@ impl Search<'_> {
     ) -> Result<Option<MessagePosition>, TooManyNames> {
         let mut first: Option<MessagePosition> = None;
         let mut last: Option<String> = None;
+
         while let Some(name) =
             read::names(self.view, subject::literal_prefix(pattern), last.as_deref(), 1).pop()
         {
@@ -101,6 +106,7 @@ impl Search<'_> {
                 first = first.into_iter().chain([position_of(seq, record)]).min();
             }
         }
+
         Ok(first)
     }
 
@@ -128,12 +134,14 @@ impl Search<'_> {
         let Some(filter) = self.filter else {
             return Ok(topic.messages_from(self.view, next).next().map(|(seq, _)| seq));
         };
+
         let candidates = if subject::is_pattern(filter) {
             topic.key(BY_KEY, &names::encode_prefix(subject::literal_prefix(filter)))
         } else {
             topic.key(BY_KEY, &names::encode(filter))
         };
         let index_length = topic.part(BY_KEY).len();
+
         let mut first: Option<u64> = None;
         let mut from = Some(candidates.clone());
         while let Some((row, _)) = from.and_then(|from| self.view.seek(&from).next())
@@ -147,6 +155,7 @@ impl Search<'_> {
                 first = first.into_iter().chain(later.map(|(row, _)| last_number(row))).min();
             }
         }
+
         Ok(first)
     }
 

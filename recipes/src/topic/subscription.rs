@@ -350,9 +350,11 @@ pub(super) fn subscribe(
             return Err(Rejection::NoSubject(filter.clone()).into());
         }
     }
+
     if settings.filter.is_some() && txn.level().numbers_losses() {
         lost_keys::enable(txn);
     }
+
     let mut keys = name.keys();
     if let Some(mut subscription) = keys.load(txn.view()) {
         if subscription.settings != settings {
@@ -365,11 +367,13 @@ pub(super) fn subscribe(
         }
         return Ok(Outcome::Subscribed(false, subscription));
     }
+
     let others = count(txn.view(), &name.subject);
     if others >= MAX_SUBSCRIPTIONS as u64 {
         return Err(Rejection::TooManySubscriptions(MAX_SUBSCRIPTIONS as u64).into());
     }
     txn.check_quota(Purpose::Messaging, KEY_OVERHEAD + 128 + name.subject.len() + name.name.len())?;
+
     let mut subscription = Subscription {
         settings,
         cursor: start_position(txn.view(), name, start),
@@ -392,6 +396,7 @@ pub(super) fn subscribe(
         // A deleted subscription of the same name may still await cleanup, which must not touch this one's keys.
         subscription.incarnation = Some(txn.revision().0);
     }
+
     keys.store(txn, &subscription);
     recount(txn, &name.subject, others + 1);
     Ok(Outcome::Subscribed(true, subscription))
@@ -407,6 +412,7 @@ pub(super) fn seek(
     let Some(mut subscription) = keys.load(txn.view()) else {
         return Err(Rejection::NoSubscription.into());
     };
+
     if keys.delete_deliveries(txn) {
         subscription.incarnation = Some(txn.revision().0);
     }
@@ -415,6 +421,7 @@ pub(super) fn seek(
     subscription.in_flight = 0;
     subscription.returned = 0;
     subscription.suspects = None;
+
     keys.store(txn, &subscription);
     Ok(Outcome::Subscribed(false, subscription))
 }

@@ -165,12 +165,14 @@ impl<'n> SubscriptionKeys<'n> {
             view.with_prefix(flying).map(|(key, record)| (key, decoded::<InFlight>(&record.value).until));
         let all = flying.chain(view.with_prefix(back).map(|(key, _)| (key, None)));
         let some: Vec<_> = all.map(|(key, until)| (key.clone(), until)).take(most).collect();
+
         for (key, until) in &some {
             txn.delete(key, Cause::Command);
             if let Some(at) = until {
                 timer::clear(txn, *at, RESOURCE_TYPE, &self.timer_payload(MessagePosition::from_key(key)));
             }
         }
+
         let more = some.len() == most;
         if more {
             let alarm = TopicTimer::DeleteDeliveries {

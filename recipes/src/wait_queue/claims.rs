@@ -116,6 +116,7 @@ impl<T> WaitingClaim<T> {
         let ordinal = 0;
         let count = 0;
         let overdue = false;
+
         Hold {
             session,
             owner,

@@ -19,6 +19,7 @@ pub(crate) fn control(txn: &mut Txn<'_>, request: Control) -> Result<Outcome, St
         return Err(Rejection::WrongKind(queue_txn.config.kind, "signal, open now and break".into()).into());
     };
     check_guard(&queue_txn, barrier.guard.as_ref(), token)?;
+
     let slot = queue_txn.head.filling;
     let mut generation = queue_txn.generation(slot);
     let number = generation.number;
@@ -48,6 +49,7 @@ pub(crate) fn control(txn: &mut Txn<'_>, request: Control) -> Result<Outcome, St
             }
         }
     }
+
     let released = queue_txn.released_just_now(slot);
     queue_txn.finish();
     Ok(Outcome::Controlled { generation: number, released, items: count })
@@ -69,6 +71,7 @@ fn check_guard(
             (format!("elections/{name}"), token.map(|token| crate::election::check(view, name, token)))
         }
     };
+
     match checked {
         Some(Ok(())) => Ok(()),
         Some(Err(_)) | None => Err(Rejection::NotInCharge(claim.into()).into()),
@@ -88,6 +91,7 @@ impl QueueTxn<'_, '_> {
     fn is_condition_met(&self, slot: u64, generation: &Generation) -> bool {
         let barrier = self.barrier();
         let view = self.txn.view();
+
         let mut conditions = Vec::new();
         let items =
             if InjectedBug::WithdrawnItemCounts.is_on() { generation.arrivals } else { generation.live };
@@ -98,6 +102,7 @@ impl QueueTxn<'_, '_> {
         let absent = |id: &str| view.get(&self.keys.named_item(slot, id)).is_none();
         conditions.extend(barrier.absent.iter().map(|id| absent(id)));
         conditions.extend(barrier.signals.iter().map(|name| generation.signals.contains(name)));
+
         let holds = |holds: &bool| *holds;
         if barrier.any {
             conditions.iter().any(holds)
@@ -116,6 +121,7 @@ impl QueueTxn<'_, '_> {
     pub fn set_barrier(&mut self, barrier: Option<&BarrierQueueConfig>) -> Result<(), StoreRejection> {
         let before: Vec<_> =
             self.txn.view().with_prefix(self.keys.all_declared()).map(|(key, _)| key.clone()).collect();
+
         let Some(barrier) = barrier else {
             for key in before {
                 self.delete(&key);
@@ -129,6 +135,7 @@ impl QueueTxn<'_, '_> {
             self.head.filling = 0;
             return Ok(());
         };
+
         let request: std::collections::BTreeSet<_> =
             barrier.contains.iter().map(|id| self.keys.declared(id)).collect();
         for key in before.iter().filter(|key| !request.contains(*key)) {
@@ -140,6 +147,7 @@ impl QueueTxn<'_, '_> {
                 self.put(key, Value::from(&[][..]));
             }
         }
+
         match &barrier.finalizer {
             Some(finalizer) => {
                 let bytes = finalizer.value.as_ref().map_or(0, |value| value.len());
@@ -150,6 +158,7 @@ impl QueueTxn<'_, '_> {
                 self.delete(&self.keys.finalizer());
             }
         }
+
         let slot = self.head.filling;
         if let Some(mut generation) = self.stored_generation(slot) {
             let present = |id: &str| self.txn.get(&self.keys.named_item(slot, id)).is_some();
@@ -159,6 +168,7 @@ impl QueueTxn<'_, '_> {
             self.start_deadline(slot, &mut generation);
             self.save_generation(slot, &generation);
         }
+
         Ok(())
     }
 }

@@ -22,10 +22,12 @@ impl QueueTxn<'_, '_> {
                 self.head.front = self.next_slot(slot);
                 continue;
             };
+
             if generation.stage == GenerationStage::Released {
                 if generation.live > 0 {
                     return self.start_draining(slot, &generation);
                 }
+
                 // All of its items were deleted before it reached the front.
                 self.save_generation(slot, &generation);
                 if self.finalize(slot, generation) {
@@ -38,6 +40,7 @@ impl QueueTxn<'_, '_> {
                     return self.schedule_continuation();
                 }
             }
+
             self.head.front += 1;
         }
     }
@@ -80,6 +83,7 @@ impl QueueTxn<'_, '_> {
             }
             _ => (Value::from(json.as_bytes()), ContentType::Json),
         };
+
         let draft = NewMessage {
             value: &value,
             content_type,

@@ -126,6 +126,7 @@ impl QueueTxn<'_, '_> {
         let slot = self.head.filling;
         let mut generation = self.generation(slot);
         self.check_holds(session)?;
+
         let arrival =
             ItemArrival { slot, number: generation.arrivals, id: item, role: BarrierMessageRole::Item };
         let (id, _) = self.write_body(draft, Some(arrival));
@@ -136,6 +137,7 @@ impl QueueTxn<'_, '_> {
             ContentType::Binary,
             session,
         );
+
         self.head.held += 1;
         generation.arrivals += 1;
         generation.live += 1;
@@ -145,10 +147,12 @@ impl QueueTxn<'_, '_> {
                 generation.missing = generation.missing.saturating_sub(1);
             }
         }
+
         if generation.since.is_none() {
             generation.since = Some(self.txn.now());
             self.start_deadline(slot, &mut generation);
         }
+
         let number = generation.number;
         self.save_generation(slot, &generation);
         self.release_if_ready();
@@ -177,6 +181,7 @@ impl QueueTxn<'_, '_> {
     pub fn release(&mut self, slot: u64, mut generation: Generation, cause: &str) {
         let barrier = self.barrier();
         self.stop_deadline(slot, &mut generation);
+
         generation.stage = GenerationStage::Released;
         generation.released = Some(GenerationRelease {
             revision: self.txn.revision(),
@@ -187,6 +192,7 @@ impl QueueTxn<'_, '_> {
         self.save_generation(slot, &generation);
         self.put(self.keys.released(slot), Value::from(&[][..]));
         self.head.filling += 1;
+
         if Self::drains_in_order(&barrier) {
             self.count_queued_generation(slot);
             if self.head.front == slot {
@@ -194,6 +200,7 @@ impl QueueTxn<'_, '_> {
             }
             return;
         }
+
         self.head.front = self.head.filling;
         if barrier.delivery == DeliveryMode::Broadcast
             && let Some(before) = slot.checked_sub(1)
@@ -220,9 +227,11 @@ impl QueueTxn<'_, '_> {
             }
             BarrierMessageRole::Finalizer => return self.finish_generation(arrival.number),
         }
+
         if let Some(id) = arrival.id {
             self.end_item_id(slot, id);
         }
+
         let Some(mut generation) = self.stored_generation(slot) else { return };
         generation.live = generation.live.saturating_sub(1);
         match generation.stage {
@@ -291,6 +300,7 @@ impl QueueTxn<'_, '_> {
     pub fn break_generation(&mut self, slot: u64, mut generation: Generation, reason: &str, how: OnBreak) {
         explain(self.txn, &self.keys.generation(slot), EventCause::Broken, reason);
         self.stop_deadline(slot, &mut generation);
+
         let sweep = match how {
             OnBreak::CarryOver => {
                 generation.number += 1;
@@ -305,6 +315,7 @@ impl QueueTxn<'_, '_> {
             }
             OnBreak::Drop => SweepReason::Dropped,
         };
+
         self.save_generation(slot, &generation);
         self.head.filling += 1;
         self.start_sweep(slot, generation, sweep);
@@ -329,10 +340,12 @@ impl QueueTxn<'_, '_> {
     pub fn sweep(&mut self, slot: u64) {
         let Some(generation) = self.stored_generation(slot) else { return };
         let GenerationStage::Sweeping(sweep) = &generation.stage else { return };
+
         let items = self.keys.order(slot, BarrierMessageRole::Item.order());
         let found = self.txn.view().with_prefix(items).take(MAX_MESSAGES_PER_ENTRY);
         let ids: Vec<MessageId> =
             found.filter_map(|(key, _)| ReadyPosition::from_key(key)).map(|position| position.id).collect();
+
         let mut swept = 0;
         for id in &ids {
             if self.is_over_budget() {
@@ -347,6 +360,7 @@ impl QueueTxn<'_, '_> {
                 SweepReason::Dropped => self.drop_counted(*id, EventCause::Deleted),
             }
         }
+
         if swept == MAX_MESSAGES_PER_ENTRY || swept < ids.len() {
             timers::set_sweep(self.txn, &self.keys, slot, self.txn.now().after(Millis(1)));
         } else if self.stored_generation(slot).is_some_and(|generation| !generation.finalizing) {
@@ -407,11 +421,13 @@ impl QueueTxn<'_, '_> {
         let Some(arrival) = body.item.filter(|arrival| arrival.role == BarrierMessageRole::Item) else {
             return false;
         };
+
         let generation = self.stored_generation(arrival.slot);
         let released = generation.and_then(|generation| generation.released);
         let current = released.is_some_and(|released| {
             released.revision == receipt.delivery && receipt.delivery < self.txn.revision()
         });
+
         current
             && super::progress::may_proceed(
                 self.txn.view(),

@@ -53,6 +53,7 @@ pub fn progress(view: View<'_>, queue: &str) -> Option<BarrierProgress> {
     let keys = QueueKeys::current(view, queue);
     let barrier = with_large_fields(view, &keys, read::config(view, &keys, queue)).barrier?;
     let head = head(view, &keys);
+
     let filling = generation(view, &keys, head.filling).unwrap_or_else(|| Generation {
         number: head.next_generation(view.epoch_start()),
         missing: head.declared,
@@ -61,6 +62,7 @@ pub fn progress(view: View<'_>, queue: &str) -> Option<BarrierProgress> {
     let missing = barrier.contains.iter().filter(|id| view.get(&keys.named_item(head.filling, id)).is_none());
     let draining = (head.front < head.filling).then(|| generation(view, &keys, head.front)).flatten();
     let first = draining.as_ref().is_some_and(|draining| draining.stage == GenerationStage::Released);
+
     Some(BarrierProgress {
         missing: missing.take(MAX_LISTED_MISSING).cloned().collect(),
         waiting: count_queued_generations(view, &keys, &head).saturating_sub(u64::from(first)),
@@ -103,6 +105,7 @@ pub fn own_item_state(view: View<'_>, queue: &str, id: MessageId) -> OwnItemStat
         return OwnItemState::Gone;
     };
     let Some(found) = generation(view, &keys, arrival.slot) else { return OwnItemState::Gone };
+
     match (found.stage, found.released) {
         (GenerationStage::Filling, _) => {
             OwnItemState::Filling { generation: found.number, items: found.live }
@@ -187,6 +190,7 @@ pub fn slot_of(view: View<'_>, queue: &str, number: u64) -> Option<u64> {
     let keys = QueueKeys::current(view, queue);
     let mut from = 0;
     let mut end = number;
+
     while from < end {
         let middle = from + (end - from) / 2;
         let next = view.span(&keys.generation(middle), Some(&keys.generation(end))).next();
@@ -194,6 +198,7 @@ pub fn slot_of(view: View<'_>, queue: &str, number: u64) -> Option<u64> {
             end = middle;
             continue;
         };
+
         let slot = QueueKeys::slot_of(key)?;
         match decoded::<Generation>(&record.value).number.cmp(&number) {
             Ordering::Equal => return Some(slot),
@@ -201,6 +206,7 @@ pub fn slot_of(view: View<'_>, queue: &str, number: u64) -> Option<u64> {
             Ordering::Greater => end = middle,
         }
     }
+
     None
 }
 
