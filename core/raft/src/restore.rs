@@ -28,7 +28,7 @@ use crate::runtime;
 use crate::storage::checkpoint::{CheckpointPosition, CheckpointSize};
 use crate::storage::identity::{self, NodeIdentity};
 use crate::storage::state_storage::StateStorage;
-use crate::types::{LeaderId, Member, Membership, StoredMembership, Vote};
+use crate::types::{LeaderId, LogId, Member, Membership, StoredMembership, Vote};
 
 /// Describes the cluster that a restore creates.
 #[derive(Debug, Clone, Default)]
@@ -140,16 +140,15 @@ async fn write_restored_member(
     let now = runtime::wall_clock();
     let nominal = epoch::choose(options.epoch, now, time, store.next_epoch()).map_err(StartError::Refused)?;
     let epoch = nominal.min(epoch::next_second(now)).max(store.next_epoch());
-    let mut predecessors = Vec::new();
-    if options.replacement != Replacement::Trial {
-        predecessors.extend(store.predecessors());
-        let declared_at = (options.replacement == Replacement::Declared).then_some(nominal);
-        predecessors.push(Predecessor::new(position.cluster, incarnation, declared_at));
-    }
+
+    let declared_at = (options.replacement == Replacement::Declared).then_some(nominal);
+    let source = Predecessor::new(position.cluster, incarnation, declared_at);
+    let predecessors = replaced_clusters(&store, source, options.replacement);
     let operations = amend.plan(&store);
     let arguments =
         minicbor::to_vec((nominal, &predecessors, &operations)).expect("writing to memory cannot fail");
     store.prepare_restore(epoch::earliest(nominal, options.epoch.is_some()), predecessors, operations);
+
     let hash = store.hash();
     let whole = store.live_bytes();
     let delta = store.take_delta();
@@ -165,11 +164,8 @@ async fn write_restored_member(
     identity.cluster ^= identity.origin;
     identity.format = identity::FORMAT;
     identity.requires_peer_auth = requires_peer_auth.filter(|_| options.replacement != Replacement::Trial);
-    let members: BTreeMap<_, _> = identity.members.iter().cloned().collect();
-    let membership = Membership::new(vec![members.keys().copied().collect()], members);
-    let membership =
-        StoredMembership::new(position.applied, membership.map_err(|error| data_error(data, &error))?);
-    let begins = CheckpointPosition { cluster: identity.cluster, applied: position.applied, membership };
+
+    let begins = initial_position(data, &identity, position.applied)?;
     let extent = CheckpointSize { log: 0, state: whole };
     disk.leave_cluster();
     disk.write(delta, begins, extent).await.map_err(|error| data_error(data, &error))?;
@@ -177,19 +173,31 @@ async fn write_restored_member(
     // Written last, because the identity is what makes the directory valid.
     identity.write(data).map_err(|error| data_error(data, &error))?;
 
-    let previous_members =
-        position.membership.membership().nodes().map(|(_, member)| member.clone()).collect();
+    let old_members = position.membership.membership().nodes().map(|(_, member)| member.clone()).collect();
     let (term, index) = position.applied.map_or((0, 0), |id| (id.leader_id.term, id.index));
-    Ok(RestoreReport {
-        name: own.name,
-        revision,
-        term,
-        index,
-        time,
-        old_members: previous_members,
-        epoch,
-        ended,
-    })
+    Ok(RestoreReport { name: own.name, revision, term, index, time, old_members, epoch, ended })
+}
+
+/// Returns the clusters that the new one replaces: those that `source` had replaced, and `source` itself.
+fn replaced_clusters(store: &Store, source: Predecessor, replacement: Replacement) -> Vec<Predecessor> {
+    let mut predecessors = Vec::new();
+    if replacement != Replacement::Trial {
+        predecessors.extend(store.predecessors());
+        predecessors.push(source);
+    }
+    predecessors
+}
+
+/// Returns the position of the new cluster's first checkpoint, in which all initial members are voters.
+fn initial_position(
+    data: &Path,
+    identity: &NodeIdentity,
+    applied: Option<LogId>,
+) -> Result<CheckpointPosition, StartError> {
+    let members: BTreeMap<_, _> = identity.members.iter().cloned().collect();
+    let membership = Membership::new(vec![members.keys().copied().collect()], members);
+    let membership = StoredMembership::new(applied, membership.map_err(|error| data_error(data, &error))?);
+    Ok(CheckpointPosition { cluster: identity.cluster, applied, membership })
 }
 
 /// Creates an empty log with a vote in `term`, which is above all terms of the old cluster.

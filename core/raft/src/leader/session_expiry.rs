@@ -46,12 +46,8 @@ pub async fn run(node: Arc<NodeInner>) {
 /// Takes over the sessions, and expires them until this node stops being the leader of `term`. It runs once per term,
 /// because a second table would not know which sessions the log counts down.
 async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
-    let leads = || node.raft.as_leader().is_ok_and(|leader| leader.to_committed_leader_id() == term);
-    while node.shared.read().position.is_none_or(|position| position.leader_id != term) {
-        if !leads() {
-            return;
-        }
-        let _ = node.shared.index.wait(node.shared.index.reached() + 1, Instant::now() + TICK).await;
+    if !wait_for_entry_of_term(node, term).await {
+        return;
     }
 
     let mut watch = node.shared.hub.watch(Selection::Prefix(vec![ResourceType::SESSION.0]));
@@ -69,7 +65,7 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
     let mut probe = FuturesUnordered::new();
     let mut is_due = false;
 
-    while leads() {
+    while leads(node, term) {
         tokio::select! {
             biased;
             first = watch.changed() => {
@@ -86,7 +82,7 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
             _ = tick.tick() => {
                 is_due = true;
                 // Time counts only once a probe has confirmed it, and the monitor's next one may be too late.
-                if probe.is_empty() && node.deadlines().as_ref().is_some_and(|table| table.has_due(Instant::now())) {
+                if probe.is_empty() && has_due(node) {
                     probe.push(confirm(node));
                 }
             }
@@ -103,6 +99,25 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
             }
         }
     }
+}
+
+fn leads(node: &NodeInner, term: CommittedLeaderId) -> bool {
+    node.raft.as_leader().is_ok_and(|leader| leader.to_committed_leader_id() == term)
+}
+
+/// Waits until an entry of `term` has been applied. Returns false if this node stops being its leader first.
+async fn wait_for_entry_of_term(node: &NodeInner, term: CommittedLeaderId) -> bool {
+    while node.shared.read().position.is_none_or(|position| position.leader_id != term) {
+        if !leads(node, term) {
+            return false;
+        }
+        let _ = node.shared.index.wait(node.shared.index.reached() + 1, Instant::now() + TICK).await;
+    }
+    true
+}
+
+fn has_due(node: &NodeInner) -> bool {
+    node.deadlines().as_ref().is_some_and(|table| table.has_due(Instant::now()))
 }
 
 async fn confirm(node: &NodeInner) -> Option<bool> {

@@ -37,14 +37,7 @@ pub async fn run(node: Arc<NodeInner>) {
             return;
         }
 
-        let log = {
-            let applied = node.shared.read();
-            let index = applied.position.map_or(0, |id| id.index);
-            let saved = node.shared.checkpointed.load(Ordering::Acquire);
-            let (voters, rank) = rank(node.id, applied.membership.voter_ids());
-            UnsavedLog { unsaved: applied.unsaved, entries: index.saturating_sub(saved), index, voters, rank }
-        };
-
+        let log = unsaved_log(&node);
         // When space is low, checkpoint often: deleted data and the log free their space only after a checkpoint.
         let full = node.is_full() || node.disk.is_low_on_space();
         let interval = if full { node.checkpoint_interval.min(FULL_RETRY) } else { node.checkpoint_interval };
@@ -83,6 +76,14 @@ pub async fn run(node: Arc<NodeInner>) {
             purge(&node, full || unwritten, &mut retention).await;
         }
     }
+}
+
+fn unsaved_log(node: &NodeInner) -> UnsavedLog {
+    let applied = node.shared.read();
+    let index = applied.position.map_or(0, |id| id.index);
+    let saved = node.shared.checkpointed.load(Ordering::Acquire);
+    let (voters, rank) = rank(node.id, applied.membership.voter_ids());
+    UnsavedLog { unsaved: applied.unsaved, entries: index.saturating_sub(saved), index, voters, rank }
 }
 
 /// The applied entries since the last checkpoint, and this node's position in the checkpoint rotation.

@@ -112,52 +112,26 @@ pub async fn run(node: Arc<NodeInner>) {
     let unfound = node.timing.with_round_trips(UNREACHED_TIMEOUT, 8);
     let mut unreached_since = None;
     let mut leader_changes = node.shared.leader_changes();
+
     while !node.shared.stopping() {
         node.reannounce_client_url();
         let gossip = node.build_gossip();
-        // The identity file lists the members at the time it was created, and some may have been removed since.
-        let (gone, peers): (Vec<_>, Vec<_>) =
-            node.peers.ids().into_iter().partition(|peer| node.peer_tracker.is_removed(*peer));
-        for peer in gone {
-            node.peers.remove_member(peer);
-        }
+        let peers = forget_removed_peers(&node);
         let unconnected: Vec<_> =
             peers.iter().filter(|peer| node.peers.connected_address(**peer).is_none()).collect();
-        let query = |peer| {
-            let gossip = Gossip { reached_at: node.peers.working_address(peer), ..gossip.clone() };
-            let node = &node;
-            async move {
-                let request = PeerRequest::Query(PeerQuery::Gossip(gossip));
-                (
-                    peer,
-                    node.call_peer(peer, &request, Instant::now() + node.timing.with_round_trips(TICK, 4))
-                        .await,
-                )
-            }
-        };
-        let mut queries: FuturesUnordered<_> = peers.iter().copied().map(query).collect();
-        let mut answered = false;
-        while let Some((peer, response)) = queries.next().await {
-            if matches!(response, Ok(PeerResponse::Gossip(_) | PeerResponse::Failed(PeerFailure::Unknown))) {
-                node.shared.baseline.record_response(peer);
-            }
-            answered |= matches!(response, Ok(PeerResponse::Gossip(_)));
-            match response {
-                Ok(PeerResponse::Gossip(gossip)) => node.receive_gossip(gossip),
-                // An older version does not support gossip.
-                Ok(PeerResponse::Failed(PeerFailure::Unknown)) => node.peer_tracker.mark_verified(peer),
-                _ => {}
-            }
-        }
+
+        let answered = exchange_with(&node, &peers, &gossip).await;
         if !answered || node.is_reached_at_announced_address() {
             unreached_since = None;
         } else if unreached_since.get_or_insert_with(Instant::now).elapsed() > unfound {
             node.announce_observed_address();
             unreached_since = None;
         }
+
         if node.is_leader() {
             node.commit_notices().await;
         }
+
         let knows_all = peers.iter().all(|peer| node.peer_tracker.is_verified(*peer));
         // A member that was first reached in this round has not yet learned at which address.
         let has_told_all = unconnected.iter().all(|peer| node.peers.connected_address(**peer).is_none());
@@ -172,4 +146,43 @@ pub async fn run(node: Arc<NodeInner>) {
             }
         }
     }
+}
+
+/// Removes the members that have left the cluster from the transport, and returns the other peers.
+fn forget_removed_peers(node: &NodeInner) -> Vec<NodeId> {
+    // The identity file lists the members at the time it was created, and some may have been removed since.
+    let (gone, peers): (Vec<_>, Vec<_>) =
+        node.peers.ids().into_iter().partition(|peer| node.peer_tracker.is_removed(*peer));
+    for peer in gone {
+        node.peers.remove_member(peer);
+    }
+    peers
+}
+
+/// Sends `gossip` to all `peers` and processes their responses. Returns whether any responded with its own gossip.
+async fn exchange_with(node: &NodeInner, peers: &[NodeId], gossip: &Gossip) -> bool {
+    let query = |peer| {
+        let gossip = Gossip { reached_at: node.peers.working_address(peer), ..gossip.clone() };
+        async move {
+            let request = PeerRequest::Query(PeerQuery::Gossip(gossip));
+            let deadline = Instant::now() + node.timing.with_round_trips(TICK, 4);
+            (peer, node.call_peer(peer, &request, deadline).await)
+        }
+    };
+    let mut queries: FuturesUnordered<_> = peers.iter().copied().map(query).collect();
+
+    let mut answered = false;
+    while let Some((peer, response)) = queries.next().await {
+        if matches!(response, Ok(PeerResponse::Gossip(_) | PeerResponse::Failed(PeerFailure::Unknown))) {
+            node.shared.baseline.record_response(peer);
+        }
+        answered |= matches!(response, Ok(PeerResponse::Gossip(_)));
+        match response {
+            Ok(PeerResponse::Gossip(gossip)) => node.receive_gossip(gossip),
+            // An older version does not support gossip.
+            Ok(PeerResponse::Failed(PeerFailure::Unknown)) => node.peer_tracker.mark_verified(peer),
+            _ => {}
+        }
+    }
+    answered
 }

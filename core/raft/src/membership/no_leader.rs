@@ -34,6 +34,11 @@ impl NodeInner {
             return Some(format!("no leader that works: this node {}", self.explain(outage)));
         }
 
+        Some(self.explain_missing_election())
+    }
+
+    /// Explains why the voters have not elected a leader, judging by which of them this node can reach.
+    fn explain_missing_election(&self) -> String {
         let members = self.members();
         let voters = members.iter().filter(|member| member.voter);
         let absent = voters
@@ -46,7 +51,7 @@ impl NodeInner {
         let all = voters.clone().count();
         let there = voters.count() - absent.len();
 
-        Some(if members.is_empty() {
+        if members.is_empty() {
             "no leader: this node has not heard from its cluster yet".to_owned()
         } else if there > 1 && !self.notices.is_reached_by_any() {
             let known =
@@ -73,7 +78,7 @@ impl NodeInner {
                 all / 2 + 1,
                 absent.join(", ")
             )
-        })
+        }
     }
 }
 

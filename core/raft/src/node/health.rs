@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use coracle_store::Timestamp;
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
@@ -97,21 +98,7 @@ impl NodeInner {
         let is_disk_full = self.is_full() || disk.as_ref().is_some_and(|disk| disk.lacks_space);
         let is_disk_stalled = disk.is_none() || self.is_disk_stalled();
         let certificate_expires = self.host.certificates().values().min().copied();
-
-        let problems = [
-            (self.shared.failure().is_some(), "has stopped itself"),
-            (self.host.is_shutting_down(), "is shutting down"),
-            (is_disk_full, "has no disk space left"),
-            (is_disk_stalled, "has a disk that does not respond"),
-            (
-                self.shared.lacks_hash_majority.load(Ordering::Acquire),
-                "has a state that differs from other replicas",
-            ),
-            // Its open connections still work, but it could not connect to a member that restarts.
-            (certificate_expires.is_some_and(|end| end <= wall_clock()), "has an expired certificate"),
-            (self.disk.is_installing(), "is installing a snapshot"),
-        ];
-        let problem = problems.into_iter().find_map(|(applies, text)| applies.then(|| text.to_owned()));
+        let problem = self.local_problem(is_disk_full, is_disk_stalled, certificate_expires);
         let problem = problem.or_else(|| self.consensus_problem(read.err().as_ref()));
 
         let metrics = self.raft.metrics().borrow_watched().clone();
@@ -134,6 +121,29 @@ impl NodeInner {
                 self.clocks().clone().into_iter().filter(|(_, ahead)| is_off(*ahead)).collect(),
             ),
         }
+    }
+
+    /// Returns the most serious problem of this node's process, disk, state or certificates.
+    fn local_problem(
+        &self,
+        is_disk_full: bool,
+        is_disk_stalled: bool,
+        certificate_expires: Option<Timestamp>,
+    ) -> Option<String> {
+        let problems = [
+            (self.shared.failure().is_some(), "has stopped itself"),
+            (self.host.is_shutting_down(), "is shutting down"),
+            (is_disk_full, "has no disk space left"),
+            (is_disk_stalled, "has a disk that does not respond"),
+            (
+                self.shared.lacks_hash_majority.load(Ordering::Acquire),
+                "has a state that differs from other replicas",
+            ),
+            // Its open connections still work, but it could not connect to a member that restarts.
+            (certificate_expires.is_some_and(|end| end <= wall_clock()), "has an expired certificate"),
+            (self.disk.is_installing(), "is installing a snapshot"),
+        ];
+        problems.into_iter().find_map(|(applies, text)| applies.then(|| text.to_owned()))
     }
 
     /// A read that has just failed counts before it becomes an outage, because an operator may be about to restart a member.

@@ -180,19 +180,8 @@ impl PeerService for PeerHandler {
             ) if node.availability.outage() == Some(Outage::CannotCommit) => {
                 failed(PeerFailure::NotLeader, reply);
             }
-            Some(PeerRequest::Write(command)) => {
-                if node.is_leader() {
-                    node.submit(command, move |result, took| {
-                        let response = match result {
-                            Ok(applied) => PeerResponse::Reply(applied),
-                            Err(cause) => PeerResponse::Failed(PeerFailure::from(&cause)),
-                        };
-                        reply.send_with(|out| response.encode_timed(took, out));
-                    });
-                } else {
-                    failed(PeerFailure::NotLeader, reply);
-                }
-            }
+            Some(PeerRequest::Write(command)) if node.is_leader() => node.submit_forwarded(command, reply),
+            Some(PeerRequest::Write(_)) => failed(PeerFailure::NotLeader, reply),
             Some(PeerRequest::Query(PeerQuery::ReadIndex)) => node.reply_after_round(reply),
             Some(PeerRequest::Query(PeerQuery::ReadIndexWithTerm(term))) => {
                 runtime::spawn(async move {
@@ -219,6 +208,17 @@ impl PeerService for PeerHandler {
 }
 
 impl NodeInner {
+    /// Proposes a follower's command, and responds with its result.
+    fn submit_forwarded(&self, command: Bytes, reply: ReplySender) {
+        self.submit(command, move |result, took| {
+            let response = match result {
+                Ok(applied) => PeerResponse::Reply(applied),
+                Err(cause) => PeerResponse::Failed(PeerFailure::from(&cause)),
+            };
+            reply.send_with(|out| response.encode_timed(took, out));
+        });
+    }
+
     /// Responds with the read index after the next quorum round.
     fn reply_after_round(&self, reply: ReplySender) {
         let respond = move |round: Result<u64, Unavailable>| {
@@ -284,16 +284,7 @@ impl NodeInner {
                 Some(Err(cause)) => PeerResponse::Failed(PeerFailure::from(&cause)),
                 None => PeerResponse::Failed(PeerFailure::Stopping),
             },
-            PeerQuery::Renew(session) => {
-                let (done, response) = tokio::sync::oneshot::channel();
-                self.renewals.enqueue(session, deadline, move |response| {
-                    let _ = done.send(response);
-                });
-                match timeout_at(deadline, response).await {
-                    Ok(response) => response.unwrap_or(PeerResponse::Failed(PeerFailure::Stopping)),
-                    Err(_) => PeerResponse::Failed(PeerFailure::NotLeader),
-                }
-            }
+            PeerQuery::Renew(session) => self.renew_on_leader(session, deadline).await,
             PeerQuery::RemainingTtls(sessions) => PeerResponse::RemainingTtls(self.remaining_ttls(&sessions)),
             PeerQuery::AddLearner(_)
             | PeerQuery::Promote(_)
@@ -316,6 +307,18 @@ impl NodeInner {
             | PeerQuery::Gossip(_) => {
                 unreachable!("these queries are handled above")
             }
+        }
+    }
+
+    async fn renew_on_leader(&self, session: SessionId, deadline: Instant) -> PeerResponse {
+        let (done, response) = tokio::sync::oneshot::channel();
+        self.renewals.enqueue(session, deadline, move |response| {
+            let _ = done.send(response);
+        });
+
+        match timeout_at(deadline, response).await {
+            Ok(response) => response.unwrap_or(PeerResponse::Failed(PeerFailure::Stopping)),
+            Err(_) => PeerResponse::Failed(PeerFailure::NotLeader),
         }
     }
 

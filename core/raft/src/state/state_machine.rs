@@ -87,36 +87,15 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
             let before = applied.store.revision();
             let locked = tokio::time::Instant::now();
             let leases_before = applied.store.lease_events_after(u64::MAX).0;
+
             let mut replies = Vec::with_capacity(batch.len());
             for (entry, responder) in batch {
-                // A panic is a broken invariant: nothing more may be applied to, or served from, this state.
-                let index = entry.log_id.index;
-                let is_refused = self.skipped_entries.contains(&index);
-                let apply = AssertUnwindSafe(|| apply_entry(&self.shared, &mut applied, &entry, is_refused));
-                let reply = std::panic::catch_unwind(apply).map_err(|_| {
-                    let reason = format!(
-                        "applying log entry {index} panicked: see the log above, and report it. If no node gets past it, start all of them with --refuse-entry {index}"
-                    );
-                    self.shared.fail(&reason);
-                    io::Error::other(reason)
-                })?;
-                let level = applied.store.level();
-                if level > runtime::newest_level() {
-                    let reason = format!(
-                        "the cluster is at feature level {}, but this version supports only up to {}: start the newer version",
-                        level.0,
-                        runtime::newest_level().0
-                    );
-                    self.shared.fail(&reason);
-                    return Err(io::Error::other(reason));
-                }
-                if let Some(process) = runtime::simulated() {
-                    process.applied(&entry, &reply, &applied.store);
-                }
+                let reply = self.apply_or_fail(&mut applied, &entry)?;
                 if let Some(responder) = responder {
                     replies.push((responder, reply));
                 }
             }
+
             let evicted = applied.store.take_evicted();
             let changes = match self.shared.hub.watchers() {
                 0 => Some(AppliedChanges::default()),
@@ -180,6 +159,39 @@ impl AppliedChanges {
 }
 
 impl StateMachine {
+    /// Applies one entry. Stops the node if that panics, or raises the feature level above what this version supports.
+    fn apply_or_fail(&self, applied: &mut AppliedState, entry: &Entry) -> io::Result<Reply> {
+        // A panic is a broken invariant: nothing more may be applied to, or served from, this state.
+        let index = entry.log_id.index;
+        let is_refused = self.skipped_entries.contains(&index);
+        let apply = AssertUnwindSafe(|| apply_entry(&self.shared, applied, entry, is_refused));
+        let reply = std::panic::catch_unwind(apply).map_err(|_| {
+            self.fail(format!(
+                "applying log entry {index} panicked: see the log above, and report it. If no node gets past it, start all of them with --refuse-entry {index}"
+            ))
+        })?;
+
+        let level = applied.store.level();
+        if level > runtime::newest_level() {
+            return Err(self.fail(format!(
+                "the cluster is at feature level {}, but this version supports only up to {}: start the newer version",
+                level.0,
+                runtime::newest_level().0
+            )));
+        }
+
+        if let Some(process) = runtime::simulated() {
+            process.applied(entry, &reply, &applied.store);
+        }
+        Ok(reply)
+    }
+
+    /// Stops the node, and returns the error for openraft.
+    fn fail(&self, reason: String) -> io::Error {
+        self.shared.fail(&reason);
+        io::Error::other(reason)
+    }
+
     /// Wakes the watchers that the changes affect, or all watchers if the individual changes are not available.
     fn wake_waiters(&self, changes: Option<&AppliedChanges>) {
         let (index, revision) = {

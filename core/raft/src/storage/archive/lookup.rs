@@ -8,9 +8,10 @@ use std::sync::Arc;
 use coracle_store::{Change, HistoryError, Key, Order, Record, Revision, Selection};
 
 use super::Archive;
+use super::block::BlockInfo;
 use super::frame::damaged;
 use super::index::{Entry, KeyRange, Visit, in_order};
-use super::reader::{Changes, Reader};
+use super::reader::{Changes, Reader, SegmentReader};
 
 /// The bytes of values after which [`Archive::records_before`] returns no further key.
 const MAX_RECORD_BYTES: u64 = 4 << 20;
@@ -135,26 +136,7 @@ fn previous_records(
         Changes::Memory(changes) => take_from(changes),
         Changes::Segment(segment) => {
             let blocks = segment.blocks()?;
-            let mut positions = BTreeSet::new();
-            let mut split = BTreeMap::new();
-            for (revision, key) in wanted {
-                let first = blocks.partition_point(|block| block.run.last < *revision);
-                if blocks.get(first + 1).is_none_or(|next| next.run.after >= *revision) {
-                    positions.insert(first);
-                } else {
-                    split.insert(key.as_bytes(), *revision);
-                }
-            }
-            // Only the index knows which piece of a split change has a key.
-            if let Some((first, last)) = split.keys().next().zip(split.keys().next_back()) {
-                let range = KeyRange { start: first.to_vec(), end: Some(KeyRange::successor(last)) };
-                segment.visit(&range, Order::Ascending, |entry| {
-                    let revision = split.get(entry.key).copied();
-                    let is_wanted = revision == Some(entry.revision) && entry.previous != Entry::ATTACHED;
-                    positions.extend(is_wanted.then_some(entry.block as usize));
-                    if revision >= Some(entry.revision) { Visit::NextEntry } else { Visit::NextKey }
-                })?;
-            }
+            let positions = blocks_of_events(segment, &blocks, wanted)?;
             let keys = wanted.iter().map(|(_, key)| key);
             let span = keys.clone().min()..=keys.max();
             for block in positions.into_iter().filter_map(|position| blocks.get(position)) {
@@ -167,6 +149,36 @@ fn previous_records(
         return Err(damaged("a block lacks an event that its index has", 0));
     }
     Ok(records)
+}
+
+/// Returns the positions in `blocks` of the blocks that hold the `wanted` events.
+fn blocks_of_events(
+    segment: &SegmentReader<'_>,
+    blocks: &[BlockInfo],
+    wanted: &[(Revision, Key)],
+) -> io::Result<BTreeSet<usize>> {
+    let mut positions = BTreeSet::new();
+    let mut split = BTreeMap::new();
+    for (revision, key) in wanted {
+        let first = blocks.partition_point(|block| block.run.last < *revision);
+        if blocks.get(first + 1).is_none_or(|next| next.run.after >= *revision) {
+            positions.insert(first);
+        } else {
+            split.insert(key.as_bytes(), *revision);
+        }
+    }
+
+    // Only the index knows which piece of a split change has a key.
+    if let Some((first, last)) = split.keys().next().zip(split.keys().next_back()) {
+        let range = KeyRange { start: first.to_vec(), end: Some(KeyRange::successor(last)) };
+        segment.visit(&range, Order::Ascending, |entry| {
+            let revision = split.get(entry.key).copied();
+            let is_wanted = revision == Some(entry.revision) && entry.previous != Entry::ATTACHED;
+            positions.extend(is_wanted.then_some(entry.block as usize));
+            if revision >= Some(entry.revision) { Visit::NextEntry } else { Visit::NextKey }
+        })?;
+    }
+    Ok(positions)
 }
 
 /// Returns the revision of the newest event of a key.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use coracle_store::limits::CHANGE_BYTES;
@@ -125,9 +126,7 @@ impl Scan {
         after: Revision,
         last: Revision,
     ) -> io::Result<bool> {
-        let ranges: Option<Vec<_>> =
-            self.selections.as_ref().and_then(|all| all.iter().map(KeyRange::of).collect());
-        let candidates = ranges.map(|ranges| segment.blocks_with(&ranges)).transpose()?.flatten();
+        let candidates = self.candidate_blocks(segment)?;
         if candidates.as_ref().is_some_and(BTreeSet::is_empty) {
             return Ok(true);
         }
@@ -150,11 +149,8 @@ impl Scan {
                 return Ok(false);
             }
 
-            // The pieces of one change form a group.
             let run = blocks[position].run;
-            let is_piece = |block: &&BlockInfo| block.run == run;
-            let group = position - blocks[..position].iter().rev().take_while(is_piece).count()
-                ..position + blocks[position..].iter().take_while(is_piece).count();
+            let group = pieces_of_change(&blocks, position);
             unread = if self.order == Order::Ascending {
                 group.end..unread.end
             } else {
@@ -177,6 +173,13 @@ impl Scan {
         }
 
         Ok(true)
+    }
+
+    /// Returns the positions of the blocks that can have a selected event, or `None` if the index cannot narrow them.
+    fn candidate_blocks(&self, segment: &SegmentReader<'_>) -> io::Result<Option<BTreeSet<usize>>> {
+        let ranges: Option<Vec<_>> =
+            self.selections.as_ref().and_then(|all| all.iter().map(KeyRange::of).collect());
+        Ok(ranges.map(|ranges| segment.blocks_with(&ranges)).transpose()?.flatten())
     }
 
     fn read_block(&self, segment: &mut SegmentReader<'_>, block: &BlockInfo) -> io::Result<Vec<Arc<Change>>> {
@@ -217,6 +220,14 @@ impl Scan {
 
         Ok(Change::join(&pieces).map(Arc::new))
     }
+}
+
+/// Returns the positions of all pieces of the change in the block at `position`. A block of whole changes is alone.
+fn pieces_of_change(blocks: &[BlockInfo], position: usize) -> Range<usize> {
+    let run = blocks[position].run;
+    let is_piece = |block: &&BlockInfo| block.run == run;
+    let before = blocks[..position].iter().rev().take_while(is_piece).count();
+    position - before..position + blocks[position..].iter().take_while(is_piece).count()
 }
 
 impl Archive {

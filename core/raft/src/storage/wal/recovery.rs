@@ -44,11 +44,7 @@ pub fn recover(
     options: Options,
 ) -> Result<(OpenedLog, RecoveryReport), WalError> {
     let names = files.list(dir).map_err(|e| WalError::io("list", dir, e))?;
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::parse_name(name)).collect();
-    numbers.sort_unstable();
-    if let Some(gap) = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
-        return Err(corrupt(&dir.join(segment::name(gap[0] + 1)), 0, "a segment is missing"));
-    }
+    let numbers = segment_numbers(dir, &names)?;
 
     let mark_path = options.high_water.clone().unwrap_or_else(|| dir.join("high-water"));
     let mut high_water = HighWaterFile::open(&*files, &mark_path, numbers.is_empty())?;
@@ -58,38 +54,21 @@ pub fn recover(
         let keep = after as u64 * u64::from(options.segment_bytes) < options.tail_bytes as u64;
         replay.segment(&*files, dir, *number, keep)?;
     }
+
     let ending = replay.ending()?;
     high_water.check(&mark_path, replay.stamp.vote, replay.stamp.last)?;
     let first = replay.first(dir)?;
 
-    let mut spares = Vec::new();
-    for name in names.iter().filter(|name| name.ends_with(SPARE)) {
-        let path = dir.join(name);
-        if spares.len() < options.spares.max(1) {
-            let spare = SpareSegment::adopt(&*files, &path, options.segment_bytes);
-            spares.extend(spare.map_err(|e| WalError::io("open", &path, e))?);
-        } else {
-            files.remove(&path).map_err(|e| WalError::io("remove", &path, e))?;
-        }
-    }
+    let mut spares = adopt_spares(&*files, dir, &names, &options)?;
     let segment = match replay.last.take() {
         Some(segment) => {
             // The names, records and mark that were read may exist only in the page cache so far.
             files.sync_dir(dir).map_err(|e| WalError::io("sync", dir, e))?;
-            let mut settle = || -> Result<(), WalError> {
+            overwrite_freeing_spares(&*files, &mut spares, || {
                 repair(&segment, &ending, replay.allocated)
                     .map_err(|e| WalError::io("repair", &segment.path, e))?;
                 high_water.write(*high_water.mark()).map_err(|e| WalError::io("write", &mark_path, e))
-            };
-            // On a full copy-on-write file system, overwriting fails until a spare segment is deleted.
-            while let Err(e) = settle() {
-                match spares.pop() {
-                    Some(spare) if e.is_full() => {
-                        files.remove(&spare.path).map_err(|e| WalError::io("remove", &spare.path, e))?;
-                    }
-                    _ => return Err(e),
-                }
-            }
+            })?;
             segment
         }
         None => replay.begin(&*files, dir, &options, spares.pop())?,
@@ -103,6 +82,54 @@ pub fn recover(
     let opened =
         OpenedLog { files, dir, options, high_water, spares, segment, end, stamp, first, tail, index };
     Ok((opened, recovered))
+}
+
+/// Returns the numbers of the segments among `names`, in order. They must be consecutive.
+fn segment_numbers(dir: &Path, names: &[String]) -> Result<Vec<u64>, WalError> {
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::parse_name(name)).collect();
+    numbers.sort_unstable();
+    if let Some(gap) = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
+        return Err(corrupt(&dir.join(segment::name(gap[0] + 1)), 0, "a segment is missing"));
+    }
+    Ok(numbers)
+}
+
+/// Opens as many of the spare segments among `names` as the log keeps, and deletes the others.
+fn adopt_spares(
+    files: &dyn FileSystem,
+    dir: &Path,
+    names: &[String],
+    options: &Options,
+) -> Result<Vec<SpareSegment>, WalError> {
+    let mut spares = Vec::new();
+    for name in names.iter().filter(|name| name.ends_with(SPARE)) {
+        let path = dir.join(name);
+        if spares.len() < options.spares.max(1) {
+            let spare = SpareSegment::adopt(files, &path, options.segment_bytes);
+            spares.extend(spare.map_err(|e| WalError::io("open", &path, e))?);
+        } else {
+            files.remove(&path).map_err(|e| WalError::io("remove", &path, e))?;
+        }
+    }
+    Ok(spares)
+}
+
+/// Repeats `overwrite` while it finds the disk full and there is a spare segment to delete. On a full copy-on-write
+/// file system, even overwriting needs space.
+fn overwrite_freeing_spares(
+    files: &dyn FileSystem,
+    spares: &mut Vec<SpareSegment>,
+    mut overwrite: impl FnMut() -> Result<(), WalError>,
+) -> Result<(), WalError> {
+    while let Err(e) = overwrite() {
+        match spares.pop() {
+            Some(spare) if e.is_full() => {
+                files.remove(&spare.path).map_err(|e| WalError::io("remove", &spare.path, e))?;
+            }
+            _ => return Err(e),
+        }
+    }
+    Ok(())
 }
 
 /// The state of the log while it is being read.
@@ -154,40 +181,15 @@ impl LogReplay {
         keep: bool,
     ) -> Result<(), WalError> {
         let (segment, header) = Segment::open(files, dir, number)?;
-        if header.identity != self.options.identity {
-            let found = header.identity;
-            let expected = self.options.identity;
-            return Err(WalError::Foreign { path: segment.path, found, expected });
-        }
-        let found = header.directory_id;
-        let expected = self.options.directory_id;
-        if found != 0 && expected != 0 && found != expected {
-            return Err(corrupt(
-                &segment.path,
-                0,
-                "the file and IDENTITY are from different data directories",
-            ));
-        }
-        match &self.last {
-            None => {
-                self.stamp = header.stamp;
-                self.has_first_segment = header.previous.is_none();
-            }
-            Some(before) if header.previous != Some(self.end) => {
-                let what = "a segment in the middle of the log ends too early";
-                return Err(corrupt(&before.path, self.end.offset, what));
-            }
-            Some(_) if header.stamp != self.stamp => {
-                return Err(corrupt(&segment.path, 0, "the header contradicts the segment before"));
-            }
-            Some(_) => {}
-        }
+        self.check_identity(&segment, &header)?;
+        self.continue_from_previous(&segment, &header)?;
 
         let segment = Arc::new(segment);
         self.end = SegmentEnd { offset: HEADER, crc: segment.header_crc };
         self.synced = HEADER;
         self.index.push(segment.clone(), HEADER);
         self.last = Some(segment.clone());
+
         let mut scan = SegmentScanner::new(&segment).map_err(|e| WalError::io("read", &segment.path, e))?;
         loop {
             let found =
@@ -206,6 +208,45 @@ impl LogReplay {
             Ok(true) => Err(corrupt(&segment.path, self.end.offset, "the file is truncated")),
             Err(e) => Err(WalError::io("read", &segment.path, e)),
         }
+    }
+
+    /// Checks that a segment belongs to this cluster, node and data directory.
+    fn check_identity(&self, segment: &Segment, header: &SegmentHeader) -> Result<(), WalError> {
+        if header.identity != self.options.identity {
+            let found = header.identity;
+            let expected = self.options.identity;
+            return Err(WalError::Foreign { path: segment.path.clone(), found, expected });
+        }
+
+        let found = header.directory_id;
+        let expected = self.options.directory_id;
+        if found != 0 && expected != 0 && found != expected {
+            return Err(corrupt(
+                &segment.path,
+                0,
+                "the file and IDENTITY are from different data directories",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks that a segment begins where the previous one ends. The oldest segment sets the initial state instead.
+    fn continue_from_previous(&mut self, segment: &Segment, header: &SegmentHeader) -> Result<(), WalError> {
+        match &self.last {
+            None => {
+                self.stamp = header.stamp;
+                self.has_first_segment = header.previous.is_none();
+            }
+            Some(before) if header.previous != Some(self.end) => {
+                let what = "a segment in the middle of the log ends too early";
+                return Err(corrupt(&before.path, self.end.offset, what));
+            }
+            Some(_) if header.stamp != self.stamp => {
+                return Err(corrupt(&segment.path, 0, "the header contradicts the segment before"));
+            }
+            Some(_) => {}
+        }
+        Ok(())
     }
 
     fn record(&mut self, record: &record::WalRecord<'_>, keep: bool) -> Result<(), &'static str> {
