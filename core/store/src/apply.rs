@@ -11,11 +11,13 @@ use std::sync::Arc;
 use crate::apply::operations::check_no_duplicate_keys;
 use crate::auth::{Authorizer, Denial};
 use crate::command::reply::{Outcome, Rejection, Reply, TransactionOutcome};
-use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
+use crate::command::{
+    Action, Command, Comparison, Condition, IdempotencyKey, Operation, Principal, Settings, Transaction,
+};
 use crate::entry_context::EntryContext;
 use crate::etcd::ResponseBudget;
 use crate::feature_level::FeatureLevel;
-use crate::ids::{Key, Timestamp};
+use crate::ids::{Key, Revision, Timestamp};
 use crate::limits::{
     CHANGE_BYTES, COMMENT_BYTES, IDEMPOTENCY_KEY_BYTES, KEY_OVERHEAD, OPERATIONS, TRANSACTION_KEYS,
     TRANSACTION_RESPONSE_BYTES,
@@ -41,20 +43,8 @@ impl Store {
 
     fn apply_command(&mut self, time: Timestamp, command: &[u8]) -> Reply {
         let Self { state, program } = self;
-        let before = state.now;
-        state.comment = None;
-        state.short_outcome = None;
-        state.now = state.now.max(time);
-        state.replies.advance_time(state.level, before, state.now, state.settings.quota_bytes);
-        // Normally an `Advance` entry gets here first. Any other entry must not grant to an expired token either, so
-        // this is a separate revision that stays if the command is rejected.
-        if state.next_waiter_expiry().is_some_and(|at| at <= state.now) {
-            state.trace = None;
-            let _ = apply_atomically(state, &**program, &Principal::cluster(), None, |entry| {
-                entry.evict_expired();
-                Ok(Outcome::None)
-            });
-        }
+        begin_entry(state, &**program, time);
+
         let revision = state.revision;
         let rejected = |rejection| Reply { revision, replayed: false, result: Err(rejection) };
         let Ok((Command { principal, idempotency, mut guards, action }, trace)) =
@@ -62,6 +52,7 @@ impl Store {
         else {
             return rejected(Rejection::Malformed);
         };
+
         state.trace = trace;
         state.credential =
             if let Action::WithCredential(credential, _) = &action { Some(*credential) } else { None };
@@ -70,28 +61,13 @@ impl Store {
             Ok(action) => action,
             Err(rejection) => return rejected(rejection),
         };
-        if let Some(idempotency_key) = &idempotency {
-            if let Err(rejection) =
-                check_bounds("idempotency_key", idempotency_key.key.len(), 1..=IDEMPOTENCY_KEY_BYTES)
-            {
-                return rejected(rejection);
-            }
-            match state.replies.lookup(&principal, idempotency_key, &action) {
-                Some(Ok(mut reply)) => {
-                    if Some(reply.revision) <= state.compacted_by_client {
-                        reply.remove_values();
-                    }
-                    if let Ok(Outcome::Program(outcome)) = &mut reply.result
-                        && let Some(whole) = program.complete_outcome(View::of(state), outcome)
-                    {
-                        *outcome = whole.into();
-                    }
-                    return Reply { replayed: true, ..reply };
-                }
-                Some(Err(rejection)) => return rejected(rejection),
-                None => {}
-            }
+
+        if let Some(idempotency_key) = &idempotency
+            && let Some(stored) = stored_reply(state, &**program, &principal, idempotency_key, &action)
+        {
+            return stored.unwrap_or_else(rejected);
         }
+
         // An entry that raises the feature level is itself applied at the previous level.
         let level = state.level;
         let result =
@@ -99,22 +75,85 @@ impl Store {
                 Rejection::SessionExpired(id) => View::of(state).check_epoch(id).err().unwrap_or(rejection),
                 rejection => rejection,
             });
-        // A write that is larger than the whole quota does not show that the store is full.
-        if let Err(Rejection::QuotaExceeded { quota, .. }) = result
-            && let bytes = (command.len() + KEY_OVERHEAD) as u64
-            && bytes <= quota
-        {
-            state.rejected_bytes = bytes.max(quota.saturating_sub(state.keys.live_bytes) + 1);
+        if let Err(Rejection::QuotaExceeded { quota, .. }) = result {
+            record_rejected_write(state, command.len(), quota);
         }
+
         let reply = Reply { revision: state.revision, replayed: false, result };
         if let Some(idempotency_key) = &idempotency {
-            let short =
-                state.short_outcome.take().filter(|_| matches!(reply.result, Ok(Outcome::Program(_))));
-            let short = short.map(|outcome| Reply { result: Ok(Outcome::Program(outcome.into())), ..reply });
-            let time = state.calendar.time_at(state.now);
-            state.replies.insert(level, time, &principal, idempotency_key, short.as_ref().unwrap_or(&reply));
+            store_reply(state, level, &principal, idempotency_key, &reply);
         }
         reply
+    }
+}
+
+/// Resets what the previous entry has left behind, and advances log time.
+fn begin_entry(state: &mut State, program: &dyn Program, time: Timestamp) {
+    let before = state.now;
+    state.comment = None;
+    state.short_outcome = None;
+    state.now = state.now.max(time);
+    state.replies.advance_time(state.level, before, state.now, state.settings.quota_bytes);
+
+    // Normally an `Advance` entry gets here first. Any other entry must not grant to an expired token either, so
+    // this is a separate revision that stays if the command is rejected.
+    if state.next_waiter_expiry().is_some_and(|at| at <= state.now) {
+        state.trace = None;
+        let _ = apply_atomically(state, program, &Principal::cluster(), None, |entry| {
+            entry.evict_expired();
+            Ok(Outcome::None)
+        });
+    }
+}
+
+/// Returns the result for a retry of an earlier command, or `None` if the command is new and must run.
+fn stored_reply(
+    state: &State,
+    program: &dyn Program,
+    principal: &Principal,
+    idempotency_key: &IdempotencyKey,
+    action: &Action,
+) -> Option<Result<Reply, Rejection>> {
+    if let Err(rejection) =
+        check_bounds("idempotency_key", idempotency_key.key.len(), 1..=IDEMPOTENCY_KEY_BYTES)
+    {
+        return Some(Err(rejection));
+    }
+
+    let stored = state.replies.lookup(principal, idempotency_key, action)?;
+    Some(stored.map(|mut reply| {
+        if Some(reply.revision) <= state.compacted_by_client {
+            reply.remove_values();
+        }
+        if let Ok(Outcome::Program(outcome)) = &mut reply.result
+            && let Some(whole) = program.complete_outcome(View::of(state), outcome)
+        {
+            *outcome = whole.into();
+        }
+        Reply { replayed: true, ..reply }
+    }))
+}
+
+/// Stores a reply for retries, in its short form if the program has provided one.
+fn store_reply(
+    state: &mut State,
+    level: FeatureLevel,
+    principal: &Principal,
+    idempotency_key: &IdempotencyKey,
+    reply: &Reply,
+) {
+    let short = state.short_outcome.take().filter(|_| matches!(reply.result, Ok(Outcome::Program(_))));
+    let short = short.map(|outcome| Reply { result: Ok(Outcome::Program(outcome.into())), ..*reply });
+    let time = state.calendar.time_at(state.now);
+    state.replies.insert(level, time, principal, idempotency_key, short.as_ref().unwrap_or(reply));
+}
+
+/// Records how much space a command needed that the quota has rejected.
+fn record_rejected_write(state: &mut State, command_bytes: usize, quota: u64) {
+    let bytes = (command_bytes + KEY_OVERHEAD) as u64;
+    // A write that is larger than the whole quota does not show that the store is full.
+    if bytes <= quota {
+        state.rejected_bytes = bytes.max(quota.saturating_sub(state.keys.live_bytes) + 1);
     }
 }
 
@@ -258,30 +297,13 @@ impl EntryContext<'_> {
                 self.mark_suspect(&missing, &renewed);
                 Ok(Outcome::None)
             }
-            Action::Compact(target) => {
-                let state = &mut *self.txn.state;
-                state.compact(target);
-                state.evict_batch();
-                if state.level.compacts_stored_replies() && *self.principal != Principal::cluster() {
-                    state.compacted_by_client =
-                        state.compacted_by_client.max(Some(target.min(state.compacted)));
-                }
-                Ok(Outcome::Compacted(state.compacted))
-            }
-            Action::Configure(mut settings) => {
-                // A version that does not know this field ignores it.
-                settings.history_memory.take_if(|_| !self.txn.level().archives_history());
-                self.txn.state.settings = settings;
-                self.txn.state.evict_batch();
+            Action::Compact(target) => Ok(Outcome::Compacted(self.compact(target))),
+            Action::Configure(settings) => {
+                self.configure(settings);
                 Ok(Outcome::None)
             }
             Action::RaiseLevel(level) => {
-                let before = self.txn.state.level;
-                self.txn.state.level = before.max(level);
-                self.txn.state.settings.upgrade_defaults(before, before.max(level));
-                if !before.evicts_waiters() {
-                    self.record_earlier_waiters();
-                }
+                self.raise_level(level);
                 Ok(Outcome::None)
             }
             Action::Etcd(command) if self.txn.state.level.etcd_commands() => self.apply_etcd(command),
@@ -328,6 +350,33 @@ impl EntryContext<'_> {
                 self.txn.expire_keys();
                 Ok(Outcome::None)
             }
+        }
+    }
+
+    /// Compacts the history up to `target`, and returns the new compact revision.
+    fn compact(&mut self, target: Revision) -> Revision {
+        let state = &mut *self.txn.state;
+        state.compact(target);
+        state.evict_batch();
+        if state.level.compacts_stored_replies() && *self.principal != Principal::cluster() {
+            state.compacted_by_client = state.compacted_by_client.max(Some(target.min(state.compacted)));
+        }
+        state.compacted
+    }
+
+    fn configure(&mut self, mut settings: Settings) {
+        // A version that does not know this field ignores it.
+        settings.history_memory.take_if(|_| !self.txn.level().archives_history());
+        self.txn.state.settings = settings;
+        self.txn.state.evict_batch();
+    }
+
+    fn raise_level(&mut self, level: FeatureLevel) {
+        let before = self.txn.state.level;
+        self.txn.state.level = before.max(level);
+        self.txn.state.settings.upgrade_defaults(before, before.max(level));
+        if !before.evicts_waiters() {
+            self.record_earlier_waiters();
         }
     }
 

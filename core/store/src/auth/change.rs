@@ -193,35 +193,7 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
             put_user(txn, &name, &user);
         }
         AuthChange::Token { name, token, ttl, precondition } => {
-            if txn.state.policy.token(&token.digest).is_some_and(|it| it.key != AuthKeyKind::Token.key(&name))
-            {
-                return Err(Denial::Conflict(AuthKeyKind::Login, name));
-            }
-            let is_same = |it: AccessToken| {
-                let span = it.expires.map(|end| end.since(it.created_at));
-                (it.digest, &it.user, &it.roles, span) == (token.digest, &token.user, &token.roles, ttl)
-                    && it.expires.is_none_or(|end| end > txn.now())
-            };
-            if precondition == Precondition::Absent
-                && txn.get(&AuthKeyKind::Token.key(&name)).is_some_and(|it| is_same(decode_stored(&it.value)))
-            {
-                return Ok(());
-            }
-            let key = checked_key(txn, AuthKeyKind::Token, &name, precondition)?;
-            token
-                .roles
-                .iter()
-                .try_for_each(|role| require_existing(txn, AuthKeyKind::Role, role).map(drop))?;
-            token
-                .user
-                .iter()
-                .try_for_each(|user| require_existing(txn, AuthKeyKind::User, user).map(drop))?;
-            let made = txn.now();
-            put_if_changed(
-                txn,
-                key,
-                &AccessToken { created_at: made, expires: ttl.map(|ttl| made.after(ttl)), ..token },
-            );
+            put_token(txn, name, token, ttl, precondition)?;
         }
         AuthChange::Remove(kind, name) => remove(txn, kind, &name)?,
         AuthChange::Rotate { current, new, overlap } => {
@@ -234,19 +206,48 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
         AuthChange::Login { password, digest, ttl } => {
             login(txn, verify_password(txn, principal, password)?, digest, ttl);
         }
-        AuthChange::Logout(digest) => {
-            let bearer = txn.state.policy.token(&digest).filter(|it| it.principal == *principal);
-            let is_login = |key: &Key| matches!(AuthKeyKind::parse_key(key), Some((AuthKeyKind::Login, _)));
-            if let Some(key) = bearer.map(|it| it.key.clone()).filter(is_login) {
-                txn.delete(&key, Cause::Command);
-            }
-        }
+        AuthChange::Logout(digest) => logout(txn, principal, &digest),
         AuthChange::Password { current: before, new: password } => {
             let name = verify_password(txn, principal, before)?;
             let roles = txn.state.policy.roles_of(principal).map(|(name, _)| name.into()).collect();
             put_user(txn, name, &User { roles, password: Some(password) });
         }
     }
+    Ok(())
+}
+
+fn put_token(
+    txn: &mut Txn<'_>,
+    name: Box<str>,
+    token: AccessToken,
+    ttl: Option<Millis>,
+    precondition: Precondition,
+) -> Result<(), Denial> {
+    if txn.state.policy.token(&token.digest).is_some_and(|it| it.key != AuthKeyKind::Token.key(&name)) {
+        return Err(Denial::Conflict(AuthKeyKind::Login, name));
+    }
+
+    let is_same = |it: AccessToken| {
+        let span = it.expires.map(|end| end.since(it.created_at));
+        (it.digest, &it.user, &it.roles, span) == (token.digest, &token.user, &token.roles, ttl)
+            && it.expires.is_none_or(|end| end > txn.now())
+    };
+    if precondition == Precondition::Absent
+        && txn.get(&AuthKeyKind::Token.key(&name)).is_some_and(|it| is_same(decode_stored(&it.value)))
+    {
+        return Ok(());
+    }
+
+    let key = checked_key(txn, AuthKeyKind::Token, &name, precondition)?;
+    token.roles.iter().try_for_each(|role| require_existing(txn, AuthKeyKind::Role, role).map(drop))?;
+    token.user.iter().try_for_each(|user| require_existing(txn, AuthKeyKind::User, user).map(drop))?;
+
+    let made = txn.now();
+    put_if_changed(
+        txn,
+        key,
+        &AccessToken { created_at: made, expires: ttl.map(|ttl| made.after(ttl)), ..token },
+    );
     Ok(())
 }
 
@@ -290,6 +291,14 @@ fn login(txn: &mut Txn<'_>, user: &str, digest: Digest, ttl: Millis) {
         login_prefix(user).extended(&[format!("{:016x}", txn.revision().0).as_bytes()]),
         &token,
     );
+}
+
+fn logout(txn: &mut Txn<'_>, principal: &Principal, digest: &Digest) {
+    let bearer = txn.state.policy.token(digest).filter(|it| it.principal == *principal);
+    let is_login = |key: &Key| matches!(AuthKeyKind::parse_key(key), Some((AuthKeyKind::Login, _)));
+    if let Some(key) = bearer.map(|it| it.key.clone()).filter(is_login) {
+        txn.delete(&key, Cause::Command);
+    }
 }
 
 fn remove(txn: &mut Txn<'_>, kind: AuthKeyKind, name: &str) -> Result<(), Denial> {

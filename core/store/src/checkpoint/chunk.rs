@@ -170,55 +170,96 @@ fn decode_filtered(
         return Err(Error::message("unknown chunk format"));
     };
 
-    let mut d = Decoder::new(bytes);
-    let mut latest: BTreeMap<Key, Option<Arc<Record>>> = BTreeMap::new();
+    let mut chunk = ChunkDecoder {
+        decoder: Decoder::new(bytes),
+        shared,
+        only,
+        latest: BTreeMap::new(),
+        pool: AnnotationPool::default(),
+    };
     let mut changes = Vec::new();
-    let mut pool = AnnotationPool::default();
-
-    while d.position() < bytes.len() {
-        let revision = Revision(d.u64()?);
-        let time = Timestamp(d.u64()?);
-        let count = d.array()?.ok_or_else(|| Error::message("the event list has no length"))?;
-        let mut events = Vec::new();
-        for _ in 0..count {
-            let key: Key = d.decode()?;
-            let cause = d.decode()?;
-            if only.is_some_and(|is_wanted| !is_wanted(&key)) {
-                d.skip()?;
-                if d.u8()? == previous::HERE {
-                    d.skip()?;
-                }
-                continue;
-            }
-            let record = d.decode::<Option<Record>>()?;
-            let record =
-                record.map(|record| shared(&key, record.mod_revision).unwrap_or_else(|| Arc::new(record)));
-            let previous = match d.u8()? {
-                previous::NONE => None,
-                previous::HERE => {
-                    let record = d.decode::<Record>()?;
-                    Some(shared(&key, record.mod_revision).unwrap_or_else(|| Arc::new(record)))
-                }
-                previous::EARLIER => latest
-                    .get(&key)
-                    .cloned()
-                    .flatten()
-                    .map(Some)
-                    .ok_or_else(|| Error::message("the previous record is not in the chunk"))?,
-                _ => return Err(Error::message("unknown encoding of a previous record")),
-            };
-            latest.insert(key.clone(), record.clone());
-            events.push(Event { key, record, previous, cause });
-        }
-        let mut annotations = None;
-        if d.position() < bytes.len() && d.datatype()? == Type::Array {
-            let Annotations { author, explanations } = d.decode()?;
-            // Explanations refer to the positions of events.
-            if only.is_none() {
-                annotations = pool.annotate(author.as_ref(), explanations);
-            }
-        }
-        changes.push(Change::new(revision, time, events.into(), annotations));
+    while chunk.has_more() {
+        changes.push(chunk.change()?);
     }
     Ok(changes)
+}
+
+/// Decodes the changes of one chunk, in order.
+struct ChunkDecoder<'a> {
+    decoder: Decoder<'a>,
+    shared: &'a dyn Fn(&Key, Revision) -> Option<Arc<Record>>,
+    only: Option<KeyFilter<'a>>,
+    /// The newest record of each key so far, which later events refer to as their previous record.
+    latest: BTreeMap<Key, Option<Arc<Record>>>,
+    pool: AnnotationPool,
+}
+
+impl ChunkDecoder<'_> {
+    fn has_more(&self) -> bool {
+        self.decoder.position() < self.decoder.input().len()
+    }
+
+    fn change(&mut self) -> Result<Change, Error> {
+        let revision = Revision(self.decoder.u64()?);
+        let time = Timestamp(self.decoder.u64()?);
+        let count = self.decoder.array()?.ok_or_else(|| Error::message("the event list has no length"))?;
+
+        let mut events = Vec::new();
+        for _ in 0..count {
+            if let Some(event) = self.event()? {
+                events.push(event);
+            }
+        }
+
+        let annotations = self.annotations()?;
+        Ok(Change::new(revision, time, events.into(), annotations))
+    }
+
+    /// Decodes the next event, or skips it if its key is not wanted.
+    fn event(&mut self) -> Result<Option<Event>, Error> {
+        let key: Key = self.decoder.decode()?;
+        let cause = self.decoder.decode()?;
+        if self.only.is_some_and(|is_wanted| !is_wanted(&key)) {
+            self.decoder.skip()?;
+            if self.decoder.u8()? == previous::HERE {
+                self.decoder.skip()?;
+            }
+            return Ok(None);
+        }
+
+        let record = self.decoder.decode::<Option<Record>>()?.map(|record| self.share(&key, record));
+        let previous = self.previous_record(&key)?;
+        self.latest.insert(key.clone(), record.clone());
+        Ok(Some(Event { key, record, previous, cause }))
+    }
+
+    fn previous_record(&mut self, key: &Key) -> Result<Option<Arc<Record>>, Error> {
+        match self.decoder.u8()? {
+            previous::NONE => Ok(None),
+            previous::HERE => {
+                let record = self.decoder.decode()?;
+                Ok(Some(self.share(key, record)))
+            }
+            previous::EARLIER => {
+                let earlier = self.latest.get(key).cloned().flatten();
+                earlier.map(Some).ok_or_else(|| Error::message("the previous record is not in the chunk"))
+            }
+            _ => Err(Error::message("unknown encoding of a previous record")),
+        }
+    }
+
+    /// Returns the copy of `record` that is already in memory, if there is one.
+    fn share(&self, key: &Key, record: Record) -> Arc<Record> {
+        (self.shared)(key, record.mod_revision).unwrap_or_else(|| Arc::new(record))
+    }
+
+    fn annotations(&mut self) -> Result<Option<Arc<Annotations>>, Error> {
+        if !self.has_more() || self.decoder.datatype()? != Type::Array {
+            return Ok(None);
+        }
+
+        let Annotations { author, explanations } = self.decoder.decode()?;
+        // Explanations refer to the positions of events.
+        Ok(if self.only.is_none() { self.pool.annotate(author.as_ref(), explanations) } else { None })
+    }
 }

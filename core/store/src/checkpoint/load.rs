@@ -180,37 +180,8 @@ impl Loader {
             return Err(LoadError::Hash { expected, actual });
         }
 
-        let inconsistent = |table, reason: &str| LoadError::Row { table, reason: reason.into() };
-        for (key, record) in state.keys.iter() {
-            if key.resource_type() == crate::ResourceType::SESSION && Session::decode(&record.value).is_err()
-            {
-                return Err(inconsistent(Table::Keys, "invalid session"));
-            }
-            state.deadlines.on_key_changed(key, None, Some(record));
-            state.sessions.on_key_changed(key, None, Some(record));
-            state.waiters.on_key_changed(key, None, Some(record));
-            state.version_policies.on_key_changed(key, Some(record));
-        }
-        state.policy = Policy::build(&state.keys);
-
-        for chunk in self.chunks {
-            let Some(first) = chunk.first() else { continue };
-            let Some(last) = chunk.last() else { continue };
-            state.unsaved.chunks.push_back((first.revision, last.revision));
-            for change in chunk {
-                // The front of a chunk may have left the tail already.
-                if change.revision <= tail_start {
-                    continue;
-                }
-                if change.revision != state.history.newest().next() {
-                    return Err(inconsistent(Table::Changes, "the history has a gap"));
-                }
-                state.history.push(Arc::new(change));
-            }
-        }
-        if state.history.newest() != head.revision {
-            return Err(inconsistent(Table::Changes, "the history ends before the revision"));
-        }
+        build_indexes(&mut state)?;
+        load_history(&mut state, self.chunks, tail_start)?;
 
         let mut legacy = self.legacy_replies;
         legacy.sort_unstable_by_key(|(_, _, kept)| kept.number);
@@ -224,4 +195,49 @@ impl Loader {
         state.unsaved.head = head_row;
         Ok(Store { state, program: self.program })
     }
+}
+
+/// Builds everything that is derived from the keys.
+fn build_indexes(state: &mut State) -> Result<(), LoadError> {
+    for (key, record) in state.keys.iter() {
+        if key.resource_type() == crate::ResourceType::SESSION && Session::decode(&record.value).is_err() {
+            return Err(inconsistent(Table::Keys, "invalid session"));
+        }
+        state.deadlines.on_key_changed(key, None, Some(record));
+        state.sessions.on_key_changed(key, None, Some(record));
+        state.waiters.on_key_changed(key, None, Some(record));
+        state.version_policies.on_key_changed(key, Some(record));
+    }
+
+    state.policy = Policy::build(&state.keys);
+    Ok(())
+}
+
+/// Adds the changes after `tail_start` to the history. They must be consecutive, and end at the state's revision.
+fn load_history(state: &mut State, chunks: Vec<Vec<Change>>, tail_start: Revision) -> Result<(), LoadError> {
+    for chunk in chunks {
+        let Some(first) = chunk.first() else { continue };
+        let Some(last) = chunk.last() else { continue };
+        state.unsaved.chunks.push_back((first.revision, last.revision));
+
+        for change in chunk {
+            // The front of a chunk may have left the tail already.
+            if change.revision <= tail_start {
+                continue;
+            }
+            if change.revision != state.history.newest().next() {
+                return Err(inconsistent(Table::Changes, "the history has a gap"));
+            }
+            state.history.push(Arc::new(change));
+        }
+    }
+
+    if state.history.newest() != state.revision {
+        return Err(inconsistent(Table::Changes, "the history ends before the revision"));
+    }
+    Ok(())
+}
+
+fn inconsistent(table: Table, reason: &str) -> LoadError {
+    LoadError::Row { table, reason: reason.into() }
 }

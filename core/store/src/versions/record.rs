@@ -41,11 +41,7 @@ impl Txn<'_> {
         let Event { key, record, previous, cause } = event;
         let newest = self.state.versions().newest(key);
         let newest = newest.or_else(|| previous.as_ref().map(|it| self.record_initial_value(key, it)));
-        if let Some(previous) = previous
-            && let Some(record) = record
-            && same_contents(previous, record)
-            && previous.session().is_some() == record.session().is_some()
-        {
+        if is_same_version(event) {
             return;
         }
         if record.is_none() && InjectedBug::DeletionNotVersioned.is_on() {
@@ -67,11 +63,7 @@ impl Txn<'_> {
             first = row.first;
             absent_since = row.absent_since;
             has_been_permanent |= row.has_been_permanent;
-            if let Some(previous) = previous {
-                self.keep_value(key, replaced, previous);
-            } else if let Some(at) = row.deleted_at() {
-                self.delete(&layout::deleted_key(prefix, at, key), Cause::Command);
-            }
+            self.supersede_version(event, prefix, replaced, &row);
         }
 
         let row = VersionRow {
@@ -95,6 +87,16 @@ impl Txn<'_> {
         self.remove_oldest(key, number, policy.keep);
     }
 
+    /// Keeps the value of the version that `event` replaces. If that version is a deletion, it no longer expires.
+    fn supersede_version(&mut self, event: &Event, prefix: &Key, replaced: Revision, row: &VersionRow) {
+        let Event { key, previous, .. } = event;
+        if let Some(previous) = previous {
+            self.keep_value(key, replaced, previous);
+        } else if let Some(at) = row.deleted_at() {
+            self.delete(&layout::deleted_key(prefix, at, key), Cause::Command);
+        }
+    }
+
     fn keep_value(&mut self, key: &Key, revision: Revision, record: &Record) {
         self.put(layout::value_key(key, revision), record.value.clone(), record.content_type.clone(), None);
     }
@@ -116,4 +118,11 @@ impl Txn<'_> {
         self.put_encoded(layout::version_key(key, record.mod_revision), &row);
         (record.mod_revision, row)
     }
+}
+
+/// Returns whether a write changes neither the key's contents nor whether it is attached to a session.
+fn is_same_version(event: &Event) -> bool {
+    event.previous.as_ref().zip(event.record.as_ref()).is_some_and(|(previous, record)| {
+        same_contents(previous, record) && previous.session().is_some() == record.session().is_some()
+    })
 }

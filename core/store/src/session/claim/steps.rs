@@ -35,10 +35,42 @@ pub(crate) fn apply_step(
 
     let has_operation = operation.is_some();
     let run = |state: &mut State| operation.map_or(Ok(Outcome::None), |operation| run(state, operation));
-    let is_removed = |other: &Requester| match step {
+    if step == ClaimStep::Request {
+        return apply_request(state, program, requester, resources, has_operation, run);
+    }
+
+    // Requesters stay as long as the resource does. A withdrawal that arrives after the grant removes neither.
+    if removes_last_requester(state, step, requester, &resources) && has_operation {
+        return run(state);
+    }
+
+    let is_removed = |other: &Requester| removes(step, requester, *other);
+    let was_there = resources.iter().all(|resource| state.claims.requesters(resource).iter().any(is_removed));
+    for resource in resources {
+        if step == ClaimStep::Release {
+            mark_ended(state, &resource, requester.claim);
+        }
+        state.claims.update(&resource, |requesters| requesters.retain(|other| !is_removed(other)));
+    }
+    if step == ClaimStep::Release && !was_there { Err(Rejection::ClaimEnded) } else { Ok(Outcome::None) }
+}
+
+/// Returns whether a `step` of `requester` removes the recorded requester `other`.
+fn removes(step: ClaimStep, requester: Requester, other: Requester) -> bool {
+    match step {
         ClaimStep::Release => other.claim == requester.claim,
-        ClaimStep::Request | ClaimStep::Withdraw | ClaimStep::Abandon => *other == requester,
-    };
+        ClaimStep::Request | ClaimStep::Withdraw | ClaimStep::Abandon => other == requester,
+    }
+}
+
+/// Returns whether the resources end with this step, because no other requester keeps them.
+fn removes_last_requester(
+    state: &State,
+    step: ClaimStep,
+    requester: Requester,
+    resources: &[ClaimedResource],
+) -> bool {
+    let is_removed = |other: &Requester| removes(step, requester, *other);
     let all = |test: &dyn Fn(&[Requester]) -> bool| {
         resources.iter().all(|resource| test(state.claims.requesters(resource)))
     };
@@ -46,8 +78,8 @@ pub(crate) fn apply_step(
         requesters.last() == Some(&requester) && requesters.iter().all(|it| it.claim == requester.claim)
     };
 
-    let is_last = match step {
-        ClaimStep::Request => return apply_request(state, program, requester, resources, has_operation, run),
+    match step {
+        ClaimStep::Request => false,
         // Without a session, nothing ends the claim of a crashed process, so the latest requester decides for all.
         ClaimStep::Withdraw | ClaimStep::Release
             if resources.iter().all(|resource| resource.session.is_none()) =>
@@ -63,21 +95,7 @@ pub(crate) fn apply_step(
         ClaimStep::Abandon | ClaimStep::Release => {
             all(&|requesters| !requesters.is_empty() && requesters.iter().all(is_removed))
         }
-    };
-
-    // Requesters stay as long as the resource does. A withdrawal that arrives after the grant removes neither.
-    if is_last && has_operation {
-        return run(state);
     }
-
-    let was_there = all(&|requesters| requesters.iter().any(is_removed));
-    for resource in resources {
-        if step == ClaimStep::Release {
-            mark_ended(state, &resource, requester.claim);
-        }
-        state.claims.update(&resource, |requesters| requesters.retain(|other| !is_removed(other)));
-    }
-    if step == ClaimStep::Release && !was_there { Err(Rejection::ClaimEnded) } else { Ok(Outcome::None) }
 }
 
 fn apply_request(
