@@ -215,30 +215,15 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     check_bounds("election", name.len(), 1, NAME_BYTES)?;
     check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
     check_bounds("value", candidacy.value.len(), 0, MAX_VALUE_BYTES)?;
-
-    let session = match &attach {
-        Attach::Session(id) => *id,
-        Attach::Private(open) => open.id,
-        Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
-    };
+    let session = wait_queue::claiming_session(&attach)?;
 
     let election = Election::new(&name);
     let view = txn.view();
-    // A repeated campaign refers to the same claim. A leader changes its value by proclaiming instead.
-    match election.claim(view, session) {
-        Some(claimed) if claimed.terms().priority != candidacy.priority => {
-            return Err(Rejection::OtherClaim(claimed.terms().priority).into());
-        }
-        Some(SessionClaim::Hold(hold)) => return Ok(Outcome::Elected(leader_from_hold(hold))),
-        Some(SessionClaim::Wait(key, waiter)) => {
-            return Ok(Outcome::Waiting(position_without_values(election.position(view, &key, waiter))));
-        }
-        None => {}
+    if let Some(claimed) = election.claim(view, session) {
+        return repeat_campaign(&election, view, claimed, &candidacy);
     }
 
-    if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
-        return Err(StoreRejection::SessionExpired(session));
-    }
+    wait_queue::check_session_alive(view, &attach, session)?;
     let mut counts = election.counts(view);
     let leader = leader(view, &name);
     if let Some(leader) = leader.as_ref().filter(|_| !wait) {
@@ -268,6 +253,24 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     let view = txn.view();
     let (key, waiter) = election.waiter(view, session).ok_or(StoreRejection::Malformed)?;
     Ok(Outcome::Waiting(position_without_values(election.position(view, &key, waiter))))
+}
+
+/// A repeated campaign refers to the same claim. A leader changes its value by proclaiming instead.
+fn repeat_campaign(
+    election: &Election,
+    view: View<'_>,
+    claimed: SessionClaim<Candidacy>,
+    candidacy: &Candidacy,
+) -> Result<Outcome, StoreRejection> {
+    match claimed {
+        claimed if claimed.terms().priority != candidacy.priority => {
+            Err(Rejection::OtherClaim(claimed.terms().priority).into())
+        }
+        SessionClaim::Hold(hold) => Ok(Outcome::Elected(leader_from_hold(hold))),
+        SessionClaim::Wait(key, waiter) => {
+            Ok(Outcome::Waiting(position_without_values(election.position(view, &key, waiter))))
+        }
+    }
 }
 
 /// Strips the candidates' values from a position, because replies do not include them.

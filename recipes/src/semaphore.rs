@@ -223,53 +223,24 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
     check_bounds("meta", meta.len(), 0, META_BYTES)?;
     in_range("permits", permits)?;
     given.map_or(Ok(()), |limit| in_range("limit", limit))?;
-
-    let session = match &attach {
-        Attach::Session(id) => *id,
-        Attach::Private(open) => open.id,
-        Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
-    };
+    let session = wait_queue::claiming_session(&attach)?;
 
     let semaphore = Semaphore::new(&name);
     let view = txn.view();
-    // A repeated request refers to the same claim, even if the limit has changed since.
-    match semaphore.claim(view, session) {
-        Some(claimed) if claimed.terms().0 != permits => {
-            return Err(Rejection::OtherClaim(claimed.terms().0).into());
-        }
-        Some(SessionClaim::Hold(hold)) => return Ok(Outcome::Held(hold)),
-        Some(SessionClaim::Wait(key, waiter)) => {
-            return Ok(Outcome::Waiting(semaphore.position(view, &key, waiter)));
-        }
-        None => {}
+    if let Some(claimed) = semaphore.claim(view, session) {
+        return repeat_acquire(&semaphore, view, claimed, permits);
     }
 
     let known = limit_of(&semaphore, view);
-    let limit = match (known, given) {
-        (Some(Limit { limit, .. }), Some(given)) if limit != given => {
-            return Err(Rejection::LimitMismatch(limit).into());
-        }
-        (Some(limit), _) => limit,
-        (None, Some(limit)) => Limit { limit, is_configured: false },
-        (None, None) => return Err(Rejection::NotFound.into()),
-    };
-    if permits > limit.limit {
-        return Err(Rejection::LimitMismatch(limit.limit).into());
-    }
+    let limit = limit_for_request(known, given, permits)?;
+    wait_queue::check_session_alive(view, &attach, session)?;
 
-    if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
-        return Err(StoreRejection::SessionExpired(session));
-    }
     let mut counts = semaphore.counts(view);
     let free = counts.waiting == 0 && fits(counts, permits, limit);
     if !free && !wait {
+        let blockers = semaphore.blockers(view, &Permits(permits), None);
         let left = limit.limit.saturating_sub(counts.used);
-        return Err(Rejection::Exhausted {
-            blockers: semaphore.blockers(view, &Permits(permits), None),
-            free: left,
-            waiting: counts.waiting,
-        }
-        .into());
+        return Err(Rejection::Exhausted { blockers, free: left, waiting: counts.waiting }.into());
     }
     if !free && counts.waiting >= MAX_WAITERS {
         return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
@@ -295,6 +266,36 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
 
     semaphore.set_counts(txn, counts);
     Ok(outcome)
+}
+
+/// A repeated request refers to the same claim, even if the limit has changed since.
+fn repeat_acquire(
+    semaphore: &Semaphore,
+    view: View<'_>,
+    claimed: SessionClaim<Permits>,
+    permits: u64,
+) -> Result<Outcome, StoreRejection> {
+    match claimed {
+        claimed if claimed.terms().0 != permits => Err(Rejection::OtherClaim(claimed.terms().0).into()),
+        SessionClaim::Hold(hold) => Ok(Outcome::Held(hold)),
+        SessionClaim::Wait(key, waiter) => Ok(Outcome::Waiting(semaphore.position(view, &key, waiter))),
+    }
+}
+
+/// Returns the stored limit, or else the one that the request gives. They must agree, and allow `permits`.
+fn limit_for_request(known: Option<Limit>, given: Option<u64>, permits: u64) -> Result<Limit, Rejection> {
+    let limit = match (known, given) {
+        (Some(Limit { limit, .. }), Some(given)) if limit != given => {
+            return Err(Rejection::LimitMismatch(limit));
+        }
+        (Some(limit), _) => limit,
+        (None, Some(limit)) => Limit { limit, is_configured: false },
+        (None, None) => return Err(Rejection::NotFound),
+    };
+    if permits > limit.limit {
+        return Err(Rejection::LimitMismatch(limit.limit));
+    }
+    Ok(limit)
 }
 
 fn in_range(what: &str, number: u64) -> Result<(), StoreRejection> {

@@ -19,6 +19,7 @@ mod claims;
 
 use std::marker::PhantomData;
 
+use coracle_store::command::Attach;
 use coracle_store::{
     Cause, ContentType, Key, Record, Rejection as StoreRejection, ResourceType, Revision, SessionId, Txn,
     View,
@@ -65,6 +66,27 @@ pub trait ClaimTerms: Clone + Encode<()> + for<'b> Decode<'b, ()> {
 
     /// Called with the key and record of a waiter that was granted or has left the queue.
     fn on_waiter_deleted(_: &mut Txn<'_>, _: &Key, _: &Record) {}
+}
+
+/// Returns the session that makes a claim. A claim must have one.
+pub(crate) fn claiming_session(attach: &Attach) -> Result<SessionId, StoreRejection> {
+    match attach {
+        Attach::Session(id) => Ok(*id),
+        Attach::Private(open) => Ok(open.id),
+        Attach::None | Attach::Keep => Err(StoreRejection::Malformed),
+    }
+}
+
+/// Rejects a claim of an existing session that has ended. A private session is opened later, with the claim.
+pub(crate) fn check_session_alive(
+    view: View<'_>,
+    attach: &Attach,
+    session: SessionId,
+) -> Result<(), StoreRejection> {
+    if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
+        return Err(StoreRejection::SessionExpired(session));
+    }
+    Ok(())
 }
 
 /// A session's claim on an object. A waiting claim includes its key.

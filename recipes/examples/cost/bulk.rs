@@ -11,7 +11,13 @@ const GROWS: &str = "up to a step of 500";
 
 pub fn crowds(count: usize, meter: &mut Meter) {
     let mut fixture = Fixture::new();
-    let readers = count.min(WAITERS_PER_QUEUE);
+    let clients = count.min(WAITERS_PER_QUEUE);
+    measure_readers(&mut fixture, clients, meter);
+    measure_parties(&mut fixture, clients, meter);
+}
+
+/// Measures granting a lock to many readers at once, and breaking their holds.
+fn measure_readers(fixture: &mut Fixture, readers: usize, meter: &mut Meter) {
     let acquire = |id: usize, mode| {
         let attach = Attach::Session(SessionId(id as u64 + 1));
         let owner = "".into();
@@ -46,7 +52,7 @@ pub fn crowds(count: usize, meter: &mut Meter) {
             fixture.run(&Operation::Lock(lock::Operation::Release(claim)));
         })
         .grows(GROWS);
-    measure_continuation(&mut fixture, meter, "go on letting them in");
+    measure_continuation(fixture, meter, "go on letting them in");
 
     meter
         .measure("break their holds", 1, |_| {
@@ -54,10 +60,13 @@ pub fn crowds(count: usize, meter: &mut Meter) {
                 .run(&Operation::Lock(lock::Operation::Break { name: "db".into(), reason: "stuck".into() }));
         })
         .grows(GROWS);
-    measure_continuation(&mut fixture, meter, "clear them away");
+    measure_continuation(fixture, meter, "clear them away");
+}
 
+/// Measures the arrival that lets many parties pass a barrier.
+fn measure_parties(fixture: &mut Fixture, parties: usize, meter: &mut Meter) {
     let config =
-        barrier::Config { kind: barrier::Kind::Cyclic, parties: readers as u64, exact: false, timeout: None };
+        barrier::Config { kind: barrier::Kind::Cyclic, parties: parties as u64, exact: false, timeout: None };
     let create = barrier::Create { barrier: "b".into(), config, members: Vec::new(), ttl: None };
     fixture.run(&Operation::Barrier(barrier::Operation::Create(create)));
     let enter = |id: usize| {
@@ -68,9 +77,9 @@ pub fn crowds(count: usize, meter: &mut Meter) {
         Operation::Barrier(barrier::Operation::Enter(enter))
     };
 
-    fixture.repeat(readers - 1, |fixture, id| drop(fixture.run(&enter(id))));
-    meter.measure("be the last at a barrier", 1, |_| drop(fixture.run(&enter(readers)))).grows(GROWS);
-    measure_continuation(&mut fixture, meter, "clear away who passed");
+    fixture.repeat(parties - 1, |fixture, id| drop(fixture.run(&enter(id))));
+    meter.measure("be the last at a barrier", 1, |_| drop(fixture.run(&enter(parties)))).grows(GROWS);
+    measure_continuation(fixture, meter, "clear away who passed");
 }
 
 /// Measures one continuation entry, and then applies the remaining ones.

@@ -147,6 +147,11 @@ fn named(line: usize) -> String {
     format!("line-{line:04}")
 }
 
+/// Returns the session of the initial claim with this number.
+fn session(number: usize) -> u64 {
+    number as u64 + 1
+}
+
 /// Returns a session that is not in any wait queue yet.
 fn extra(number: usize) -> u64 {
     1_000_000_000 + number as u64
@@ -157,7 +162,6 @@ fn measure_wait_queue(words: RecipeOperations, count: usize, meter: &mut Meter) 
     let mut fixture = Fixture::new();
     let length = count.min(WAITERS_PER_QUEUE);
     // Who holds is the first of each.
-    let session = |number: usize| number as u64 + 1;
     fixture.repeat(count + count.div_ceil(length), |fixture, number| {
         fixture.open(session(number));
         fixture.run(&(words.claim)(&named(number / (length + 1)), session(number), true));
@@ -205,16 +209,24 @@ fn measure_wait_queue(words: RecipeOperations, count: usize, meter: &mut Meter) 
         fixture.run(&(words.give_up)(&other, who));
     });
 
+    measure_reads(words, &fixture, length, meter);
+    fixture
+}
+
+/// Measures reading the busy wait queue, which began with `length` waiters.
+fn measure_reads(words: RecipeOperations, fixture: &Fixture, length: usize, meter: &mut Meter) {
+    let few = meter.times(FEW);
+    let busy = named(0);
     meter.measure("list the first 20", few, |_| {
         assert_eq!((words.first)(fixture.view(), &busy, 20), 20);
     });
+
     let place = |session| (words.place)(fixture.view(), &busy, session);
     meter.measure("place of the last", few, |_| assert!(place(extra(few - 1)) > Some(1)));
     let middle = session(length / 2 + few + 1);
     meter
         .measure("place in the middle", few.min(10), |_| assert!(place(middle) > Some(1)))
         .grows("counts to the nearer end, at most 5 000");
-    fixture
 }
 
 /// Measures with many held locks, a hundred per session.

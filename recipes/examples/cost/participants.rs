@@ -102,6 +102,12 @@ pub fn barriers(count: usize, meter: &mut Meter) {
         fixture.run(&Operation::Barrier(barrier::Operation::Leave(claim(number))));
     });
 
+    measure_cyclic_barrier(&mut fixture, parties, meter);
+}
+
+/// Measures arrivals at a cyclic barrier at which `parties` parties are waiting.
+fn measure_cyclic_barrier(fixture: &mut Fixture, parties: usize, meter: &mut Meter) {
+    let few = meter.times(FEW);
     let config = barrier::Config {
         kind: barrier::Kind::Cyclic,
         parties: barrier::MAX_PARTIES,

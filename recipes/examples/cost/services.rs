@@ -82,28 +82,7 @@ pub fn services(count: usize, meter: &mut Meter) {
         .grows("reads all instances, once");
 
     let mut pool = Pool::of(fixture.view(), "web-00", Filter::default());
-    for (what, strategy) in [
-        ("pick in turn", Strategy::RoundRobin),
-        ("pick at random", Strategy::Random),
-        ("pick by weight", Strategy::Weighted),
-        ("pick the less loaded", Strategy::Least),
-        ("pick by key", Strategy::Sticky),
-    ] {
-        let key = "".into();
-        let zone = Some("zone-1".into());
-        let mut pick_request =
-            PickRequest { strategy: Some(strategy), key, zone, count: 1, exclude: BTreeSet::new() };
-        // What is made at the first pick is not each pick's cost.
-        pool.pick(&pick_request, PickContext { cursor: 0, random: 0, now: Timestamp(1) });
-        meter.measure(what, FEW, |number| {
-            if strategy == Strategy::Sticky {
-                pick_request.key = number.to_string().into();
-            }
-            let draw =
-                PickContext { cursor: number as u64, random: number as u64 * 7_919, now: Timestamp(1) };
-            assert_eq!(pool.pick(&pick_request, draw).candidates.len(), 1);
-        });
-    }
+    measure_picks(&mut pool, meter);
 
     let before = fixture.store.revision();
     for number in 0..few {
@@ -117,4 +96,30 @@ pub fn services(count: usize, meter: &mut Meter) {
             }
         }
     });
+}
+
+fn measure_picks(pool: &mut Pool, meter: &mut Meter) {
+    for (what, strategy) in [
+        ("pick in turn", Strategy::RoundRobin),
+        ("pick at random", Strategy::Random),
+        ("pick by weight", Strategy::Weighted),
+        ("pick the less loaded", Strategy::Least),
+        ("pick by key", Strategy::Sticky),
+    ] {
+        let key = "".into();
+        let zone = Some("zone-1".into());
+        let mut pick_request =
+            PickRequest { strategy: Some(strategy), key, zone, count: 1, exclude: BTreeSet::new() };
+        // What is made at the first pick is not each pick's cost.
+        pool.pick(&pick_request, PickContext { cursor: 0, random: 0, now: Timestamp(1) });
+
+        meter.measure(what, FEW, |number| {
+            if strategy == Strategy::Sticky {
+                pick_request.key = number.to_string().into();
+            }
+            let draw =
+                PickContext { cursor: number as u64, random: number as u64 * 7_919, now: Timestamp(1) };
+            assert_eq!(pool.pick(&pick_request, draw).candidates.len(), 1);
+        });
+    }
 }

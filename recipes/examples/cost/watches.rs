@@ -12,14 +12,7 @@ pub fn streams(count: usize, meter: &mut Meter) {
     let few = meter.times(5_000);
     let mut fixture = Fixture::new();
     fixture.repeat(few, |fixture, number| fixture.open(number as u64 + 1));
-
-    let mut watchers = Watchers::default();
-    for number in 0..count {
-        watchers.insert(Selection::Key(key(10 * number)));
-        watchers.insert(Selection::Prefix(key(10 * number).as_bytes().to_vec()));
-        watchers.insert(Selection::Range { start: key(10 * number), end: key(10 * number + 10) });
-        watchers.insert(Selection::Session(SessionId(number as u64 + 1)));
-    }
+    let mut watchers = watchers_of_each_kind(count);
 
     let mut measure = |what, key: &dyn Fn(usize) -> Key, session: &dyn Fn(usize) -> Attach, how_many| {
         let before = fixture.store.revision();
@@ -56,6 +49,22 @@ pub fn streams(count: usize, meter: &mut Meter) {
         1,
     );
 
+    measure_begin_and_end(&mut watchers, meter);
+    assert!(fixture.store.revision() > Revision(0));
+}
+
+fn watchers_of_each_kind(count: usize) -> Watchers {
+    let mut watchers = Watchers::default();
+    for number in 0..count {
+        watchers.insert(Selection::Key(key(10 * number)));
+        watchers.insert(Selection::Prefix(key(10 * number).as_bytes().to_vec()));
+        watchers.insert(Selection::Range { start: key(10 * number), end: key(10 * number + 10) });
+        watchers.insert(Selection::Session(SessionId(number as u64 + 1)));
+    }
+    watchers
+}
+
+fn measure_begin_and_end(watchers: &mut Watchers, meter: &mut Meter) {
     for (what, selection) in [
         ("begin and end a stream of a key", Selection::Key(key(5))),
         ("begin and end a stream of a range", Selection::Range { start: key(5), end: key(6) }),
@@ -65,6 +74,4 @@ pub fn streams(count: usize, meter: &mut Meter) {
             watchers.remove(id);
         });
     }
-
-    assert!(fixture.store.revision() > Revision(0));
 }

@@ -5,7 +5,7 @@ use coracle_store::limits::NAME_BYTES;
 use coracle_store::{Principal, Rejection as StoreRejection, Txn};
 
 use super::lifecycle::BarrierHandle;
-use super::state::PartyStage;
+use super::state::{PartyStage, State};
 use super::{
     BarrierPassage, BreakReason, Config, Create, Enter, Kind, MAX_PARTIES, MAX_TIMEOUT_MS, MAX_WAITERS,
     Operation, Outcome, PartyRef, RESOURCE_TYPE, Rejection,
@@ -120,17 +120,7 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
 
     let state = handle.state(view);
     if let Some(requested) = generation.filter(|requested| *requested != state.generation) {
-        return match state.outcome_of(requested) {
-            None => Err(Rejection::NoSuchGeneration(state.generation).into()),
-            // Feature level 1 reported a forgotten generation as `Lost`.
-            Some(Err(BreakReason::Forgotten)) if !txn.level().reports_forgotten_generations() => {
-                Err(Rejection::Broken(requested, BreakReason::Lost).into())
-            }
-            Some(Err(reason)) => Err(Rejection::Broken(requested, reason).into()),
-            Some(Ok(())) => {
-                Ok(Outcome::Passed(BarrierPassage { id, session: None, generation: requested, index: None }))
-            }
-        };
+        return enter_other_generation(txn, &state, requested, id);
     }
 
     if matches!(attach, Attach::Keep) {
@@ -138,24 +128,12 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
     }
 
     let here = handle.find(view, &id);
-    let is_waiting = matches!(here, Some((PartyStage::Waiting, ..)));
-    let is_admitted = match here {
-        Some((PartyStage::Inside, ..)) => true,
-        Some((PartyStage::Waiting, ..)) => false,
-        Some((PartyStage::Out, ..)) | None => state.admits_immediately(config),
-    };
-
     if let Attach::Session(session) = attach
         && view.session(session).is_none()
     {
         return Err(StoreRejection::SessionExpired(session));
     }
-    if !wait && !is_admitted {
-        return Err(Rejection::Waiting { waiting: state.waiting, parties: config.parties }.into());
-    }
-    if !is_admitted && !is_waiting && state.waiting >= MAX_WAITERS {
-        return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
-    }
+    check_admission(&state, config, here.as_ref().map(|(stage, ..)| *stage), wait)?;
 
     let current = here.as_ref().and_then(|(.., session)| *session);
     let session = txn.attach(&attach, current)?;
@@ -171,6 +149,49 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
             Ok(handle.arrive(txn, config, &id, session))
         }
     }
+}
+
+/// Handles an arrival for a generation that is not the current one, by reporting how it has ended.
+fn enter_other_generation(
+    txn: &Txn<'_>,
+    state: &State,
+    requested: u64,
+    id: Box<str>,
+) -> Result<Outcome, StoreRejection> {
+    match state.outcome_of(requested) {
+        None => Err(Rejection::NoSuchGeneration(state.generation).into()),
+        // Feature level 1 reported a forgotten generation as `Lost`.
+        Some(Err(BreakReason::Forgotten)) if !txn.level().reports_forgotten_generations() => {
+            Err(Rejection::Broken(requested, BreakReason::Lost).into())
+        }
+        Some(Err(reason)) => Err(Rejection::Broken(requested, reason).into()),
+        Some(Ok(())) => {
+            Ok(Outcome::Passed(BarrierPassage { id, session: None, generation: requested, index: None }))
+        }
+    }
+}
+
+/// Rejects a party that has to wait, unless it wants to and the wait queue has space for it.
+fn check_admission(
+    state: &State,
+    config: Config,
+    stage: Option<PartyStage>,
+    wait: bool,
+) -> Result<(), Rejection> {
+    let is_waiting = stage == Some(PartyStage::Waiting);
+    let is_admitted = match stage {
+        Some(PartyStage::Inside) => true,
+        Some(PartyStage::Waiting) => false,
+        Some(PartyStage::Out) | None => state.admits_immediately(config),
+    };
+
+    if !wait && !is_admitted {
+        return Err(Rejection::Waiting { waiting: state.waiting, parties: config.parties });
+    }
+    if !is_admitted && !is_waiting && state.waiting >= MAX_WAITERS {
+        return Err(Rejection::TooManyWaiters(MAX_WAITERS));
+    }
+    Ok(())
 }
 
 fn leave(txn: &mut Txn<'_>, claim: &PartyRef) -> Result<Outcome, StoreRejection> {

@@ -85,14 +85,7 @@ pub(super) fn configure(
             check(queue, &config)?;
             config.flow = change.apply_to(before.flow(), config.kind)?;
             check_kind_change(&queue_txn, &config)?;
-
-            let ids = config.barrier.as_ref().map_or(&[][..], |barrier| &barrier.contains);
-            let room: usize = ids.iter().map(|id| KEY_OVERHEAD + key.as_bytes().len() + id.len()).sum();
-            let purpose = if room == 0 { purpose_of_settings(&queue_txn) } else { Purpose::Messaging };
-            queue_txn.txn.check_quota(
-                purpose,
-                if fresh { KEY_OVERHEAD + key.as_bytes().len() + 512 + room } else { room },
-            )?;
+            check_config_quota(&mut queue_txn, &key, &config, fresh)?;
 
             queue_txn.config = config;
             let barrier = queue_txn.config.barrier.clone();
@@ -110,13 +103,8 @@ pub(super) fn configure(
     }
 
     if before.retention != queue_txn.config.retention && queue_txn.head.retention.is_some() {
-        let oldest = queue_txn.txn.view().forward_from_prefix(queue_txn.keys.bodies()).next();
-        let sent = oldest.map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
-        if let Some(sent) = sent {
-            queue_txn.set_retention_timer(sent.after(queue_txn.config.retention).max(queue_txn.txn.now()));
-        }
+        move_retention_timer(&mut queue_txn);
     }
-
     queue_txn.on_flow_changed(before.flow());
     if before.single_active && !queue_txn.config.single_active {
         queue_txn.delete(&queue_txn.keys.active());
@@ -124,6 +112,30 @@ pub(super) fn configure(
 
     queue_txn.finish();
     Ok(Outcome::Configured(fresh))
+}
+
+/// Checks the quota for the declared IDs of `config`, and for its `key` if that is `fresh`.
+fn check_config_quota(
+    queue_txn: &mut QueueTxn<'_, '_>,
+    key: &Key,
+    config: &Config,
+    fresh: bool,
+) -> Result<(), StoreRejection> {
+    let ids = config.barrier.as_ref().map_or(&[][..], |barrier| &barrier.contains);
+    let room: usize = ids.iter().map(|id| KEY_OVERHEAD + key.as_bytes().len() + id.len()).sum();
+    let purpose = if room == 0 { purpose_of_settings(queue_txn) } else { Purpose::Messaging };
+    queue_txn
+        .txn
+        .check_quota(purpose, if fresh { KEY_OVERHEAD + key.as_bytes().len() + 512 + room } else { room })
+}
+
+/// Sets the retention timer to when the oldest message expires under the current configuration.
+fn move_retention_timer(queue_txn: &mut QueueTxn<'_, '_>) {
+    let oldest = queue_txn.txn.view().forward_from_prefix(queue_txn.keys.bodies()).next();
+    let sent = oldest.map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
+    if let Some(sent) = sent {
+        queue_txn.set_retention_timer(sent.after(queue_txn.config.retention).max(queue_txn.txn.now()));
+    }
 }
 
 pub(super) fn change_flow(

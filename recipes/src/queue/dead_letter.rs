@@ -40,27 +40,7 @@ impl QueueTxn<'_, '_> {
         let Some(dead) = dead else { return self.count_dropped() };
         self.count(|totals| &mut totals.dead);
 
-        let mut origin = DeadLetterOrigin {
-            queue: self.keys.name().into(),
-            id,
-            deliveries: history.deliveries,
-            reason: reason.clone(),
-            sent: body.sent,
-            priority: None,
-            group: None,
-            item: None,
-        };
-        if self.txn.level().lossless_redrive() {
-            // A dead letter that fails again keeps its original priority, group and item ID.
-            let before = body.death.as_ref();
-            let group = body.group.or(before.and_then(|before| before.group.as_deref()));
-            let item = body.item.as_ref().and_then(|arrival| arrival.id);
-            origin.priority = Some(body.priority).filter(|priority| *priority > 0);
-            origin.priority = origin.priority.or(before.and_then(|before| before.priority));
-            origin.group = group.map(Into::into);
-            origin.item = item.or(before.and_then(|before| before.item.as_deref())).map(Into::into);
-        }
-
+        let origin = self.origin_of(id, &body, history, &reason);
         let draft = NewMessage {
             value: body.value,
             content_type: record.content_type.clone(),
@@ -75,6 +55,38 @@ impl QueueTxn<'_, '_> {
         let mut queue_txn = QueueTxn::open(self.txn, &dead);
         queue_txn.add_unchecked(draft, None, EventCause::DeadLettered, &reason);
         queue_txn.finish();
+    }
+
+    /// Returns what a dead letter records about the message that it was in this queue.
+    fn origin_of(
+        &self,
+        id: MessageId,
+        body: &MessageBody<'_>,
+        history: &DeliveryHistory,
+        reason: &str,
+    ) -> DeadLetterOrigin {
+        let mut origin = DeadLetterOrigin {
+            queue: self.keys.name().into(),
+            id,
+            deliveries: history.deliveries,
+            reason: reason.into(),
+            sent: body.sent,
+            priority: None,
+            group: None,
+            item: None,
+        };
+
+        if self.txn.level().lossless_redrive() {
+            // A dead letter that fails again keeps its original priority, group and item ID.
+            let before = body.death.as_ref();
+            let group = body.group.or(before.and_then(|before| before.group.as_deref()));
+            let item = body.item.as_ref().and_then(|arrival| arrival.id);
+            origin.priority = Some(body.priority).filter(|priority| *priority > 0);
+            origin.priority = origin.priority.or(before.and_then(|before| before.priority));
+            origin.group = group.map(Into::into);
+            origin.item = item.or(before.and_then(|before| before.item.as_deref())).map(Into::into);
+        }
+        origin
     }
 
     /// Enforces `max_length` before a send: rejects it, or dead-letters the oldest messages of the lowest priority.

@@ -265,27 +265,44 @@ impl QueueTxn<'_, '_> {
             if history.deliveries == 0 {
                 self.restore_dedup_id(id, &body);
             }
-            let backoff = || self.config.retry.filter(|_| failure.counted);
-            let delay = failure.delay.or_else(|| backoff().map(|backoff| backoff.after(history.deliveries)));
-            let mut delay = delay.unwrap_or(Millis(0));
+            let mut delay = self.retry_delay(&history, failure);
             if mortal
                 && failure.is_abandoned()
                 && is_suspect(self.txn, history.deliveries.into(), most.into())
             {
                 delay = self.add_suspect(id, &body, delay);
             }
-            if delay.0 > 0 {
-                let stays_active = self.stays_active(&body);
-                self.delay(id, history, self.txn.now().after(delay), stays_active);
-                if !stays_active {
-                    self.leave_group(id, &body);
-                }
-                self.explain_failure(&self.keys.delayed(id), failure);
-            } else {
-                self.requeue(id, &body, &history);
-                let position = groups::position_if_ready(self.txn.view(), &self.keys, id, &body);
-                self.explain_failure(&self.keys.ready(position), failure);
+            self.retry(id, &body, history, failure, delay);
+        }
+    }
+
+    /// Returns the delay that the consumer has requested, or else the queue's backoff.
+    fn retry_delay(&self, history: &DeliveryHistory, failure: &DeliveryFailure<'_>) -> Millis {
+        let backoff = || self.config.retry.filter(|_| failure.counted);
+        let delay = failure.delay.or_else(|| backoff().map(|backoff| backoff.after(history.deliveries)));
+        delay.unwrap_or(Millis(0))
+    }
+
+    /// Makes a failed message ready again, at once or after `delay`.
+    fn retry(
+        &mut self,
+        id: MessageId,
+        body: &MessageBody<'_>,
+        history: DeliveryHistory,
+        failure: &DeliveryFailure<'_>,
+        delay: Millis,
+    ) {
+        if delay.0 > 0 {
+            let stays_active = self.stays_active(body);
+            self.delay(id, history, self.txn.now().after(delay), stays_active);
+            if !stays_active {
+                self.leave_group(id, body);
             }
+            self.explain_failure(&self.keys.delayed(id), failure);
+        } else {
+            self.requeue(id, body, &history);
+            let position = groups::position_if_ready(self.txn.view(), &self.keys, id, body);
+            self.explain_failure(&self.keys.ready(position), failure);
         }
     }
 

@@ -18,41 +18,12 @@ use super::{
 use crate::check_bounds;
 
 pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, StoreRejection> {
+    check_receive(txn, &request)?;
+    let session = receiving_session(txn, &request)?;
     let Receive { queue, terms, attach, wait, acks, owner } = request;
-    check_queue(&queue)?;
-    if let Some(owner) = &owner {
-        if !txn.level().receiver_owners() {
-            return Err(StoreRejection::Malformed);
-        }
-        check_bounds("owner", owner.len(), 1, NAME_BYTES)?;
-    }
-    check_bounds("max", terms.max as usize, 1, MAX_RECEIVE_BATCH)?;
-    check_bounds("acks", acks.len(), 0, MAX_RECEIVE_BATCH)?;
-    terms.visibility.map_or(Ok(()), |span| super::check_duration("visibility", span, MIN_VISIBILITY.0))?;
-
-    let session = match &attach {
-        Attach::None => None,
-        Attach::Session(id) if txn.view().session(*id).is_none() => {
-            return Err(StoreRejection::SessionExpired(*id));
-        }
-        Attach::Session(id) => Some(*id),
-        Attach::Private(open) => Some(open.id),
-        Attach::Keep => return Err(StoreRejection::Malformed),
-    };
-    if session.is_none() && (wait || terms.bound) {
-        return Err(StoreRejection::Malformed);
-    }
 
     let mut queue_txn = QueueTxn::open(txn, &queue);
-    if queue_txn.config.single_active && !terms.bound {
-        return Err(Rejection::SessionRequired.into());
-    }
-    let to_all =
-        queue_txn.config.barrier.as_ref().is_some_and(|barrier| barrier.delivery == DeliveryMode::Broadcast);
-    if to_all && queue_txn.txn.level().rejects_broadcast_receive() {
-        // The items of a broadcast queue are read, not received.
-        return Err(Rejection::WrongKind(queue_txn.config.kind, "receive".into()).into());
-    }
+    queue_txn.check_receivable(terms)?;
 
     let acked = settle::acknowledge(&mut queue_txn, &acks);
     // Messages that the acks made ready go first to receivers that were already waiting.
@@ -92,7 +63,53 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
     Ok(Outcome::Delivered(Delivered { messages, acked, session }))
 }
 
+fn check_receive(txn: &Txn<'_>, request: &Receive) -> Result<(), StoreRejection> {
+    let Receive { queue, terms, acks, owner, .. } = request;
+    check_queue(queue)?;
+    if let Some(owner) = owner {
+        if !txn.level().receiver_owners() {
+            return Err(StoreRejection::Malformed);
+        }
+        check_bounds("owner", owner.len(), 1, NAME_BYTES)?;
+    }
+    check_bounds("max", terms.max as usize, 1, MAX_RECEIVE_BATCH)?;
+    check_bounds("acks", acks.len(), 0, MAX_RECEIVE_BATCH)?;
+    terms.visibility.map_or(Ok(()), |span| super::check_duration("visibility", span, MIN_VISIBILITY.0))
+}
+
+/// Returns the receiver's session. A receiver must have one to wait, or to bind its deliveries.
+fn receiving_session(txn: &Txn<'_>, request: &Receive) -> Result<Option<SessionId>, StoreRejection> {
+    let session = match &request.attach {
+        Attach::None => None,
+        Attach::Session(id) if txn.view().session(*id).is_none() => {
+            return Err(StoreRejection::SessionExpired(*id));
+        }
+        Attach::Session(id) => Some(*id),
+        Attach::Private(open) => Some(open.id),
+        Attach::Keep => return Err(StoreRejection::Malformed),
+    };
+    if session.is_none() && (request.wait || request.terms.bound) {
+        return Err(StoreRejection::Malformed);
+    }
+    Ok(session)
+}
+
 impl QueueTxn<'_, '_> {
+    /// Rejects a receive that the queue's configuration rules out.
+    fn check_receivable(&self, terms: QueueReceiveOptions) -> Result<(), Rejection> {
+        if self.config.single_active && !terms.bound {
+            return Err(Rejection::SessionRequired);
+        }
+
+        let to_all =
+            self.config.barrier.as_ref().is_some_and(|barrier| barrier.delivery == DeliveryMode::Broadcast);
+        if to_all && self.txn.level().rejects_broadcast_receive() {
+            // The items of a broadcast queue are read, not received.
+            return Err(Rejection::WrongKind(self.config.kind, "receive".into()));
+        }
+        Ok(())
+    }
+
     /// Returns whether this receiver may take the ready messages.
     fn may_receive(&self, session: Option<SessionId>) -> bool {
         if self.config.single_active {

@@ -12,7 +12,7 @@ use super::{
 use crate::check_bounds;
 
 pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRejection> {
-    let Send { queue, mut messages, mut attach, generation, replaces } = request;
+    let Send { queue, mut messages, attach, generation, replaces } = request;
     let generation = generation.filter(|_| txn.level().sends_name_generations());
     let replaces = replaces == Some(true) && txn.level().replaces_messages();
     check_queue(&queue)?;
@@ -29,21 +29,7 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
         Kind::Fifo | Kind::Priority | Kind::Barrier => {}
     }
 
-    if let Attach::Private(open) = &attach {
-        if queue_txn.config.kind == Kind::Barrier {
-            // In a barrier queue, `ttl` is the TTL of the private session, as it is for the other recipes.
-            let ttl = open.ttl.0;
-            if !TTL_MS.contains(&ttl) {
-                let bound = ttl.clamp(*TTL_MS.start(), *TTL_MS.end());
-                return Err(StoreRejection::OutOfBounds { what: "ttl".into(), limit: bound, actual: ttl });
-            }
-            for message in &mut messages {
-                message.ttl = None;
-            }
-        } else {
-            attach = Attach::None;
-        }
-    }
+    let attach = resolve_ttl(queue_txn.config.kind, attach, &mut messages)?;
     let session = queue_txn.txn.attach(&attach, None)?;
 
     let mut sent = Vec::with_capacity(messages.len());
@@ -66,6 +52,26 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
     Ok(Outcome::Sent(sent))
 }
 
+/// Keeps one of the two meanings of a send's `ttl`. In a barrier queue it is the TTL of the private session, as it is
+/// for the other recipes. In other queues it is the TTL of the messages.
+fn resolve_ttl(kind: Kind, attach: Attach, messages: &mut [Message]) -> Result<Attach, StoreRejection> {
+    let Attach::Private(open) = &attach else { return Ok(attach) };
+    if kind != Kind::Barrier {
+        return Ok(Attach::None);
+    }
+
+    let ttl = open.ttl.0;
+    if !TTL_MS.contains(&ttl) {
+        let bound = ttl.clamp(*TTL_MS.start(), *TTL_MS.end());
+        return Err(StoreRejection::OutOfBounds { what: "ttl".into(), limit: bound, actual: ttl });
+    }
+
+    for message in messages {
+        message.ttl = None;
+    }
+    Ok(attach)
+}
+
 pub(super) fn send_one(
     queue_txn: &mut QueueTxn<'_, '_>,
     message: &Message,
@@ -83,13 +89,7 @@ pub(super) fn send_one(
 
     queue_txn.check_delay(message.delay, message.ttl)?;
     queue_txn.enforce_max_length()?;
-
-    // A schedule whose earlier runs have ended builds no backlog.
-    let is_only_run = schedule.is_some()
-        && message.group.as_deref().map_or(queue_txn.head.ready == 0, |group| !queue_txn.has_group(group));
-    let purpose = if is_only_run { Purpose::Messaging } else { Purpose::Send };
-    let bytes = quota_bytes(queue_txn, message);
-    queue_txn.txn.check_quota(purpose, bytes)?;
+    check_send_quota(queue_txn, message, schedule.is_some())?;
 
     let now = queue_txn.txn.now();
     let draft = NewMessage {
@@ -121,6 +121,19 @@ pub(super) fn send_one(
         queue_txn.record_dedup_id(dedup_id, sent.id);
     }
     Ok(sent)
+}
+
+fn check_send_quota(
+    queue_txn: &mut QueueTxn<'_, '_>,
+    message: &Message,
+    is_scheduled: bool,
+) -> Result<(), StoreRejection> {
+    // A schedule whose earlier runs have ended builds no backlog.
+    let is_only_run = is_scheduled
+        && message.group.as_deref().map_or(queue_txn.head.ready == 0, |group| !queue_txn.has_group(group));
+    let purpose = if is_only_run { Purpose::Messaging } else { Purpose::Send };
+    let bytes = quota_bytes(queue_txn, message);
+    queue_txn.txn.check_quota(purpose, bytes)
 }
 
 /// Estimates how many bytes of the quota a message and its state keys use. It never underestimates.

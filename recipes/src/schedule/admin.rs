@@ -16,17 +16,7 @@ pub(super) fn put(
     definition: &Definition,
     times: Vec<Timestamp>,
 ) -> Result<Outcome, StoreRejection> {
-    check_bounds("name", name.len(), 1, NAME_BYTES)?;
-    check_bounds("schedule_value_bytes", definition.value.len(), 0, MAX_VALUE_BYTES)?;
-    check_times(&times)?;
-    if definition.has_run_settings() && !txn.level().tracks_run_attempts() {
-        return Err(StoreRejection::Malformed);
-    }
-    match &definition.target {
-        Target::Queue(queue) => queue::check_schedule_target(txn.view(), queue, definition.priority)?,
-        Target::Topic(topic) => topic::check_topic(topic)?,
-    }
-
+    check_put(txn, name, definition, &times)?;
     let before = state::read(txn.view(), name);
     if before.as_ref().is_some_and(|before| before.definition == *definition) {
         return Ok(Outcome::Put(false));
@@ -64,6 +54,26 @@ pub(super) fn put(
         times,
     );
     Ok(Outcome::Put(is_new))
+}
+
+fn check_put(
+    txn: &Txn<'_>,
+    name: &str,
+    definition: &Definition,
+    times: &[Timestamp],
+) -> Result<(), StoreRejection> {
+    check_bounds("name", name.len(), 1, NAME_BYTES)?;
+    check_bounds("schedule_value_bytes", definition.value.len(), 0, MAX_VALUE_BYTES)?;
+    check_times(times)?;
+    if definition.has_run_settings() && !txn.level().tracks_run_attempts() {
+        return Err(StoreRejection::Malformed);
+    }
+
+    match &definition.target {
+        Target::Queue(queue) => queue::check_schedule_target(txn.view(), queue, definition.priority)?,
+        Target::Topic(topic) => topic::check_topic(topic)?,
+    }
+    Ok(())
 }
 
 /// Keeps a time of the old timing that is due but has not fired yet, ahead of the times of the new one.

@@ -2,8 +2,8 @@
 
 use coracle_store::{InjectedBug, Millis, Principal, Rejection as StoreRejection, Revision, Timestamp, Txn};
 
-use super::state::{self, Schedule};
-use super::{Action, Outcome, Overlap, Rejection, Run, RunState, Step, Target, admin, run_id};
+use super::state::{self, Schedule, State};
+use super::{Action, Definition, Outcome, Overlap, Rejection, Run, RunState, Step, Target, admin, run_id};
 use crate::{queue, topic};
 
 /// A blocked schedule tries again after a quarter of the time by which it is late, within these bounds.
@@ -31,10 +31,8 @@ pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Res
         }
         Action::Fire(time, following) => {
             let id = run_id(&name, &time, None);
-            (
-                send(txn, principal, &name, &mut schedule, Labels { id: &id, time: &time }, due, time_left)?,
-                following,
-            )
+            let labels = Labels { id: &id, time: &time };
+            (send(txn, principal, &name, &mut schedule, labels, due, time_left)?, following)
         }
         Action::Miss { count, last, following } if (due..=now).contains(&last) => {
             (Run { count, ..Run::new(last, RunState::Missed) }, following)
@@ -55,13 +53,18 @@ pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Res
     };
 
     admin::check_times(&following)?;
-    if txn.level().corrects_clocks() {
-        schedule.state.remember(&run);
-    }
-    schedule.state.passed = run.time;
-    schedule.state.record(run);
+    record_run(txn, &mut schedule.state, run);
     state::plan(txn, &name, schedule, following);
     Ok(Outcome::Done)
+}
+
+/// Records a run whose time has now passed.
+fn record_run(txn: &Txn<'_>, state: &mut State, run: Run) {
+    if txn.level().corrects_clocks() {
+        state.remember(&run);
+    }
+    state.passed = run.time;
+    state.record(run);
 }
 
 /// Gives a schedule earlier next times, after the clocks were set back.
@@ -128,8 +131,6 @@ fn send(
     start_within: Option<Millis>,
 ) -> Result<Run, StoreRejection> {
     let headers = [("schedule", name), ("schedule-run", labels.id), ("schedule-time", labels.time)];
-    let value = definition.value.clone();
-    let content_type = definition.content_type.clone();
 
     let run = match &definition.target {
         Target::Queue(target) => {
@@ -141,8 +142,8 @@ fn send(
                 priority: definition.priority,
                 start_within,
                 is_serial,
-                value,
-                content_type,
+                value: definition.value.clone(),
+                content_type: definition.content_type.clone(),
                 headers: headers.into(),
             };
             let id = queue::send_scheduled(txn, target, message)?;
@@ -151,15 +152,7 @@ fn send(
             Run { message: Some(id), ..Run::new(time, RunState::Active) }
         }
         Target::Topic(target) => {
-            let headers = headers.map(|(name, value)| (name.into(), value.into())).into();
-            let message = topic::NewTopicMessage {
-                key: None,
-                ttl: None,
-                headers,
-                content_type,
-                body: value,
-                dead: None,
-            };
+            let message = topic_message(definition, headers);
             let publish =
                 topic::Publish { topic: target.clone(), messages: vec![message], expect_last_seq: None };
             topic::apply(txn, principal, topic::Operation::Publish(publish))?;
@@ -169,4 +162,15 @@ fn send(
 
     state.last_sent = txn.view().calendar_time();
     Ok(run)
+}
+
+fn topic_message(definition: &Definition, headers: [(&str, &str); 3]) -> topic::NewTopicMessage {
+    topic::NewTopicMessage {
+        key: None,
+        ttl: None,
+        headers: headers.map(|(name, value)| (name.into(), value.into())).into(),
+        content_type: definition.content_type.clone(),
+        body: definition.value.clone(),
+        dead: None,
+    }
 }

@@ -35,20 +35,7 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
         return Err(Rejection::TooManyInstances(MAX_INSTANCES).into());
     }
 
-    let liveness = match (&attach, &was) {
-        (Attach::None, _) | (Attach::Keep, None) => Liveness::Permanent,
-        (Attach::Keep, Some(was)) => match (was.lost, was.session()) {
-            (Some(_), Some(session)) => return Err(Rejection::Lost(session).into()),
-            _ => was.liveness,
-        },
-        (Attach::Session(id), _) => Liveness::Session(*id),
-        (Attach::Private(open), _) => Liveness::Ttl(open.id, open.ttl),
-    };
-    if !matches!(attach, Attach::Keep) {
-        let current = was.as_ref().filter(|was| was.lost.is_none()).and_then(Instance::session);
-        txn.attach(&attach, current)?;
-    }
-
+    let liveness = attach_instance(txn, &attach, was.as_ref())?;
     let now = txn.now();
     let mut instance = Instance {
         generation: txn.revision(),
@@ -67,19 +54,51 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
     };
     update_up_since(&mut instance, now);
 
-    let purpose =
-        if matches!(liveness, Liveness::Permanent) { Purpose::Coordination } else { Purpose::Claim };
-    if was.is_none() {
-        txn.check_quota(purpose, keys.overhead(&named.id) + crate::encoded(&instance).len())?;
-    } else {
-        let note_bytes = instance.note.as_deref().map_or(0, str::len);
-        txn.check_quota(purpose, crate::encoded(&instance.description).len() + note_bytes)?;
-    }
-
+    check_instance_quota(txn, &keys, &named.id, &instance, was.is_none())?;
     keys.set_error_reports(txn, &named.id, None);
     keys.write(txn, &named.id, was.as_ref(), Some(&instance), Cause::Command);
     keys.set_liveness(txn, &named.id, instance.session());
     Ok(Outcome::Registered(instance.into(), was.is_none()))
+}
+
+/// Attaches a registration to its session, if it has one, and returns what keeps the instance alive.
+fn attach_instance(
+    txn: &mut Txn<'_>,
+    attach: &Attach,
+    was: Option<&Instance>,
+) -> Result<Liveness, StoreRejection> {
+    let liveness = match (attach, was) {
+        (Attach::None, _) | (Attach::Keep, None) => Liveness::Permanent,
+        (Attach::Keep, Some(was)) => match (was.lost, was.session()) {
+            (Some(_), Some(session)) => return Err(Rejection::Lost(session).into()),
+            _ => was.liveness,
+        },
+        (Attach::Session(id), _) => Liveness::Session(*id),
+        (Attach::Private(open), _) => Liveness::Ttl(open.id, open.ttl),
+    };
+
+    if !matches!(attach, Attach::Keep) {
+        let current = was.filter(|was| was.lost.is_none()).and_then(Instance::session);
+        txn.attach(attach, current)?;
+    }
+    Ok(liveness)
+}
+
+fn check_instance_quota(
+    txn: &mut Txn<'_>,
+    keys: &ServiceKeys,
+    id: &str,
+    instance: &Instance,
+    is_new: bool,
+) -> Result<(), StoreRejection> {
+    let purpose =
+        if matches!(instance.liveness, Liveness::Permanent) { Purpose::Coordination } else { Purpose::Claim };
+    if is_new {
+        txn.check_quota(purpose, keys.overhead(id) + crate::encoded(instance).len())
+    } else {
+        let note_bytes = instance.note.as_deref().map_or(0, str::len);
+        txn.check_quota(purpose, crate::encoded(&instance.description).len() + note_bytes)
+    }
 }
 
 pub fn renew(

@@ -378,8 +378,14 @@ impl Picker<'_> {
             return;
         }
 
+        self.pick_by_sampling(group, missing);
+        self.pick_in_order(group);
+    }
+
+    /// Tries a limited number of the candidates that the strategy chooses, to find the `missing` ones.
+    fn pick_by_sampling(&mut self, group: &CandidateSet, missing: usize) {
         let mut held_back = Vec::new();
-        // If the group is no larger than the number still needed, skip sampling and take all of it below.
+        // If the group is no larger than the number still needed, skip sampling, because all of it is taken.
         let tries = if group.len() > missing { (TRIES_PER_PICK * missing) as u64 } else { 0 };
         for number in 0..tries {
             if self.missing() == 0 {
@@ -403,7 +409,10 @@ impl Picker<'_> {
                 self.take(&candidate);
             }
         }
+    }
 
+    /// Goes once through the whole group, and takes usable candidates while any are missing.
+    fn pick_in_order(&mut self, group: &CandidateSet) {
         let start = match self.strategy {
             Strategy::RoundRobin => self.nth_index(group, 0),
             _ => self.scaled(mix(self.context.random), group.len()),

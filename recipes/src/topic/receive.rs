@@ -9,7 +9,7 @@ use coracle_store::{
 use super::delivery::{
     Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Receipt, Receive, Received, acknowledge, check_visibility,
 };
-use super::read::{self, LocatedMessage, ScanLimits};
+use super::read::{self, LocatedMessage, ScanLimits, TopicScan};
 use super::subscription::{MAX_IN_FLIGHT, Mode, Subscription, SubscriptionName, pending};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::wakeup::is_cursor_stale;
@@ -46,12 +46,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     let mut receiving =
         ReceiveContext { subscriber: keys, session: txn.attach(attach, None)?, until: None, needs_ack: !ack };
     receiving.become_consumer(txn, &subscription)?;
-    receiving.until = match (visibility, receiving.session) {
-        (Some(visibility), _) if receiving.needs_ack => Some(txn.now().after(*visibility)),
-        (_, Some(_)) => None,
-        (_, None) if *ack => None,
-        (_, None) => Some(txn.now().after(subscription.settings.visibility)),
-    };
+    receiving.until = receiving.deadline(txn.now(), *visibility, &subscription);
     if !txn.level().acks_before_receive() {
         acked = acknowledged(txn, &receiving.subscriber, &mut subscription, acks);
     }
@@ -69,19 +64,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
 
     let mut more = false;
     if left.min(room) > 0 {
-        let limits = ScanLimits {
-            messages: left.min(room),
-            bytes: MAX_BODY_BYTES,
-            scanned: MAX_SCANNED,
-            whole_revisions: false,
-        };
-        let ahead = if txn.level().skips_unrelated_messages() {
-            skip::matching(txn.view(), from, &subscription, subscription.cursor, limits)
-        } else {
-            read::matching(txn.view(), &from.subject, subscription.cursor, limits, |head| {
-                subscription.accepts(from, head.key, head.dead.as_ref())
-            })
-        };
+        let ahead = next_messages(txn, from, &subscription, left.min(room));
         more = !ahead.end && ahead.found.is_empty() && deliveries.is_empty();
         subscription.cursor = ahead.upto;
         for found in ahead.found {
@@ -94,6 +77,23 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     let received = Received { deliveries, acks: acked, more, gap, session: receiving.session };
     crate::stored_outcome::shorten_received(txn, &received);
     Ok(Outcome::Received(received))
+}
+
+/// Finds up to `messages` messages after the cursor that the subscription accepts.
+fn next_messages(
+    txn: &Txn<'_>,
+    from: &SubscriptionName,
+    subscription: &Subscription,
+    messages: usize,
+) -> TopicScan {
+    let limits = ScanLimits { messages, bytes: MAX_BODY_BYTES, scanned: MAX_SCANNED, whole_revisions: false };
+    if txn.level().skips_unrelated_messages() {
+        skip::matching(txn.view(), from, subscription, subscription.cursor, limits)
+    } else {
+        read::matching(txn.view(), &from.subject, subscription.cursor, limits, |head| {
+            subscription.accepts(from, head.key, head.dead.as_ref())
+        })
+    }
 }
 
 /// Returns whether the receive would succeed at `now` without delivering or changing anything. A receiver that is going
@@ -182,6 +182,23 @@ impl ReceiveContext<'_> {
                 txn.put(key, encode_value(&txn.now()), ContentType::Binary, Some(session));
                 Ok(())
             }
+        }
+    }
+
+    /// Returns when unacknowledged deliveries time out, or `None` if they need no ack or depend only on the session.
+    fn deadline(
+        &self,
+        now: Timestamp,
+        visibility: Option<Millis>,
+        subscription: &Subscription,
+    ) -> Option<Timestamp> {
+        if !self.needs_ack {
+            return None;
+        }
+        match (visibility, self.session) {
+            (Some(visibility), _) => Some(now.after(visibility)),
+            (None, Some(_)) => None,
+            (None, None) => Some(now.after(subscription.settings.visibility)),
         }
     }
 

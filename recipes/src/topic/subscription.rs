@@ -334,22 +334,7 @@ pub(super) fn subscribe(
     start: Start,
 ) -> Result<Outcome, StoreRejection> {
     check(name)?;
-    let Settings { visibility, max_deliveries, dead_letter: dead, filter, .. } = &settings;
-    let visible = usize::try_from(visibility.0).unwrap_or(usize::MAX);
-    let ms = |bound: &u64| usize::try_from(*bound).unwrap_or(usize::MAX);
-    check_bounds("visibility", visible, ms(VISIBILITY_MS.start()), ms(VISIBILITY_MS.end()))?;
-    check_bounds("max_deliveries", ms(max_deliveries), 0, ms(&MAX_DELIVERIES))?;
-    let dead = dead.as_deref().map_or_else(|| dead_letter(name), str::to_owned);
-    check_bounds("dead_letter", dead.len(), 1, NAME_BYTES)?;
-    if !subject::is_topic(&dead) {
-        return Err(Rejection::NoSubject(dead.into()).into());
-    }
-    if let Some(filter) = filter {
-        check_bounds("filter", filter.len(), 1, NAME_BYTES)?;
-        if !subject::is_subject(filter) {
-            return Err(Rejection::NoSubject(filter.clone()).into());
-        }
-    }
+    check_settings(name, &settings)?;
 
     if settings.filter.is_some() && txn.level().numbers_losses() {
         lost_keys::enable(txn);
@@ -374,6 +359,40 @@ pub(super) fn subscribe(
     }
     txn.check_quota(Purpose::Messaging, KEY_OVERHEAD + 128 + name.subject.len() + name.name.len())?;
 
+    let subscription = new_subscription(txn, name, settings, start);
+    keys.store(txn, &subscription);
+    recount(txn, &name.subject, others + 1);
+    Ok(Outcome::Subscribed(true, subscription))
+}
+
+fn check_settings(name: &SubscriptionName, settings: &Settings) -> Result<(), StoreRejection> {
+    let Settings { visibility, max_deliveries, dead_letter: dead, filter, .. } = settings;
+    let visible = usize::try_from(visibility.0).unwrap_or(usize::MAX);
+    let ms = |bound: &u64| usize::try_from(*bound).unwrap_or(usize::MAX);
+    check_bounds("visibility", visible, ms(VISIBILITY_MS.start()), ms(VISIBILITY_MS.end()))?;
+    check_bounds("max_deliveries", ms(max_deliveries), 0, ms(&MAX_DELIVERIES))?;
+
+    let dead = dead.as_deref().map_or_else(|| dead_letter(name), str::to_owned);
+    check_bounds("dead_letter", dead.len(), 1, NAME_BYTES)?;
+    if !subject::is_topic(&dead) {
+        return Err(Rejection::NoSubject(dead.into()).into());
+    }
+
+    if let Some(filter) = filter {
+        check_bounds("filter", filter.len(), 1, NAME_BYTES)?;
+        if !subject::is_subject(filter) {
+            return Err(Rejection::NoSubject(filter.clone()).into());
+        }
+    }
+    Ok(())
+}
+
+fn new_subscription(
+    txn: &Txn<'_>,
+    name: &SubscriptionName,
+    settings: Settings,
+    start: Start,
+) -> Subscription {
     let mut subscription = Subscription {
         settings,
         cursor: start_position(txn.view(), name, start),
@@ -391,15 +410,13 @@ pub(super) fn subscribe(
         missed: None,
         suspects: None,
     };
+
     subscription.reset_gap_tracking(txn, name, start);
     if txn.level().subscription_incarnations() {
         // A deleted subscription of the same name may still await cleanup, which must not touch this one's keys.
         subscription.incarnation = Some(txn.revision().0);
     }
-
-    keys.store(txn, &subscription);
-    recount(txn, &name.subject, others + 1);
-    Ok(Outcome::Subscribed(true, subscription))
+    subscription
 }
 
 /// Moves the cursor. All unsettled deliveries are discarded, and their receipts become stale.

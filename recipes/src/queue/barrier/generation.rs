@@ -235,42 +235,51 @@ impl QueueTxn<'_, '_> {
         let Some(mut generation) = self.stored_generation(slot) else { return };
         generation.live = generation.live.saturating_sub(1);
         match generation.stage {
-            GenerationStage::Filling => {
-                if arrival.id.is_some_and(|id| self.txn.get(&self.keys.declared(id)).is_some()) {
-                    generation.missing += 1;
-                }
-                if generation.live == 0 {
-                    self.stop_deadline(slot, &mut generation);
-                    generation.since = None;
-                    generation.arrivals = 0;
-                    self.clear_holes(slot);
-                } else {
-                    self.add_hole(slot, arrival.number);
-                }
-                self.save_generation(slot, &generation);
-            }
-            GenerationStage::Released => {
-                match end {
-                    ItemOutcome::Acked => generation.acked += 1,
-                    ItemOutcome::Dead => generation.dead += 1,
-                    ItemOutcome::Dropped => generation.dropped += 1,
-                }
-                let all = generation.live == 0 && !self.is_batch_pending(slot);
-                if all && (slot == self.head.front || !Self::drains_in_order(&self.barrier())) {
-                    self.complete(slot, generation);
-                } else if all
-                    && self.txn.level().ends_empty_generations()
-                    && self.txn.get(&self.keys.finalizer()).is_none()
-                {
-                    // Nothing is left to deliver. Delete the generation now, so that it need not be skipped later.
-                    self.uncount_queued_generation(&generation);
-                    self.end_generation(slot);
-                    self.clear_holes(slot);
-                } else {
-                    self.save_generation(slot, &generation);
-                }
-            }
+            GenerationStage::Filling => self.on_held_item_ended(arrival, generation),
+            GenerationStage::Released => self.on_released_item_ended(slot, generation, end),
             GenerationStage::Sweeping(_) => self.save_generation(slot, &generation),
+        }
+    }
+
+    /// Updates a filling generation that has lost an item.
+    fn on_held_item_ended(&mut self, arrival: &ItemArrival<'_>, mut generation: Generation) {
+        let slot = arrival.slot;
+        if arrival.id.is_some_and(|id| self.txn.get(&self.keys.declared(id)).is_some()) {
+            generation.missing += 1;
+        }
+
+        if generation.live == 0 {
+            self.stop_deadline(slot, &mut generation);
+            generation.since = None;
+            generation.arrivals = 0;
+            self.clear_holes(slot);
+        } else {
+            self.add_hole(slot, arrival.number);
+        }
+        self.save_generation(slot, &generation);
+    }
+
+    /// Counts how an item of a released generation has ended, and completes the generation after its last item.
+    fn on_released_item_ended(&mut self, slot: u64, mut generation: Generation, end: ItemOutcome) {
+        match end {
+            ItemOutcome::Acked => generation.acked += 1,
+            ItemOutcome::Dead => generation.dead += 1,
+            ItemOutcome::Dropped => generation.dropped += 1,
+        }
+
+        let all = generation.live == 0 && !self.is_batch_pending(slot);
+        if all && (slot == self.head.front || !Self::drains_in_order(&self.barrier())) {
+            self.complete(slot, generation);
+        } else if all
+            && self.txn.level().ends_empty_generations()
+            && self.txn.get(&self.keys.finalizer()).is_none()
+        {
+            // Nothing is left to deliver. Delete the generation now, so that it need not be skipped later.
+            self.uncount_queued_generation(&generation);
+            self.end_generation(slot);
+            self.clear_holes(slot);
+        } else {
+            self.save_generation(slot, &generation);
         }
     }
 
