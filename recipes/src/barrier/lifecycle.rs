@@ -291,7 +291,7 @@ impl BarrierHandle {
         txn.delete(&self.member_key(id), Cause::Command);
         txn.put(self.exit_key(id), encoded(party), ContentType::Binary, session);
         state.inside = others;
-        state.leaving = state.leaving + 1;
+        state.leaving += 1;
 
         self.finish_if_empty(txn, config, &mut state);
         self.write_state(txn, &state);
@@ -387,7 +387,7 @@ impl BarrierHandle {
             if !incremental::delete_part(txn, &self.object_prefix(), OUT, Cause::Command) {
                 state.exits_deleted_upto = Some(txn.revision());
             }
-            state.generation = state.generation + 1;
+            state.generation += 1;
             state.leaving = 0;
             state.entered = None;
             state.entering = None;
@@ -409,7 +409,7 @@ impl BarrierHandle {
         if !incremental::delete_part(txn, &self.object_prefix(), WAIT_QUEUE, Cause::Command) || !members {
             state.members_deleted_upto = Some(txn.revision());
         }
-        state.generation = state.generation + 1;
+        state.generation += 1;
         state.waiting = 0;
     }
 

@@ -2,6 +2,7 @@
 
 pub mod attribution;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use coracle_api::ErrorCode;
@@ -83,6 +84,7 @@ pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> Res
         (None, Some(until)) => EventPosition::after_all(revision_until(app, until).await?.min(revision)),
         (None, None) => EventPosition::after_all(revision),
     };
+
     let mut page = HistoryPage { revision, next: Some(before), ..HistoryPage::default() };
     match fill(app, principal, query, before, &mut page).await {
         // The request for the next page gets the error, and may be retried on another node.
@@ -96,6 +98,7 @@ pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> Res
         }
         done => done?,
     }
+
     page.compact_revision = app.node.read(Store::compact_revision);
     page.since = app.node.oldest_time();
     Ok(page)
@@ -127,8 +130,9 @@ async fn fill(
 ) -> Result<(), HistoryError> {
     let selections = query.filter.selections();
     let mut examined = 0;
-    let mut bytes = 0;
     let mut read_bytes = 0;
+    let mut collector = EventCollector { app, query, before, bytes: 0 };
+
     while let Some(EventPosition { revision: newest, .. }) = page.next
         && examined < MAX_EXAMINED
         && page.scanned < MAX_SCANNED
@@ -139,6 +143,7 @@ async fn fill(
         let reads_all = query.filter.name_sets().all(|names| permissions.allows_names(|| Some(names)));
         let wanted = if reads_all { &selections[..] } else { &[Selection::All] };
         let slice = app.node.changes_up_to(newest, wanted, READ_BYTES).await;
+
         let (oldest, tail_start, permissions) = app
             .node
             .read(|store| (store.compact_revision(), store.tail_start(), ReadFilter::of(store, principal)));
@@ -146,24 +151,52 @@ async fn fill(
             page.next = None;
             break;
         }
+
         let slice = slice?;
         page.scanned += slice.events;
         examined += slice.changes.iter().map(|it| it.events.len()).sum::<usize>();
         read_bytes +=
             slice.changes.iter().filter(|it| it.revision <= tail_start).map(|it| it.bytes()).sum::<usize>();
-        let events =
-            slice.changes.iter().flat_map(|it| (0..it.events.len()).rev().map(move |index| (it, index)));
+
+        if collector.add(page, &slice.changes, &permissions).await?.is_break() {
+            return Ok(());
+        }
+        page.next = slice.older.map(EventPosition::after_all);
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+/// Picks the events of one page from the changes that are read for it.
+struct EventCollector<'a> {
+    app: &'a App,
+    query: &'a HistoryQuery,
+    before: EventPosition,
+    /// The size of the keys and reasons of the events so far.
+    bytes: usize,
+}
+
+impl EventCollector<'_> {
+    /// Adds the matching events of `changes` to the page, newest first. Breaks at the first one that does not fit.
+    async fn add(
+        &mut self,
+        page: &mut HistoryPage,
+        changes: &[Arc<Change>],
+        permissions: &ReadFilter,
+    ) -> Result<ControlFlow<()>, HistoryError> {
+        let events = changes.iter().flat_map(|it| (0..it.events.len()).rev().map(move |index| (it, index)));
         for (count, (change, index)) in (1..).zip(events) {
             let position = EventPosition { revision: change.revision, index };
             let event = &change.events[index];
-            if position < before && query.matches(change, event) && permissions.allows_event(event) {
+            if position < self.before && self.query.matches(change, event) && permissions.allows_event(event)
+            {
                 page.next = Some(EventPosition { index: index + 1, ..position });
-                page.attribution.load(app, change, index).await?;
-                if query.author.is_none() || page.attribution.author(change, index).is_some() {
-                    if page.events.len() == query.limit || bytes > PAGE_BYTES {
-                        return Ok(());
+                page.attribution.load(self.app, change, index).await?;
+                if self.query.author.is_none() || page.attribution.author(change, index).is_some() {
+                    if page.events.len() == self.query.limit || self.bytes > PAGE_BYTES {
+                        return Ok(ControlFlow::Break(()));
                     }
-                    bytes += event.key.as_bytes().len()
+                    self.bytes += event.key.as_bytes().len()
                         + change.explanation(index).map_or(0, |it| it.reason.len());
                     page.events.push((change.clone(), index));
                 }
@@ -172,10 +205,8 @@ async fn fill(
                 tokio::task::yield_now().await;
             }
         }
-        page.next = slice.older.map(EventPosition::after_all);
-        tokio::task::yield_now().await;
+        Ok(ControlFlow::Continue(()))
     }
-    Ok(())
 }
 
 impl EventPosition {

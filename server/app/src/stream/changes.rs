@@ -100,17 +100,20 @@ impl App {
         request: ChangesRequest,
     ) -> Result<(Revision, ChangesStream), ApiError> {
         let slot = self.admit_stream()?;
+
         // A session also changes with each key that is attached to it, whatever its resource type.
         let has_sessions = request.filter.includes(ResourceType::SESSION);
         let selection = if has_sessions { Selection::All } else { request.filter.selection() };
         let watch = self.node.watch(selection.clone());
         self.prepare_read(caller, &selection, request.freshness).await?;
+
         let position = request.after.unwrap_or_default().0;
         let is_foreign = self.is_beyond_cluster(caller, position, |store| store.revision().0).await?;
         let selections = if has_sessions { vec![selection] } else { request.filter.selections() };
         if let Some(after) = request.after {
             check_readable(self, &selections, after).await?;
         }
+
         let revision = self.revision();
         let stream = ChangesStream {
             app: self.clone(),
@@ -152,18 +155,14 @@ impl ChangesStream {
     async fn next_live(&mut self) -> Result<ChangesFrame, EvictionReason> {
         let mut heartbeat_due = Instant::now() + self.request.heartbeat;
         loop {
-            if self.paused_until > Instant::now() {
-                let end = self.paused_until.min(heartbeat_due);
-                let woken = self.app.wait_for_wakeup(std::future::pending::<()>(), Some(end)).await;
-                self.unless_evicted(woken, end).await?;
-                if end < self.paused_until {
-                    if !self.app.is_lagging() {
-                        return Ok(ChangesFrame::Progress(self.after));
-                    }
-                    heartbeat_due = Instant::now() + PROGRESS_RETRY;
-                    continue;
+            if !self.wait_out_pause(heartbeat_due).await? {
+                if !self.app.is_lagging() {
+                    return Ok(ChangesFrame::Progress(self.after));
                 }
+                heartbeat_due = Instant::now() + PROGRESS_RETRY;
+                continue;
             }
+
             if self.is_caught_up {
                 self.skip_unchanged().await;
             }
@@ -173,6 +172,7 @@ impl ChangesStream {
                 Err(HistoryError::Missing) => return Err(EvictionReason::HistoryMissing),
                 Err(_) => return Ok(self.skip_gap()),
             };
+
             if !digest.is_empty() {
                 self.paused_until = Instant::now() + self.request.interval;
                 return Ok(ChangesFrame::Changed(self.after, digest.into_names()));
@@ -186,11 +186,13 @@ impl ChangesStream {
                     return Ok(ChangesFrame::Progress(self.after));
                 }
             }
+
             let woken = self.app.wait_for_wakeup(self.watch.changed(), Some(heartbeat_due)).await;
             if let Some(first) = self.unless_evicted(woken, heartbeat_due).await? {
                 self.skip_before(first);
                 continue;
             }
+
             match self.skip_unchanged().await {
                 Some(true) if !self.app.is_lagging() => return Ok(ChangesFrame::Progress(self.after)),
                 Some(false) => {}
@@ -198,6 +200,18 @@ impl ChangesStream {
                 Some(true) | None => heartbeat_due = Instant::now() + PROGRESS_RETRY,
             }
         }
+    }
+
+    /// Waits until the pause between two frames is over, or until a heartbeat is due. Returns whether the pause is over.
+    async fn wait_out_pause(&mut self, heartbeat_due: Instant) -> Result<bool, EvictionReason> {
+        if self.paused_until <= Instant::now() {
+            return Ok(true);
+        }
+
+        let end = self.paused_until.min(heartbeat_due);
+        let woken = self.app.wait_for_wakeup(std::future::pending::<()>(), Some(end)).await;
+        self.unless_evicted(woken, end).await?;
+        Ok(end >= self.paused_until)
     }
 
     /// Advances as far as the watch shows that nothing has changed. Returns whether that is the current revision, or
@@ -245,12 +259,14 @@ impl ChangesStream {
         let mut after = self.after;
         let newest = self.app.revision();
         self.is_caught_up = false;
+
         while after < newest && (after == self.after || Instant::now() < end) {
             let changes;
             (changes, after) = match self.next_changes(after, newest).await {
                 Err(HistoryError::Missing) if after > self.after => break,
                 found => found?,
             };
+
             let permissions = self.app.node.read(|store| ReadFilter::of(store, &self.principal));
             for (count, event) in (1..).zip(changes.iter().flat_map(|change| &change.events)) {
                 digest.add(event, &self.request.filter, &permissions);
@@ -260,6 +276,7 @@ impl ChangesStream {
             }
             digest.add_affected_sessions(&self.app, &self.request.filter, &permissions).await;
         }
+
         self.after = after;
         self.is_caught_up = after >= newest;
         Ok(digest)

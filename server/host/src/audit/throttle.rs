@@ -89,6 +89,7 @@ impl DenialThrottle {
         if self.sources.len() >= MAX_SOURCES && !self.sources.contains_key(&key) {
             return ThrottleDecision::Discard;
         }
+
         let source = self.sources.entry(key).or_default();
         let has_spare = self.shared_lines < SHARED_LINES;
         if source.lines == 0 || (source.lines < LINES_PER_SOURCE && has_spare) {
@@ -96,6 +97,7 @@ impl DenialThrottle {
             source.lines += 1;
             return ThrottleDecision::Write;
         }
+
         let what = truncate(entry.what);
         let counts = source.folded.len();
         if let Some(same) = source.folded.iter_mut().find(|it| it.what == what && it.outcome == entry.outcome)
@@ -104,9 +106,9 @@ impl DenialThrottle {
         } else if let Some(last) =
             source.folded.last_mut().filter(|_| counts == MAX_COUNTS_PER_SOURCE || !has_spare)
         {
-            last.what = VARIOUS.to_owned();
+            VARIOUS.clone_into(&mut last.what);
             last.detail = String::new();
-            last.count = last.count + 1;
+            last.count += 1;
         } else {
             self.shared_lines += u32::from(counts > 0);
             let AuditEntry { time, who, from, detail, outcome, revision, .. } = *entry;

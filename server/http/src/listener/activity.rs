@@ -255,6 +255,7 @@ impl ConnectionActivity {
             let since = since.load(Ordering::Relaxed);
             since > 0 && self.now().saturating_sub(since) > limit.saturating_add(slack)
         };
+
         let rests = |since, limit| !self.has_requests() && over(since, limit);
         // HTTP/2 gets a GOAWAY first, so that a request in transit is not lost.
         let notice = if self.multiplexed.load(Ordering::Relaxed) { head } else { 0 };
@@ -291,6 +292,7 @@ impl InFlightRequest {
         if self.0.multiplexed.load(Ordering::Relaxed) && response.headers().contains_key(header::CONNECTION) {
             self.0.command(ConnectionCommand::Drain);
         }
+
         let body = match std::mem::take(response.body_mut()) {
             OutgoingBody::Streamed(frames) => {
                 let frames = frames.into_data_stream();
@@ -315,27 +317,12 @@ impl InFlightRequest {
                     .headers_mut()
                     .entry(header::CONTENT_LENGTH)
                     .or_insert(HeaderValue::from(bytes.len()));
-                let frames = futures::stream::empty();
-                let rest = Some(state.body_budget.keep(bytes, 0));
-                OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
-                    frames,
-                    rest,
-                    state,
-                    open: None,
-                }))
+                budgeted_body(state.body_budget.keep(bytes, 0), state)
             }
-            OutgoingBody::Packed(json) => {
-                let frames = futures::stream::empty();
-                let rest = Some(state.body_budget.keep_packed(json, 0));
-                OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
-                    frames,
-                    rest,
-                    state,
-                    open: None,
-                }))
-            }
+            OutgoingBody::Packed(json) => budgeted_body(state.body_budget.keep_packed(json, 0), state),
             small => small,
         };
+
         *response.body_mut() = body;
         response
     }
@@ -346,6 +333,12 @@ impl Drop for InFlightRequest {
         self.0.last.store(self.0.now(), Ordering::Relaxed);
         self.0.open.fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+/// A body that sends a complete response from the body budget in pieces. Its request is no longer in progress.
+fn budgeted_body(response: PendingResponse, state: HttpState) -> OutgoingBody {
+    let body = TrackedBody { frames: futures::stream::empty(), rest: Some(response), state, open: None };
+    OutgoingBody::Streamed(axum::body::Body::from_stream(body))
 }
 
 /// A response body that sends large frames in pieces, and keeps its request in progress until dropped.
@@ -366,6 +359,7 @@ impl<S: Stream<Item = Result<Bytes, axum::Error>> + Unpin> Stream for TrackedBod
                 return Poll::Ready(Some(piece.map_err(axum::Error::new)));
             }
             self.rest = None;
+
             match ready!(Pin::new(&mut self.frames).poll_next(context)) {
                 Some(Ok(frames)) if frames.len() > SMALL => {
                     self.rest = Some(self.state.body_budget.keep(frames, 0));

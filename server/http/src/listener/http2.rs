@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use h2::server::Builder;
+use h2::server::{Builder, Connection};
 use h2::{Ping, PingPong};
 use tokio::time::{Instant, Sleep};
 
@@ -72,16 +72,9 @@ where
     F: Future<Output = Result<OutgoingResponse, ClientGone>> + Send + 'static,
 {
     let turn = Arc::<Http2PollIo>::default();
-    let io = ConnectionIo::new(link.clone(), activity.clone(), Some(turn.clone()));
-    let mut handshake = Box::pin(builder(body_timeout).handshake::<_, Bytes>(io));
-    let mut connection = std::future::poll_fn(|context| {
-        let polled = handshake.as_mut().poll(context).map_err(std::io::Error::other);
-        let _ = turn.cork.poll_send(context, link, activity)?;
-        polled
-    })
-    .await?;
-    drop(handshake);
+    let mut connection = handshake(link, activity, &turn, body_timeout).await?;
     activity.head_received();
+
     let timer = pin!(tokio::time::sleep(PING_AFTER));
     let mut pings = Pings { peer: connection.ping_pong(), timer, last_read: Instant::now(), is_sent: false };
     let mut pumps = FuturesUnordered::new();
@@ -92,6 +85,7 @@ where
             is_finishing = true;
             connection.graceful_shutdown();
         }
+
         while let Poll::Ready(accepted) = connection.poll_accept(context) {
             let Some((request, mut responder)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
             // A request that is already canceled costs no task.
@@ -111,6 +105,7 @@ where
                 return Poll::Ready(Err("the client sent a flood of canceled requests".into()));
             }
         }
+
         while let Poll::Ready(Some(())) = pumps.poll_next_unpin(context) {}
         if pings.poll_lost(context, turn.read.swap(0, Ordering::Relaxed) > 0).is_ready() {
             activity.command(ConnectionCommand::Close);
@@ -118,6 +113,23 @@ where
         }
         let _ = turn.cork.poll_send(context, link, activity)?;
         Poll::Pending
+    })
+    .await
+}
+
+/// Exchanges the connection preface and settings with the client.
+async fn handshake(
+    link: &Arc<ClientSocket>,
+    activity: &Arc<ConnectionActivity>,
+    turn: &Arc<Http2PollIo>,
+    body_timeout: Duration,
+) -> std::io::Result<Connection<ConnectionIo, Bytes>> {
+    let io = ConnectionIo::new(link.clone(), activity.clone(), Some(turn.clone()));
+    let mut handshake = Box::pin(builder(body_timeout).handshake::<_, Bytes>(io));
+    std::future::poll_fn(|context| {
+        let polled = handshake.as_mut().poll(context).map_err(std::io::Error::other);
+        let _ = turn.cork.poll_send(context, link, activity)?;
+        polled
     })
     .await
 }
@@ -154,6 +166,7 @@ impl Pings<'_> {
             self.last_read = Instant::now();
             self.is_sent = false;
         }
+
         while self.timer.as_mut().poll(context).is_ready() {
             let now = Instant::now();
             if self.is_sent {

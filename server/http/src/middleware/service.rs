@@ -11,7 +11,7 @@ use http::{HeaderValue, Version, header};
 use http_body::Body as _;
 use tower::Service;
 
-use crate::message::delegate::{self, DelegatedRequest};
+use crate::message::delegate::{self, DelegatedFuture, DelegatedRequest};
 use crate::message::incoming::UnreadBody;
 use crate::message::request_id::RequestId;
 use crate::message::{self, IncomingRequest, OutgoingBody, OutgoingResponse};
@@ -50,10 +50,12 @@ impl HttpService {
         {
             return Either::Left(Box::pin(delegated(state, delegation, request, client)));
         }
+
         let unread = UnreadBody::of(&mut request);
         let call = Box::new(Context::new(state, request.uri().clone(), client));
         request.extensions_mut().insert(ContextSlot(Some(call)));
         let routed = Box::pin(router.call(request));
+
         Either::Right(async move {
             let Ok(mut response) = routed.await;
             if let Some(gone) = response.extensions_mut().remove() {
@@ -78,6 +80,7 @@ async fn delegated(
     let method = request.method().clone();
     let mut record = RequestRecord::open(state, &request, &client, id, delegation.route);
     let browser = BrowserRequest::of(&request);
+
     // HTTP/2 detects dead clients with its own pings.
     let is_alone = request.version() < Version::HTTP_2;
     let closes = is_alone && state.is_shutting_down();
@@ -86,37 +89,28 @@ async fn delegated(
     if let Some(record) = &mut record {
         record.is_grpc = delegation.is_grpc;
     }
-    // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
-    let answer =
-        match if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, &client, false) } {
-            Ok(()) => Ok((delegation.handle)(state.app.clone(), client.identity.clone(), request)),
-            Err(error) => {
-                let rejection = (error.0.error_code() == ErrorCode::HostNotAllowed)
-                    .then(|| (delegation.reject_host)(&request, &error.0.detail));
-                drop(request);
-                rejection.map(|it| std::future::ready(it).boxed()).ok_or(error)
-            }
-        };
+
+    let DelegatedRequest { route, is_grpc, waits, .. } = delegation;
+    let answer = start_delegated(state, delegation, request, &client);
     let handled = Box::pin(async move { Ok(answer?.await.map(OutgoingBody::Delegated)) });
     let answer = run_handler(state, &id, record.as_deref(), handled);
-    let answer = if is_alone && delegation.waits {
-        while_connected(client.socket.clone(), answer).await?
-    } else {
-        answer.await
-    };
+    let answer =
+        if is_alone && waits { while_connected(client.socket.clone(), answer).await? } else { answer.await };
     let mut response = answer.unwrap_or_else(|HttpError(problem)| {
         message::outgoing(problem_response(state, *problem, &id, record.as_deref_mut()))
     });
+
     if let OutgoingBody::Delegated(body) = response.body_mut()
         && body.size_hint().exact().is_none()
     {
         if is_alone {
             delegate::keepalive_while_streaming(body, &client.socket, state);
         }
-        if !delegation.is_grpc {
+        if !is_grpc {
             response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
         }
     }
+
     if let Some(browser) = browser {
         browser.protect(&mut response);
     }
@@ -126,17 +120,36 @@ async fn delegated(
     if closes {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+
     let status = response.extensions().get().copied().unwrap_or(response.status());
     let mut took = started.elapsed();
-    if delegation.waits {
+    if waits {
         state.metrics.waits.observe(took.as_secs_f64());
         took = Duration::ZERO;
     }
-    state.metrics.record_response(delegation.route, &method, status, took);
+    state.metrics.record_response(route, &method, status, took);
     if let Some(record) = &mut record {
         record.status = Some(status);
         record.grpc_status =
             response.headers().get("grpc-status").and_then(|it| it.to_str().ok()?.parse().ok());
     }
     Ok(response)
+}
+
+/// Hands a request to its handler, unless its host or origin is rejected.
+fn start_delegated(
+    state: &HttpState,
+    delegation: DelegatedRequest,
+    request: IncomingRequest,
+    client: &ClientInfo,
+) -> Result<DelegatedFuture, HttpError> {
+    // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
+    let checked = if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, client, false) };
+    match checked {
+        Ok(()) => Ok((delegation.handle)(state.app.clone(), client.identity.clone(), request)),
+        Err(error) if error.0.error_code() == ErrorCode::HostNotAllowed => {
+            Ok(std::future::ready((delegation.reject_host)(&request, &error.0.detail)).boxed())
+        }
+        Err(error) => Err(error),
+    }
 }

@@ -24,6 +24,7 @@ mod write_rate;
 use std::net::SocketAddr;
 
 use coracle_server::Config;
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use crate::openapi;
@@ -40,8 +41,8 @@ pub struct TestPrincipal {
 }
 
 impl TestPrincipal {
-    pub fn anonymous(running: &TestServer) -> Self {
-        Self { address: running.address, authorization: None }
+    pub fn anonymous(server: &TestServer) -> Self {
+        Self { address: server.address, authorization: None }
     }
 
     fn with_authorization(&self, authorization: String) -> Self {
@@ -133,22 +134,14 @@ impl TestPrincipal {
     /// Waits until `count` requests are waiting on the node.
     pub async fn until_parked(&self, count: usize) {
         let line = format!("\ncoracle_parked_requests {count}\n");
-        eventually(&line, async || self.call("GET /metrics", "").await.text().contains(&line)).await;
-    }
-}
-
-async fn eventually(what: &str, is_so: impl AsyncFn() -> bool) {
-    let end = tokio::time::Instant::now() + crate::support::client::PATIENCE;
-    while !is_so().await {
-        assert!(tokio::time::Instant::now() < end, "never: {what}");
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        wait::until(&line, async || self.call("GET /metrics", "").await.text().contains(&line)).await;
     }
 }
 
 async fn start_with_auth_config(change: impl FnOnce(&mut Config)) -> (TestServer, TestPrincipal) {
-    let running = start(change).await;
-    let admin = TestPrincipal::anonymous(&running).enable_auth().await;
-    (running, admin)
+    let server = start(change).await;
+    let admin = TestPrincipal::anonymous(&server).enable_auth().await;
+    (server, admin)
 }
 
 pub async fn start_with_auth() -> (TestServer, TestPrincipal) {

@@ -1,4 +1,4 @@
-//! Golden tests: runs each of `testdata/*.txt` against a new node. `REWRITE=1` records the actual responses.
+//! Golden tests: runs each of `testdata/*.txt` against a new node. `CORACLE_REWRITE=1` records the actual responses.
 //!
 //! A request is a line `METHOD PATH`, then headers, then body lines that begin with `> `. The response follows `----`.
 //! `bob: METHOD PATH` leaves the request running and `bob?` reads its response. `tail= METHOD PATH` opens a stream,
@@ -11,11 +11,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use coracle_store::Revision;
+use coracle_test_support::variables;
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::openapi;
-use crate::support::client::{Client, Frames, PATIENCE, RawResponse};
+use crate::support::client::{Client, Frames, RawResponse};
 use crate::support::server::{TestServer, start};
 
 const HEADERS: [&str; 14] = [
@@ -36,7 +38,7 @@ const HEADERS: [&str; 14] = [
 ];
 
 struct ConversationRunner {
-    running: TestServer,
+    server: TestServer,
     client: Client,
     sessions: Vec<String>,
     parked: BTreeMap<String, JoinHandle<RawResponse>>,
@@ -46,19 +48,19 @@ struct ConversationRunner {
 }
 
 fn run_file(name: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(name);
     let text = std::fs::read_to_string(&path).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let actual = runtime.block_on(async {
-        let running = start(|config| {
+        let server = start(|config| {
             config.request_timeout = "5s".parse().unwrap();
             // A file that begins with streams leaves the connection below unused for a while.
             config.header_timeout = "2m".parse().unwrap();
         })
         .await;
-        let client = Client::connect(running.address).await;
+        let client = Client::connect(server.address).await;
         let mut talk = ConversationRunner {
-            running,
+            server,
             client,
             sessions: Vec::new(),
             parked: BTreeMap::new(),
@@ -82,15 +84,15 @@ fn run_file(name: &str) {
                 let _ = writeln!(out, "----\n{}", answer.join("\n"));
             }
         }
-        talk.running.server.stop().await;
+        talk.server.stop().await;
         out
     });
-    if std::env::var_os("REWRITE").is_some() {
+    if variables::should_rewrite() {
         std::fs::write(&path, actual).unwrap();
     } else if actual != text {
         let difference = actual.lines().zip(text.lines()).find(|(a, t)| a != t);
         panic!(
-            "{name} differs, first (actual, golden): {difference:#?}\n(REWRITE=1 writes it anew)\n{actual}"
+            "{name} differs, first (actual, golden): {difference:#?}\n(CORACLE_REWRITE=1 writes it anew)\n{actual}"
         );
     }
 }
@@ -152,19 +154,19 @@ impl ConversationRunner {
             }
             Some((name, '=')) => {
                 let stream =
-                    Frames::open_with(self.running.address, method, path, &headers, body.as_bytes()).await;
+                    Frames::open_with(self.server.address, method, path, &headers, body.as_bytes()).await;
                 self.asked.insert(name.to_owned(), (method.to_owned(), path.to_owned()));
                 let head = self.shown(&stream.head.clone());
                 self.streams.insert(name.to_owned(), stream);
                 head
             }
             Some((name, _)) => {
-                let next = Revision(self.running.state().0.0 + 1);
-                let mut client = Client::connect(self.running.address).await;
+                let next = Revision(self.server.state().0.0 + 1);
+                let mut client = Client::connect(self.server.address).await;
                 client.send(&crate::support::client::request(method, path, &headers, body.as_bytes())).await;
                 // A send to a barrier queue counts as parked before it is committed.
                 if method == "POST" && path.contains("/messages?") {
-                    self.running.server.node().wait_revision(next, Instant::now() + PATIENCE).await.unwrap();
+                    self.server.node().wait_revision(next, Instant::now() + TIMEOUT).await.unwrap();
                 }
                 let method = method.to_owned();
                 let path = path.to_owned();
@@ -182,12 +184,11 @@ impl ConversationRunner {
 
     /// Waits until each running request is parked or answered, so that the next request is ordered after it.
     async fn until_all_are_parked(&self) {
-        let end = Instant::now() + PATIENCE;
         let unanswered = || self.parked.values().filter(|request| !request.is_finished()).count() as u64;
-        while unanswered() > self.running.parked().await {
-            assert!(Instant::now() < end, "a request is neither parked nor answered");
-            sleep(Duration::from_millis(5)).await;
-        }
+        wait::until("each request is parked or answered", async || {
+            unanswered() <= self.server.parked().await
+        })
+        .await;
     }
 
     fn filled(&self, line: &str) -> String {
@@ -308,7 +309,7 @@ macro_rules! conversations {
 
         #[test]
         fn every_conversation_is_run() {
-            let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata");
+            let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
             let mut found: Vec<_> = std::fs::read_dir(directory)
                 .unwrap()
                 .map(|entry| entry.unwrap().file_name().into_string().unwrap())

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::Stdio;
 
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::node::Node;
-use coracle_tests::wait::TIMEOUT;
 use coracle_tests::{files, program};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -177,7 +177,11 @@ async fn run(line: String) -> Result<(), String> {
 impl Drop for Operator {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("---- what was typed, in an empty folder (SEED={}) ----\n{}", self.seed, self.story());
+            eprintln!(
+                "---- what was typed, in an empty folder (CORACLE_SEED={}) ----\n{}",
+                self.seed,
+                self.story()
+            );
         }
     }
 }

@@ -24,6 +24,7 @@ pub fn written(
 ) -> Reply<api::Put> {
     let AppReply { revision, replayed, outcome: PutOutcome { key, version, session, previous, deadline } } =
         done;
+
     let mut out = Vec::with_capacity(96 + key.name().len());
     out.push(b'{');
     json::bytes_field(&mut out, "key", key.name());
@@ -89,6 +90,7 @@ pub fn listed(
 ) -> Reply<api::KvPage> {
     let mut resume_after = listed.last_examined().filter(|_| listed.more);
     let revision = listed.revision;
+
     let mut items = Vec::with_capacity(512);
     let mut folders = Vec::new();
     let mut last = None;
@@ -98,24 +100,12 @@ pub fn listed(
             break;
         }
         match row {
-            KeyListRow::Key(key, record) => {
-                comma(&mut items);
-                json::entry(&mut items, key, record, !keys_only);
-                if keys_only {
-                    items.pop();
-                    json::number_field(&mut items, "size", record.value.len() as u64);
-                    items.push(b'}');
-                }
-            }
-            KeyListRow::Folder(name) => {
-                comma(&mut folders);
-                folders.push(b'{');
-                json::bytes_field(&mut folders, "prefix", name);
-                folders.push(b'}');
-            }
+            KeyListRow::Key(key, record) => append_key(&mut items, key, record, keys_only),
+            KeyListRow::Folder(name) => append_folder(&mut folders, name),
         }
         last = Some(row.name());
     }
+
     let cursor = pagination.next_cursor(revision, resume_after.map(cursor_name));
     let mut out = Vec::with_capacity(items.len() + folders.len() + 128);
     out.extend_from_slice(b"{\"items\":[");
@@ -137,6 +127,24 @@ pub fn listed(
     Reply::hand_written(revision, out)
 }
 
+/// Appends an entry to a list. With `keys_only`, it has the size of its value instead of the value.
+fn append_key(items: &mut Vec<u8>, key: &Key, record: &Record, keys_only: bool) {
+    comma(items);
+    json::entry(items, key, record, !keys_only);
+    if keys_only {
+        items.pop();
+        json::number_field(items, "size", record.value.len() as u64);
+        items.push(b'}');
+    }
+}
+
+fn append_folder(folders: &mut Vec<u8>, name: &[u8]) {
+    comma(folders);
+    folders.push(b'{');
+    json::bytes_field(folders, "prefix", name);
+    folders.push(b'}');
+}
+
 /// Builds a page of a key's versions, newest last. If the page grows too large, the oldest versions are left for the
 /// next page, whose cursor `before` builds.
 pub fn history(
@@ -154,6 +162,7 @@ pub fn history(
             more = true;
             break;
         }
+
         let mut item = b"{\"revision\":".to_vec();
         json::number(&mut item, version.revision.0);
         json::field(&mut item, "time");
@@ -168,6 +177,7 @@ pub fn history(
         oldest = Some(version.revision);
         items.push(item);
     }
+
     items.reverse();
     let mut out = Vec::with_capacity(bytes + 256);
     out.extend_from_slice(b"{\"items\":");

@@ -5,15 +5,16 @@ mod coverage;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::identity::basic;
-use super::{TestPrincipal, eventually, start_with_auth_config};
+use super::{TestPrincipal, start_with_auth_config};
 
 /// Waits until the audit log has the given number of lines, and returns them.
 pub async fn lines(path: &Path, count: usize) -> Vec<Value> {
     let read = || std::fs::read_to_string(path).unwrap_or_default();
-    eventually("the lines are written", async || read().matches('\n').count() >= count).await;
+    wait::until("the lines are written", async || read().matches('\n').count() >= count).await;
     assert!(!read().contains("SECRET"), "{}", read());
     assert!(!read().contains("cor_0"), "{}", read());
     assert!(!read().contains(|it: char| it != '\n' && it.is_control()), "{}", read());
@@ -24,8 +25,8 @@ pub async fn lines(path: &Path, count: usize) -> Vec<Value> {
 async fn records_denials_and_admin_changes_without_secrets() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit");
-    let (running, admin) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let (server, admin) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
+    let nobody = TestPrincipal::anonymous(&server);
     admin.allow("team", &["break locks/a.*"]).await;
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"roles":["team"],"password":"SECRET"}"#).await;
     let ann = basic(&nobody, "ann", "SECRET");
@@ -99,9 +100,9 @@ async fn a_retry_loop_is_folded_into_counts_and_hides_no_other_client() {
     const RETRIES: usize = 600;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit");
-    let (running, admin) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
+    let (server, admin) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
     let team = admin.token_with_rules("team", &[]).await;
-    let mut looping = crate::support::client::Client::connect(running.address).await;
+    let mut looping = crate::support::client::Client::connect(server.address).await;
     for retry in 1..=RETRIES {
         assert_eq!(looping.get("/v1/kv/loop").await.status, 401);
         if retry.is_multiple_of(RETRIES / 5) {
@@ -113,17 +114,17 @@ async fn a_retry_loop_is_folded_into_counts_and_hides_no_other_client() {
         all.map(|line| line["count"].as_u64().unwrap_or(1)).collect()
     };
     let is_complete = async || counts("GET /v1/kv/loop").await.iter().sum::<u64>() == RETRIES as u64;
-    eventually("every retry is counted", is_complete).await;
+    wait::until("every retry is counted", is_complete).await;
     assert!(counts("GET /v1/kv/loop").await.len() < RETRIES);
-    eventually("every probe has a line", async || counts("GET /v1/kv/probe").await == [1; 5]).await;
+    wait::until("every probe has a line", async || counts("GET /v1/kv/probe").await == [1; 5]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn anonymous_clients_cause_only_short_lines() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit");
-    let (running, _) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
-    TestPrincipal::anonymous(&running)
+    let (server, _) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
+    TestPrincipal::anonymous(&server)
         .expect_error("invalid_argument", &format!("POST /v1/auth/login?reason={}", "x".repeat(30_000)), "x")
         .await;
     assert!(lines(&path, 2).await[1].to_string().len() < 2_000);

@@ -1,5 +1,6 @@
 //! Parts of administration without `admin *`, and the warnings that help to write roles.
 
+use coracle_test_support::wait;
 use serde_json::json;
 
 use super::{TestPrincipal, start_with_auth, start_with_auth_config};
@@ -71,8 +72,7 @@ async fn a_permission_is_checked_without_the_token() {
     }
     assert_eq!(check("token:admin", "admin *").await["allowed"], true);
     admin.token("old", json!({"roles": ["team"], "ttl": "1ms"})).await;
-    super::eventually("it expires", async || check("token:old", "read locks/a.x").await["expired"] == true)
-        .await;
+    wait::until("it expires", async || check("token:old", "read locks/a.x").await["expired"] == true).await;
     admin.expect_error("user_not_found", "GET /v1/auth/check?subject=user:bob&rule=read%20*", "").await;
     admin.expect_error("invalid_argument", "GET /v1/auth/check?subject=ann&rule=read%20*", "").await;
 }
@@ -95,14 +95,14 @@ async fn likely_mistakes_in_roles_are_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn password_length_and_login_lifetime_are_settings_and_logins_are_listed() {
-    let (running, admin) = start_with_auth_config(|config| {
+    let (server, admin) = start_with_auth_config(|config| {
         config.min_password_length = 4;
         config.login_ttl = "30m".parse().unwrap();
     })
     .await;
     admin.expect_error("invalid_argument", "PUT /v1/auth/users/ann", r#"{"password":"äöü"}"#).await;
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"password":"four"}"#).await;
-    let login = TestPrincipal::anonymous(&running)
+    let login = TestPrincipal::anonymous(&server)
         .expect_ok("POST /v1/auth/login", r#"{"user":"ann","password":"four"}"#)
         .await;
     assert_eq!(login["valid_for"], "30m");

@@ -1,9 +1,10 @@
 //! With authentication disabled, a node reports the clients that it would reject, and rejects none.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::identity::basic;
-use super::{ADMIN, TestPrincipal, eventually};
+use super::{ADMIN, TestPrincipal};
 use crate::support::server::start;
 
 /// `principal: reason: missing rules: count` for each entry, sorted.
@@ -21,8 +22,8 @@ async fn report(who: &TestPrincipal) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_credentials_and_permissions_are_recorded_once_per_request() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     nobody.expect_ok("PUT /v1/kv/a.x", "1").await;
     assert_eq!(nobody.expect_ok("GET /v1/auth/dry-run", "").await["active"], false);
     let team = nobody.token_with_rules("team", &["admin */a.*"]).await;
@@ -59,11 +60,11 @@ async fn missing_credentials_and_permissions_are_recorded_once_per_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_that_is_older_than_the_first_role_is_recorded() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     let mut stream = nobody.stream("GET /v1/kv/k?watch=true").await;
     stream.line().await.unwrap();
     nobody.allow("r", &[]).await;
-    eventually("it is recorded", async || report(&nobody).await == ["anonymous: no credentials: []: 1"])
+    wait::until("it is recorded", async || report(&nobody).await == ["anonymous: no credentials: []: 1"])
         .await;
 }

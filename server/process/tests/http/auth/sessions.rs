@@ -1,5 +1,6 @@
 //! Tests of session ownership.
 
+use coracle_test_support::wait;
 use serde_json::json;
 
 use super::{TestPrincipal, start_with_auth};
@@ -75,8 +76,8 @@ async fn a_session_rule_does_not_extend_other_permissions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn holds_from_before_authentication_continue_for_permitted_clients() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     let id = nobody.session("ttl=1h").await;
     nobody.expect_ok(&format!("POST /v1/locks/a.x/acquire?session={id}"), "").await;
     let admin = nobody.enable_auth().await;
@@ -110,8 +111,8 @@ async fn waiting_on_another_session_does_not_reveal_its_holds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_session_from_before_authentication_is_hidden_until_its_client_renews_it() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     let id = nobody.session("ttl=1h").await;
     let admin = nobody.enable_auth().await;
     let ann = admin.token_with_rules("ann", &["write locks/a.*"]).await;
@@ -124,7 +125,7 @@ async fn an_empty_session_from_before_authentication_is_hidden_until_its_client_
     is_hidden_from_bob().await;
     // An administrator's renewal does not make it the owner.
     admin.expect_ok(&format!("POST /v1/sessions/{id}/renew"), r#"{"progress":{"percent":1}}"#).await;
-    super::eventually("the session has an owner", async || {
+    wait::until("the session has an owner", async || {
         ann.expect_ok(&format!("POST /v1/sessions/{id}/renew"), "").await;
         ann.call(&format!("GET /v1/sessions/{id}"), "").await.status == 200
     })

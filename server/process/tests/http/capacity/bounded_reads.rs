@@ -1,7 +1,7 @@
 //! Tests that no read holds the state for more than a bounded number of rows, however many objects exist.
 //!
 //! No entry is applied while a read holds the state, not even a lock renewal. Every `GET` must therefore process at
-//! most [`ROWS`] rows at a time. `LOOKS=100000` runs the same test with that many objects and a 64 MB backlog, and
+//! most [`ROWS`] rows at a time. `CORACLE_OBJECTS=100000` runs the same test with that many objects and a 64 MB backlog, and
 //! prints how much repeated reads slow down puts (with `--include-ignored --nocapture`).
 
 mod agreement;
@@ -13,9 +13,11 @@ use std::collections::BTreeSet;
 
 use coracle_raft::node::LongestRead;
 use coracle_store::limits;
+use coracle_test_support::variables;
+use coracle_test_support::wait::TIMEOUT;
 
 use crate::openapi;
-use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::client::{Client, Frames};
 use crate::support::server::{TestServer, start_in_real_time};
 use dataset::Dataset;
 use put_latency::PutLatencies;
@@ -321,38 +323,38 @@ async fn fill(crowd: &Dataset, family: &str) {
 }
 
 /// Makes the reads of a resource type as expensive as its settings and deliveries allow.
-async fn prepare(running: &TestServer, family: &str, receiver: &str) {
+async fn prepare(server: &TestServer, family: &str, receiver: &str) {
     let source = match family {
         "queues" => "/v1/queues/crowded",
         "topics" => "/v1/topics/crowded/subscriptions/all",
         "services" => {
-            return drop(running.expect(201, "PUT", "/v1/services/crowded", r#"{"protect":0.5}"#).await);
+            return drop(server.expect(201, "PUT", "/v1/services/crowded", r#"{"protect":0.5}"#).await);
         }
         _ => return,
     };
     if family == "topics" {
-        running.expect(201, "PUT", source, r#"{"from":"first"}"#).await;
+        server.expect(201, "PUT", source, r#"{"from":"first"}"#).await;
     }
     for _ in 0..limits::HOLDS / 100 {
-        running.expect(200, "POST", &format!("{source}/receive?max=100&session={receiver}"), "").await;
+        server.expect(200, "POST", &format!("{source}/receive?max=100&session={receiver}"), "").await;
     }
 }
 
 /// Runs all reads of one resource type.
 async fn beside(family: &str) {
-    let requested = std::env::var("LOOKS").ok().and_then(|many| many.parse().ok());
+    let requested = variables::read("CORACLE_OBJECTS");
     let many = requested.unwrap_or(MANY);
-    let running = start_in_real_time(|config| config.request_timeout = PATIENCE.into()).await;
-    let node = running.server.node().clone();
+    let server = start_in_real_time(|config| config.request_timeout = TIMEOUT.into()).await;
+    let node = server.node().clone();
     let crowd = Dataset { node, many, backlog: if requested.is_some() { 64 } else { 3 } };
     fill(&crowd, family).await;
-    let receiver = running.session().await;
-    prepare(&running, family, &receiver).await;
+    let receiver = server.session().await;
+    prepare(&server, family, &receiver).await;
     let old = crowd.node.status().revision.0 / 2;
-    let queue = Client::connect(running.address).await.get("/v1/queues/heavy/messages?limit=1").await;
+    let queue = Client::connect(server.address).await.get("/v1/queues/heavy/messages?limit=1").await;
     let message = queue.json()["items"][0]["id"].as_str().unwrap_or_default().to_owned();
     let alone = if requested.is_some() {
-        Some(PutLatencies::during(running.address, put_latency::nothing()).await)
+        Some(PutLatencies::during(server.address, put_latency::nothing()).await)
     } else {
         None
     };
@@ -363,13 +365,11 @@ async fn beside(family: &str) {
             .replace("{old}", &old.to_string())
             .replace("{message}", &message)
             .replace("{receiver}", &receiver);
-        let LongestRead { rows, took } = look(&running, &crowd, &requested).await;
+        let LongestRead { rows, took } = look(&server, &crowd, &requested).await;
         if let Some(alone) = &alone {
-            let beside = PutLatencies::during(
-                running.address,
-                put_latency::looking(running.address, requested.clone()),
-            )
-            .await;
+            let beside =
+                PutLatencies::during(server.address, put_latency::looking(server.address, requested.clone()))
+                    .await;
             println!("{url:60} {rows:>8} rows {took:>9.1?} held · {}", beside.beside(alone));
         }
         if rows > ROWS {
@@ -380,9 +380,9 @@ async fn beside(family: &str) {
 }
 
 /// One read and its cost.
-async fn look(running: &TestServer, crowd: &Dataset, url: &str) -> LongestRead {
+async fn look(server: &TestServer, crowd: &Dataset, url: &str) -> LongestRead {
     let _ = crowd.node.longest_read();
-    let status = read_response(running.address, url).await;
+    let status = read_response(server.address, url).await;
     assert!([200, 304].contains(&status) || url.starts_with("/v1/auth/") && status == 404, "{url}: {status}");
     crowd.node.longest_read()
 }

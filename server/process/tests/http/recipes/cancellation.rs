@@ -17,9 +17,10 @@ use coracle_recipes::queue::{Message, QueueReceiveOptions, Receipt, Send};
 use coracle_server::Config;
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, ContentType, Epoch, IdempotencyKey, Millis, Principal, Revision, Value};
+use coracle_test_support::wait::TIMEOUT;
 use tokio::time::Instant;
 
-use crate::support::client::{Client, PATIENCE};
+use crate::support::client::Client;
 use crate::support::server::{TestServer, start};
 
 const TTL: Span = match Span::from_secs(60) {
@@ -27,8 +28,8 @@ const TTL: Span = match Span::from_secs(60) {
     None => panic!("a minute is a span"),
 };
 
-fn app(running: &TestServer) -> App {
-    App::new(running.server.node().clone(), Config::default())
+fn app(server: &TestServer) -> App {
+    App::new(server.node().clone(), Config::default())
 }
 
 fn caller(app: &App, key: Option<&str>) -> Caller {
@@ -76,9 +77,9 @@ async fn waiting(app: &App, queue: &str, key: Option<&str>, acks: Vec<Receipt>) 
 
 #[tokio::test]
 async fn a_canceled_receive_holds_no_messages() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     for count in 1.. {
         let path = format!("/v1/queues/jobs{count}");
         let mut answer = waiting(&app, &format!("jobs{count}"), None, Vec::new()).await;
@@ -90,19 +91,23 @@ async fn a_canceled_receive_holds_no_messages() {
             assert!(count > 1, "it was to wait");
             break;
         }
-        let end = Instant::now() + Duration::from_secs(10);
-        while client.get(&path).await.json()["ready"] != 1 {
-            assert!(Instant::now() < end, "gone after {count}: {}", client.get(&path).await.text());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        wait::within(
+            &format!("the message is ready after a disconnect at step {count}"),
+            Duration::from_secs(10),
+            async || {
+                let queue = client.get(&path).await.json();
+                if queue["ready"] == 1 { Ok(()) } else { Err(queue) }
+            },
+        )
+        .await;
     }
 }
 
 #[tokio::test]
 async fn a_retry_gets_the_messages_of_the_canceled_receive() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     for count in 1.. {
         let queue = format!("jobs{count}");
         let mut answer = waiting(&app, &queue, Some(&queue), Vec::new()).await;
@@ -120,9 +125,9 @@ async fn a_retry_gets_the_messages_of_the_canceled_receive() {
 
 #[tokio::test]
 async fn a_canceled_acquire_does_not_hold_the_lock() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     for count in 1.. {
         let path = format!("/v1/locks/door{count}");
         let held = client.post(&format!("{path}/acquire?ttl=1m"), b"").await.json();
@@ -151,19 +156,23 @@ async fn a_canceled_acquire_does_not_hold_the_lock() {
         if got.is_some() {
             break;
         }
-        let end = Instant::now() + Duration::from_secs(10);
-        while client.get(&path).await.status != 404 {
-            assert!(Instant::now() < end, "gone after {count}: {}", client.get(&path).await.text());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        wait::within(
+            &format!("{path} is gone after a disconnect at step {count}"),
+            Duration::from_secs(10),
+            async || {
+                let response = client.get(&path).await;
+                if response.status == 404 { Ok(()) } else { Err(response.text().to_owned()) }
+            },
+        )
+        .await;
     }
 }
 
 #[tokio::test]
 async fn an_error_after_settling_receipts_does_not_report_no_effect() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     for count in 1.. {
         let queue = format!("jobs{count}");
         let messages = format!("/v1/queues/{queue}/messages");
@@ -181,7 +190,7 @@ async fn an_error_after_settling_receipts_does_not_report_no_effect() {
                 .call("DELETE", &format!("/v1/sessions/{}", session["id"].as_str().unwrap()), &[], b"")
                 .await;
         }
-        match tokio::time::timeout(PATIENCE, answer).await.expect("an answer") {
+        match tokio::time::timeout(TIMEOUT, answer).await.expect("an answer") {
             Ok(got) => assert_eq!(got, 1),
             Err(fault) => assert_eq!(fault.effect, Effect::Unknown, "after {count}: {fault:?}"),
         }
@@ -190,9 +199,9 @@ async fn an_error_after_settling_receipts_does_not_report_no_effect() {
 
 #[tokio::test]
 async fn an_item_released_between_reads_is_reported() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     let settings = br#"{"kind":"barrier","barrier":{"size":2}}"#;
     assert_eq!(client.put("/v1/queues/parts", settings).await.status, 201);
     let message = Message {

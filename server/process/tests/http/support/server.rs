@@ -3,17 +3,20 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use coracle_raft::Node;
 use coracle_server::{Config, Server};
 use coracle_store::Revision;
+use coracle_test_support::wait::{self, TIMEOUT};
+use coracle_test_support::{clock, variables};
 use tempfile::TempDir;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
-use crate::support::client::{Client, PATIENCE, RawResponse};
+use crate::support::client::{Client, RawResponse};
 
 /// A running server and its directory.
 pub struct TestServer {
-    pub server: Server,
+    pub process: Server,
     pub address: SocketAddr,
     _data: TempDir,
 }
@@ -21,7 +24,7 @@ pub struct TestServer {
 /// Starts a single-node cluster with long timeouts. A single-threaded test also switches to the stepped clock.
 pub async fn start(change: impl FnOnce(&mut Config)) -> TestServer {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        crate::clock::start(1);
+        clock::start(1);
     }
     start_in_real_time(change).await
 }
@@ -34,11 +37,11 @@ pub async fn start_in_real_time(change: impl FnOnce(&mut Config)) -> TestServer 
     config.listen = "127.0.0.1:0".parse().unwrap();
     config.peer_listen = "127.0.0.1:0".parse().unwrap();
     config.segment_bytes = Some("1MiB".parse().unwrap());
-    // `HISTORY_MEMORY=0` makes every test read its history from the archive.
-    if let Ok(size) = std::env::var("HISTORY_MEMORY") {
-        config.history_memory = size.parse().unwrap();
+    // `CORACLE_TEST_HISTORY_MEMORY=0` makes every test read its history from the archive.
+    if let Some(size) = variables::read("CORACLE_TEST_HISTORY_MEMORY") {
+        config.history_memory = size;
     }
-    let long = (PATIENCE / 2).into();
+    let long = (TIMEOUT / 2).into();
     config.request_timeout = long;
     config.header_timeout = long;
     config.body_timeout = long;
@@ -46,13 +49,21 @@ pub async fn start_in_real_time(change: impl FnOnce(&mut Config)) -> TestServer 
     let server = Server::start(config).await.unwrap();
     let address = server.address();
     ready(&server).await;
-    TestServer { server, address, _data: data }
+    TestServer { process: server, address, _data: data }
 }
 
 impl TestServer {
+    pub fn node(&self) -> &Node {
+        self.process.node()
+    }
+
+    pub async fn stop(self) {
+        self.process.stop().await;
+    }
+
     /// The revision and the hash of the replicated state.
     pub fn state(&self) -> (Revision, u128) {
-        self.server.node().read(|store| (store.revision(), store.hash()))
+        self.node().read(|store| (store.revision(), store.hash()))
     }
 
     /// Sends one request on a new connection and checks the status of the response.
@@ -83,14 +94,10 @@ impl TestServer {
 
     /// Waits until `count` requests are waiting.
     pub async fn until_parked(&self, count: u64) {
-        let end = Instant::now() + PATIENCE;
-        while self.parked().await < count {
-            assert!(Instant::now() < end, "{count} shall wait");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        wait::until(&format!("{count} requests wait"), async || self.parked().await >= count).await;
     }
 }
 
 async fn ready(server: &Server) {
-    server.node().read_barrier(Instant::now() + PATIENCE).await.expect("the node leads");
+    server.node().read_barrier(Instant::now() + TIMEOUT).await.expect("the node leads");
 }

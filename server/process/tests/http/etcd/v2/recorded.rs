@@ -1,5 +1,5 @@
 //! Replays `testdata/v2/*.txt`, which holds responses recorded from etcd 3.4.23. A node must return the same.
-//! `ETCD=PROGRAM` replays them against an etcd that has `--enable-v2`, and `REWRITE=1` then records its responses.
+//! `CORACLE_ETCD_V2=PROGRAM` replays them against an etcd that has `--enable-v2`, and `CORACLE_REWRITE=1` then records its responses.
 //!
 //! A request is a line `METHOD PATH FORM`. The next line is its response: status, `X-Etcd-Index`, body.
 //! `bob= GET PATH` starts a wait, and `bob?` reads its next result. Each conversation begins at index 10. TTLs are
@@ -12,33 +12,35 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use coracle_test_support::variables;
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::process::{Child, Command};
 
 use super::{FORM, index};
-use crate::support::client::{Client, Frames, PATIENCE, RawResponse};
+use crate::support::client::{Client, Frames, RawResponse};
 use crate::support::server::start;
 
 const BEGIN: u64 = 10;
 
 #[tokio::test]
 async fn responses_match_those_recorded_from_etcd() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata/v2");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v2");
     let files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
     assert!(!files.is_empty());
     for file in files {
         let recorded = std::fs::read_to_string(&file).unwrap();
-        let played = if let Ok(program) = std::env::var("ETCD") {
+        let played = if let Some(program) = variables::read::<String>("CORACLE_ETCD_V2") {
             let data = tempfile::tempdir().unwrap();
             let (_etcd, address) = etcd(&program, data.path()).await;
             let played = play(address, &recorded).await;
-            if std::env::var_os("REWRITE").is_some() {
+            if variables::should_rewrite() {
                 std::fs::write(&file, played).unwrap();
                 continue;
             }
             played
         } else {
-            let running = start(|config| config.request_timeout = "1m".parse().unwrap()).await;
-            play(running.address, &recorded).await
+            let server = start(|config| config.request_timeout = "1m".parse().unwrap()).await;
+            play(server.address, &recorded).await
         };
         for (number, (played, recorded)) in (1..).zip(played.lines().zip(recorded.lines())) {
             assert_eq!(played, recorded, "{}:{number}", file.display());
@@ -110,10 +112,8 @@ async fn etcd(program: &str, data: &Path) -> (Child, SocketAddr) {
     command.args(flags.split(' ')).current_dir(data).stderr(Stdio::null()).kill_on_drop(true);
     let child = command.spawn().unwrap();
     let listens = async {
-        while tokio::net::TcpStream::connect(address).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        wait::until("etcd listens", async || tokio::net::TcpStream::connect(address).await).await;
     };
-    tokio::time::timeout(PATIENCE, listens).await.expect("etcd listens");
+    tokio::time::timeout(TIMEOUT, listens).await.expect("etcd listens");
     (child, address)
 }

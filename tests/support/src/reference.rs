@@ -1,8 +1,8 @@
-//! Compares the generated sections of the pages in `docs/reference` with the code. `REWRITE=1` rewrites them.
-//!
-//! The tests of the command line and of the etcd APIs include this file too.
+//! Compares the generated sections of the pages in `docs/reference` with the code. `CORACLE_REWRITE=1` rewrites them.
 
 use std::path::Path;
+
+use crate::variables;
 
 const END: &str = "<!-- end generated -->";
 
@@ -21,14 +21,15 @@ pub fn assert_section(page: &str, section: &str, text: &str) {
     }
     let difference = committed.lines().zip(current.lines()).find(|(old, new)| old != new);
     assert!(
-        std::env::var_os("REWRITE").is_some(),
-        "docs/reference/{page} is outdated; run this test with REWRITE=1 and review the diff.\n\
+        variables::should_rewrite(),
+        "docs/reference/{page} is outdated; run this test with CORACLE_REWRITE=1 and review the diff.\n\
          First difference (committed, generated): {difference:#?}"
     );
     std::fs::write(&path, current).unwrap();
 }
 
 /// Converts help text to one line of Markdown that fits in a table cell. Code spans are kept, and flags become code.
+#[must_use]
 pub fn inline(text: &str) -> String {
     let mut is_code = false;
     let mut words = Vec::new();
