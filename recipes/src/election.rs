@@ -167,6 +167,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         let session = event.record.as_ref().or(event.previous.as_ref())?.session();
         Some(EventDescription { family: NAME, op, name: name.clone(), item: None, session, token })
     };
+
     match (part, &event.record, event.cause) {
         (ClaimKeyKind::Hold(_), Some(_), _) if event.previous.is_some() => None,
         (ClaimKeyKind::Hold(token), Some(_), _) => claim("leading", Some(token)),
@@ -214,27 +215,15 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     check_bounds("election", name.len(), 1, NAME_BYTES)?;
     check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
     check_bounds("value", candidacy.value.len(), 0, MAX_VALUE_BYTES)?;
-    let session = match &attach {
-        Attach::Session(id) => *id,
-        Attach::Private(open) => open.id,
-        Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
-    };
+    let session = wait_queue::claiming_session(&attach)?;
+
     let election = Election::new(&name);
     let view = txn.view();
-    // A repeated campaign refers to the same claim. A leader changes its value by proclaiming instead.
-    match election.claim(view, session) {
-        Some(claimed) if claimed.terms().priority != candidacy.priority => {
-            return Err(Rejection::OtherClaim(claimed.terms().priority).into());
-        }
-        Some(SessionClaim::Hold(hold)) => return Ok(Outcome::Elected(leader_from_hold(hold))),
-        Some(SessionClaim::Wait(key, waiter)) => {
-            return Ok(Outcome::Waiting(position_without_values(election.position(view, &key, waiter))));
-        }
-        None => {}
+    if let Some(claimed) = election.claim(view, session) {
+        return repeat_campaign(&election, view, claimed, &candidacy);
     }
-    if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
-        return Err(StoreRejection::SessionExpired(session));
-    }
+
+    wait_queue::check_session_alive(view, &attach, session)?;
     let mut counts = election.counts(view);
     let leader = leader(view, &name);
     if let Some(leader) = leader.as_ref().filter(|_| !wait) {
@@ -243,10 +232,12 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     if leader.is_some() && counts.waiting >= MAX_WAITERS {
         return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
+
     txn.attach(&attach, None)?;
     let size = KEY_OVERHEAD + 64 + name.len() + owner.len() + candidacy.value.len();
     // Reserve space for the claim, and for either the leader key or the counts.
     txn.check_quota(Purpose::Claim, 2 * size)?;
+
     let rank = rank(&candidacy);
     let since = txn.now();
     let meta = "".into();
@@ -255,11 +246,31 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     if leader.is_none() {
         return Ok(Outcome::Elected(elect(txn, &election, waiter)));
     }
+
     election.enqueue(txn, &mut counts, &waiter, rank);
     election.set_counts(txn, counts);
+
     let view = txn.view();
     let (key, waiter) = election.waiter(view, session).ok_or(StoreRejection::Malformed)?;
     Ok(Outcome::Waiting(position_without_values(election.position(view, &key, waiter))))
+}
+
+/// A repeated campaign refers to the same claim. A leader changes its value by proclaiming instead.
+fn repeat_campaign(
+    election: &Election,
+    view: View<'_>,
+    claimed: SessionClaim<Candidacy>,
+    candidacy: &Candidacy,
+) -> Result<Outcome, StoreRejection> {
+    match claimed {
+        claimed if claimed.terms().priority != candidacy.priority => {
+            Err(Rejection::OtherClaim(claimed.terms().priority).into())
+        }
+        SessionClaim::Hold(hold) => Ok(Outcome::Elected(leader_from_hold(hold))),
+        SessionClaim::Wait(key, waiter) => {
+            Ok(Outcome::Waiting(position_without_values(election.position(view, &key, waiter))))
+        }
+    }
 }
 
 /// Strips the candidates' values from a position, because replies do not include them.
@@ -348,8 +359,10 @@ fn resign(txn: &mut Txn<'_>, claim: &CandidateRef, again: bool) -> Result<Outcom
         }
         return Ok(withdraw(txn, claim));
     }
+
     let hold = current_term(txn.view(), &election, claim)?;
     end_term(txn, &election, &hold)?;
+
     let Hold { session, owner, terms, meta, .. } = hold;
     let waiter =
         WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new(), within: None };
@@ -367,6 +380,7 @@ fn resign(txn: &mut Txn<'_>, claim: &CandidateRef, again: bool) -> Result<Outcom
             successor
         }
     };
+
     Ok(Outcome::Resigned(successor.map(leader_without_value)))
 }
 
@@ -384,6 +398,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &CandidateRef, to: SessionId) -> Result<Ou
     let view = txn.view();
     let hold = current_term(view, &election, claim)?;
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
+
     let terms = hold.terms.clone();
     let meta = hold.meta.clone();
     let since = txn.now();
@@ -397,6 +412,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &CandidateRef, to: SessionId) -> Result<Ou
             waiter
         }
     };
+
     txn.attach(&Attach::Session(to), None)?;
     end_term(txn, &election, &hold)?;
     Ok(Outcome::Elected(leader_without_value(elect(txn, &election, waiter))))

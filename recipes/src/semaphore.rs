@@ -161,6 +161,7 @@ pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)],
             ClaimKeyKind::Hold(_) | ClaimKeyKind::Other(_) => {}
         }
     }
+
     let mut granted = Vec::new();
     for (semaphore, waiters, units) in semaphores.into_values() {
         semaphore.subtract_from_counts(txn, waiters, units);
@@ -222,59 +223,36 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
     check_bounds("meta", meta.len(), 0, META_BYTES)?;
     in_range("permits", permits)?;
     given.map_or(Ok(()), |limit| in_range("limit", limit))?;
-    let session = match &attach {
-        Attach::Session(id) => *id,
-        Attach::Private(open) => open.id,
-        Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
-    };
+    let session = wait_queue::claiming_session(&attach)?;
+
     let semaphore = Semaphore::new(&name);
     let view = txn.view();
-    // A repeated request refers to the same claim, even if the limit has changed since.
-    match semaphore.claim(view, session) {
-        Some(claimed) if claimed.terms().0 != permits => {
-            return Err(Rejection::OtherClaim(claimed.terms().0).into());
-        }
-        Some(SessionClaim::Hold(hold)) => return Ok(Outcome::Held(hold)),
-        Some(SessionClaim::Wait(key, waiter)) => {
-            return Ok(Outcome::Waiting(semaphore.position(view, &key, waiter)));
-        }
-        None => {}
+    if let Some(claimed) = semaphore.claim(view, session) {
+        return repeat_acquire(&semaphore, view, claimed, permits);
     }
+
     let known = limit_of(&semaphore, view);
-    let limit = match (known, given) {
-        (Some(Limit { limit, .. }), Some(given)) if limit != given => {
-            return Err(Rejection::LimitMismatch(limit).into());
-        }
-        (Some(limit), _) => limit,
-        (None, Some(limit)) => Limit { limit, is_configured: false },
-        (None, None) => return Err(Rejection::NotFound.into()),
-    };
-    if permits > limit.limit {
-        return Err(Rejection::LimitMismatch(limit.limit).into());
-    }
-    if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
-        return Err(StoreRejection::SessionExpired(session));
-    }
+    let limit = limit_for_request(known, given, permits)?;
+    wait_queue::check_session_alive(view, &attach, session)?;
+
     let mut counts = semaphore.counts(view);
     let free = counts.waiting == 0 && fits(counts, permits, limit);
     if !free && !wait {
+        let blockers = semaphore.blockers(view, &Permits(permits), None);
         let left = limit.limit.saturating_sub(counts.used);
-        return Err(Rejection::Exhausted {
-            blockers: semaphore.blockers(view, &Permits(permits), None),
-            free: left,
-            waiting: counts.waiting,
-        }
-        .into());
+        return Err(Rejection::Exhausted { blockers, free: left, waiting: counts.waiting }.into());
     }
     if !free && counts.waiting >= MAX_WAITERS {
         return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
+
     txn.attach(&attach, None)?;
     let made = if known.is_none() { 2 * (KEY_OVERHEAD + name.len()) } else { 0 };
     txn.check_quota(Purpose::Claim, KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + made)?;
     if known.is_none() {
         set_limit(txn, &semaphore, limit);
     }
+
     let terms = Permits(permits);
     let waiter =
         WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new(), within: None };
@@ -285,8 +263,39 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
         semaphore.enqueue(txn, &mut counts, &waiter, RANK);
         Outcome::Waiting(waiter.into_position(counts.waiting, blockers))
     };
+
     semaphore.set_counts(txn, counts);
     Ok(outcome)
+}
+
+/// A repeated request refers to the same claim, even if the limit has changed since.
+fn repeat_acquire(
+    semaphore: &Semaphore,
+    view: View<'_>,
+    claimed: SessionClaim<Permits>,
+    permits: u64,
+) -> Result<Outcome, StoreRejection> {
+    match claimed {
+        claimed if claimed.terms().0 != permits => Err(Rejection::OtherClaim(claimed.terms().0).into()),
+        SessionClaim::Hold(hold) => Ok(Outcome::Held(hold)),
+        SessionClaim::Wait(key, waiter) => Ok(Outcome::Waiting(semaphore.position(view, &key, waiter))),
+    }
+}
+
+/// Returns the stored limit, or else the one that the request gives. They must agree, and allow `permits`.
+fn limit_for_request(known: Option<Limit>, given: Option<u64>, permits: u64) -> Result<Limit, Rejection> {
+    let limit = match (known, given) {
+        (Some(Limit { limit, .. }), Some(given)) if limit != given => {
+            return Err(Rejection::LimitMismatch(limit));
+        }
+        (Some(limit), _) => limit,
+        (None, Some(limit)) => Limit { limit, is_configured: false },
+        (None, None) => return Err(Rejection::NotFound),
+    };
+    if permits > limit.limit {
+        return Err(Rejection::LimitMismatch(limit.limit));
+    }
+    Ok(limit)
 }
 
 fn in_range(what: &str, number: u64) -> Result<(), StoreRejection> {
@@ -318,6 +327,7 @@ fn grant_waiters_into(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Ve
     let mut counts = semaphore.counts(txn.view());
     let before = granted.len();
     let mut left = 0;
+
     while let Some((key, waiter)) = semaphore.first_waiter(txn.view()) {
         // The first waiter is granted by the entry that frees the permits, however many semaphores it affects.
         let done = granted.len() + left;
@@ -329,6 +339,7 @@ fn grant_waiters_into(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Ve
             );
             break;
         }
+
         if waiter.terms.0 > limit.limit && txn.level().evicts_oversized_waiters() {
             semaphore.evict(txn, &mut counts, &key);
             left += 1;
@@ -338,6 +349,7 @@ fn grant_waiters_into(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Ve
             break;
         }
     }
+
     semaphore.set_counts(txn, counts);
     semaphore.delete_counts_if_idle(txn);
     if !limit.is_configured && semaphore.is_idle(txn.view()) {
@@ -400,6 +412,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<
         _ => return Err(Rejection::NotHolder.into()),
     };
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
+
     let mut counts = semaphore.counts(view);
     let meta = hold.meta.clone();
     let since = txn.now();
@@ -412,6 +425,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<
         together: Vec::new(),
         within: None,
     };
+
     match semaphore.claim(view, to) {
         None => {}
         Some(SessionClaim::Wait(key, waiter)) if waiter.terms == hold.terms => {
@@ -420,6 +434,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<
         }
         Some(claimed) => return Err(Rejection::OtherClaim(claimed.terms().0).into()),
     }
+
     txn.attach(&Attach::Session(to), None)?;
     semaphore.end_hold(txn, &mut counts, &hold, Cause::Command)?;
     let mut granted = vec![semaphore.grant(txn, &mut counts, claimant)];
@@ -432,9 +447,11 @@ fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, S
     check_bounds("reason", reason.len(), 0, NAME_BYTES)?;
     let semaphore = Semaphore::new(name);
     let Some(limit) = limit_of(&semaphore, txn.view()) else { return Err(Rejection::NotFound.into()) };
+
     let most = incremental::batch_size(txn);
     let holds = semaphore.holds(txn.view()).map(|(_, hold)| hold).take(most.saturating_add(1));
     let mut holds: Vec<Hold> = holds.collect();
+
     let are_many = holds.len() > most;
     if are_many {
         holds.truncate(most);
@@ -447,9 +464,11 @@ fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, S
             semaphore.record_break_reason(txn, hold, reason);
         }
     }
+
     if limit.is_configured {
         set_limit(txn, &semaphore, Limit { is_configured: false, ..limit });
     }
+
     let granted = grant_waiters(txn, &semaphore);
     Ok(if are_many {
         Outcome::BrokenMany { ended: holds, granted }

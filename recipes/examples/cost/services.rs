@@ -58,6 +58,7 @@ pub fn services(count: usize, meter: &mut Meter) {
     for number in 0..few {
         fixture.open(number as u64 + 1);
     }
+
     meter.measure("register", few, |number| {
         let attach = Attach::Session(SessionId(number as u64 + 1));
         fixture.run(&register(new(number), number, attach));
@@ -69,6 +70,7 @@ pub fn services(count: usize, meter: &mut Meter) {
     meter.measure("deregister", few / 2, |number| {
         fixture.run(&Any::Service(Operation::Deregister(new(few - 1 - number))));
     });
+
     meter.measure("list 50", few.min(500), |number| {
         let after = named(scattered_index(number, first / 4)).id;
         assert_eq!(service::ids(fixture.view(), "web-00", Some(&after), 50).len(), 50);
@@ -78,7 +80,25 @@ pub fn services(count: usize, meter: &mut Meter) {
             assert!(!Pool::of(fixture.view(), "web-00", Filter::default()).is_empty());
         })
         .grows("reads all instances, once");
+
     let mut pool = Pool::of(fixture.view(), "web-00", Filter::default());
+    measure_picks(&mut pool, meter);
+
+    let before = fixture.store.revision();
+    for number in 0..few {
+        fixture.run(&renew(scattered_index(number, first), (number + 500) % 1_000));
+    }
+    let changes: Vec<_> = fixture.store.changes_after(before).expect("kept").cloned().collect();
+    meter.measure("follow a change", few, |number| {
+        for event in &changes[number % changes.len()].events {
+            if let Some((id, _, Some(instance))) = instance_change(event) {
+                pool.put(&id, instance);
+            }
+        }
+    });
+}
+
+fn measure_picks(pool: &mut Pool, meter: &mut Meter) {
     for (what, strategy) in [
         ("pick in turn", Strategy::RoundRobin),
         ("pick at random", Strategy::Random),
@@ -92,6 +112,7 @@ pub fn services(count: usize, meter: &mut Meter) {
             PickRequest { strategy: Some(strategy), key, zone, count: 1, exclude: BTreeSet::new() };
         // What is made at the first pick is not each pick's cost.
         pool.pick(&pick_request, PickContext { cursor: 0, random: 0, now: Timestamp(1) });
+
         meter.measure(what, FEW, |number| {
             if strategy == Strategy::Sticky {
                 pick_request.key = number.to_string().into();
@@ -101,16 +122,4 @@ pub fn services(count: usize, meter: &mut Meter) {
             assert_eq!(pool.pick(&pick_request, draw).candidates.len(), 1);
         });
     }
-    let before = fixture.store.revision();
-    for number in 0..few {
-        fixture.run(&renew(scattered_index(number, first), (number + 500) % 1_000));
-    }
-    let changes: Vec<_> = fixture.store.changes_after(before).expect("kept").cloned().collect();
-    meter.measure("follow a change", few, |number| {
-        for event in &changes[number % changes.len()].events {
-            if let Some((id, _, Some(instance))) = instance_change(event) {
-                pool.put(&id, instance);
-            }
-        }
-    });
 }

@@ -26,37 +26,21 @@ impl QueueTxn<'_, '_> {
             Some(reason) => reason.clone(),
             None => why.into(),
         };
+
         if let Some(ItemArrival { role: BarrierMessageRole::Batch, number, .. }) = body.item {
             // Dead-letter the items that the batch message represents, not the batch message itself.
             self.delete_body(id, &body, EventCause::DeadLettered, &reason);
             return self.on_batch_ended(number, SweepReason::Dead(reason));
         }
+
         let dead = read::dead_letter(&self.config, &self.keys.name());
         let cause = if dead.is_some() { EventCause::DeadLettered } else { EventCause::Deleted };
         self.delete_body(id, &body, cause, &reason);
         self.end_item(&body, ItemOutcome::Dead);
         let Some(dead) = dead else { return self.count_dropped() };
         self.count(|totals| &mut totals.dead);
-        let mut origin = DeadLetterOrigin {
-            queue: self.keys.name().into(),
-            id,
-            deliveries: history.deliveries,
-            reason: reason.clone(),
-            sent: body.sent,
-            priority: None,
-            group: None,
-            item: None,
-        };
-        if self.txn.level().lossless_redrive() {
-            // A dead letter that fails again keeps its original priority, group and item ID.
-            let before = body.death.as_ref();
-            let group = body.group.or(before.and_then(|before| before.group.as_deref()));
-            let item = body.item.as_ref().and_then(|arrival| arrival.id);
-            origin.priority = Some(body.priority).filter(|priority| *priority > 0);
-            origin.priority = origin.priority.or(before.and_then(|before| before.priority));
-            origin.group = group.map(Into::into);
-            origin.item = item.or(before.and_then(|before| before.item.as_deref())).map(Into::into);
-        }
+
+        let origin = self.origin_of(id, &body, history, &reason);
         let draft = NewMessage {
             value: body.value,
             content_type: record.content_type.clone(),
@@ -73,9 +57,42 @@ impl QueueTxn<'_, '_> {
         queue_txn.finish();
     }
 
+    /// Returns what a dead letter records about the message that it was in this queue.
+    fn origin_of(
+        &self,
+        id: MessageId,
+        body: &MessageBody<'_>,
+        history: &DeliveryHistory,
+        reason: &str,
+    ) -> DeadLetterOrigin {
+        let mut origin = DeadLetterOrigin {
+            queue: self.keys.name().into(),
+            id,
+            deliveries: history.deliveries,
+            reason: reason.into(),
+            sent: body.sent,
+            priority: None,
+            group: None,
+            item: None,
+        };
+
+        if self.txn.level().lossless_redrive() {
+            // A dead letter that fails again keeps its original priority, group and item ID.
+            let before = body.death.as_ref();
+            let group = body.group.or(before.and_then(|before| before.group.as_deref()));
+            let item = body.item.as_ref().and_then(|arrival| arrival.id);
+            origin.priority = Some(body.priority).filter(|priority| *priority > 0);
+            origin.priority = origin.priority.or(before.and_then(|before| before.priority));
+            origin.group = group.map(Into::into);
+            origin.item = item.or(before.and_then(|before| before.item.as_deref())).map(Into::into);
+        }
+        origin
+    }
+
     /// Enforces `max_length` before a send: rejects it, or dead-letters the oldest messages of the lowest priority.
     pub fn enforce_max_length(&mut self) -> Result<(), StoreRejection> {
         let Some(most) = self.config.max_length else { return Ok(()) };
+
         let mut gone = 0;
         // If the excess is too large for one entry, each new message evicts two: one for itself and one more.
         while self.head.length() >= most && (gone < 2 || !self.is_over_budget()) {
@@ -84,18 +101,21 @@ impl QueueTxn<'_, '_> {
             if self.config.overflow == Overflow::Reject || self.config.kind == Kind::Barrier {
                 return Err(full.into());
             }
+
             // There is none if all messages are in flight, delayed or blocked.
             let Some((id, key)) = self.message_to_evict() else { return Err(full.into()) };
             let record = self.record(id).expect("a waiting message must have a body");
             let body: MessageBody<'_> = decoded(&record.value);
             let history: DeliveryHistory =
                 self.txn.get(&key).map(|record| decoded(&record.value)).unwrap_or_default();
+
             let was_ready = self.remove_state(id, &body, true);
             self.move_to_dead_letters(id, &record, &history, "overflow");
             if was_ready {
                 self.leave_group(id, &body);
             }
         }
+
         Ok(())
     }
 

@@ -46,13 +46,10 @@ pub async fn run(node: Arc<NodeInner>) {
 /// Takes over the sessions, and expires them until this node stops being the leader of `term`. It runs once per term,
 /// because a second table would not know which sessions the log counts down.
 async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
-    let leads = || node.raft.as_leader().is_ok_and(|leader| leader.to_committed_leader_id() == term);
-    while node.shared.read().position.is_none_or(|position| position.leader_id != term) {
-        if !leads() {
-            return;
-        }
-        let _ = node.shared.index.wait(node.shared.index.reached() + 1, Instant::now() + TICK).await;
+    if !wait_for_entry_of_term(node, term).await {
+        return;
     }
+
     let mut watch = node.shared.hub.watch(Selection::Prefix(vec![ResourceType::SESSION.0]));
     let (mut seen, mut leases, to_list) = {
         let applied = node.shared.read();
@@ -60,13 +57,15 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
         *node.deadlines() = Some(table);
         (applied.store.revision(), applied.store.lease_events_after(0).0, to_list)
     };
+
     let mut countdown = pin!(session_countdown::run(node, term, to_list).fuse());
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut in_flight = FuturesUnordered::new();
     let mut probe = FuturesUnordered::new();
     let mut is_due = false;
-    while leads() {
+
+    while leads(node, term) {
         tokio::select! {
             biased;
             first = watch.changed() => {
@@ -83,7 +82,7 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
             _ = tick.tick() => {
                 is_due = true;
                 // Time counts only once a probe has confirmed it, and the monitor's next one may be too late.
-                if probe.is_empty() && node.deadlines().as_ref().is_some_and(|table| table.has_due(Instant::now())) {
+                if probe.is_empty() && has_due(node) {
                     probe.push(confirm(node));
                 }
             }
@@ -100,6 +99,25 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
             }
         }
     }
+}
+
+fn leads(node: &NodeInner, term: CommittedLeaderId) -> bool {
+    node.raft.as_leader().is_ok_and(|leader| leader.to_committed_leader_id() == term)
+}
+
+/// Waits until an entry of `term` has been applied. Returns false if this node stops being its leader first.
+async fn wait_for_entry_of_term(node: &NodeInner, term: CommittedLeaderId) -> bool {
+    while node.shared.read().position.is_none_or(|position| position.leader_id != term) {
+        if !leads(node, term) {
+            return false;
+        }
+        let _ = node.shared.index.wait(node.shared.index.reached() + 1, Instant::now() + TICK).await;
+    }
+    true
+}
+
+fn has_due(node: &NodeInner) -> bool {
+    node.deadlines().as_ref().is_some_and(|table| table.has_due(Instant::now()))
 }
 
 async fn confirm(node: &NodeInner) -> Option<bool> {
@@ -138,12 +156,14 @@ fn sync_leases(node: &NodeInner, seen: u64) -> u64 {
     let applied = node.shared.read();
     let mut guard = node.deadlines();
     let Some(table) = guard.as_mut() else { return seen };
+
     let now = Instant::now();
     let (count, news) = applied.store.lease_events_after(seen);
     let Some(news) = news else {
         applied.store.sessions().for_each(|session| table.arm(session, now));
         return count;
     };
+
     for (id, lives) in news {
         // The ID may have been granted again and that lease renewed. Its TTL then starts over.
         if !lives {
@@ -153,6 +173,7 @@ fn sync_leases(node: &NodeInner, seen: u64) -> u64 {
             table.arm(session, now);
         }
     }
+
     count
 }
 

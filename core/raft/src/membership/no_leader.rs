@@ -33,6 +33,12 @@ impl NodeInner {
         if let Some(outage @ (Outage::CannotCallLeader | Outage::CannotCommit)) = self.availability.outage() {
             return Some(format!("no leader that works: this node {}", self.explain(outage)));
         }
+
+        Some(self.explain_missing_election())
+    }
+
+    /// Explains why the voters have not elected a leader, judging by which of them this node can reach.
+    fn explain_missing_election(&self) -> String {
         let members = self.members();
         let voters = members.iter().filter(|member| member.voter);
         let absent = voters
@@ -44,7 +50,8 @@ impl NodeInner {
             .filter_map(|voter| Some((self.too_long_round_trip(voter.id)?, &voter.member.name)));
         let all = voters.clone().count();
         let there = voters.count() - absent.len();
-        Some(if members.is_empty() {
+
+        if members.is_empty() {
             "no leader: this node has not heard from its cluster yet".to_owned()
         } else if there > 1 && !self.notices.is_reached_by_any() {
             let known =
@@ -71,7 +78,7 @@ impl NodeInner {
                 all / 2 + 1,
                 absent.join(", ")
             )
-        })
+        }
     }
 }
 
@@ -80,14 +87,17 @@ pub async fn run(node: Arc<NodeInner>) {
     let mut since = Instant::now();
     let mut last_logged = None::<Instant>;
     let mut roll = MemberEventLog::default();
+
     while !node.shared.stopping() {
         sleep(TICK).await;
         roll.log_changes(&node);
+
         let Some(why) = node.why_no_leader() else {
             since = Instant::now();
             last_logged = None;
             continue;
         };
+
         if since.elapsed() > node.timing.scale(WARN_AFTER)
             && last_logged.is_none_or(|last_logged| last_logged.elapsed() > REPEAT_INTERVAL)
         {

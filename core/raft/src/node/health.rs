@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use coracle_store::Timestamp;
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
@@ -59,6 +60,7 @@ impl NodeInner {
         if member == self.id {
             return MemberHealth::Reported(self.health_report().await.into());
         }
+
         match self.call_peer(member, &PeerRequest::Query(PeerQuery::Health), deadline).await {
             Ok(PeerResponse::Health(report)) => MemberHealth::Reported(report),
             // This is how every version responds to a query that it does not know.
@@ -91,25 +93,14 @@ impl NodeInner {
             self.voters_that_miss_large_packets(deadline)
         );
         lossy.retain(|member| !unreachable.contains(member));
+
         let space = disk.as_ref().and_then(|disk| disk.space);
         let is_disk_full = self.is_full() || disk.as_ref().is_some_and(|disk| disk.lacks_space);
         let is_disk_stalled = disk.is_none() || self.is_disk_stalled();
         let certificate_expires = self.host.certificates().values().min().copied();
-        let problems = [
-            (self.shared.failure().is_some(), "has stopped itself"),
-            (self.host.is_shutting_down(), "is shutting down"),
-            (is_disk_full, "has no disk space left"),
-            (is_disk_stalled, "has a disk that does not respond"),
-            (
-                self.shared.lacks_hash_majority.load(Ordering::Acquire),
-                "has a state that differs from other replicas",
-            ),
-            // Its open connections still work, but it could not connect to a member that restarts.
-            (certificate_expires.is_some_and(|end| end <= wall_clock()), "has an expired certificate"),
-            (self.disk.is_installing(), "is installing a snapshot"),
-        ];
-        let problem = problems.into_iter().find_map(|(applies, text)| applies.then(|| text.to_owned()));
+        let problem = self.local_problem(is_disk_full, is_disk_stalled, certificate_expires);
         let problem = problem.or_else(|| self.consensus_problem(read.err().as_ref()));
+
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voter_sets = metrics.membership_config.get_joint_config().iter();
         let last_log = metrics.last_log_index.filter(|_| self.leader() == Some(self.id));
@@ -130,6 +121,29 @@ impl NodeInner {
                 self.clocks().clone().into_iter().filter(|(_, ahead)| is_off(*ahead)).collect(),
             ),
         }
+    }
+
+    /// Returns the most serious problem of this node's process, disk, state or certificates.
+    fn local_problem(
+        &self,
+        is_disk_full: bool,
+        is_disk_stalled: bool,
+        certificate_expires: Option<Timestamp>,
+    ) -> Option<String> {
+        let problems = [
+            (self.shared.failure().is_some(), "has stopped itself"),
+            (self.host.is_shutting_down(), "is shutting down"),
+            (is_disk_full, "has no disk space left"),
+            (is_disk_stalled, "has a disk that does not respond"),
+            (
+                self.shared.lacks_hash_majority.load(Ordering::Acquire),
+                "has a state that differs from other replicas",
+            ),
+            // Its open connections still work, but it could not connect to a member that restarts.
+            (certificate_expires.is_some_and(|end| end <= wall_clock()), "has an expired certificate"),
+            (self.disk.is_installing(), "is installing a snapshot"),
+        ];
+        problems.into_iter().find_map(|(applies, text)| applies.then(|| text.to_owned()))
     }
 
     /// A read that has just failed counts before it becomes an outage, because an operator may be about to restart a member.
@@ -163,6 +177,7 @@ impl NodeInner {
                 || self.peers.connected_address(member.id).is_none()
                 || self.shared.baseline.silence(member.id) > silent_after
         };
+
         let probe = |member: MemberStatus| async move {
             // A member responds to this query without waiting for anything.
             let query = PeerRequest::Query(PeerQuery::VotedTerm);
@@ -173,6 +188,7 @@ impl NodeInner {
                 );
             (!responds).then_some(member.id)
         };
+
         let others = self.members().into_iter().filter(|member| member.id != self.id);
         join_all(others.map(probe)).await.into_iter().flatten().collect()
     }

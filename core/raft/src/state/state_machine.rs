@@ -76,45 +76,26 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
     {
         self.shared.archive.wait_for_writer().await;
         self.shared.begin_applying();
+
         let mut batch = Vec::new();
         while let Some(item) = entries.next().await {
             batch.push(item?);
         }
+
         let (replies, changes) = {
             let mut applied = self.shared.write();
             let before = applied.store.revision();
             let locked = tokio::time::Instant::now();
             let leases_before = applied.store.lease_events_after(u64::MAX).0;
+
             let mut replies = Vec::with_capacity(batch.len());
             for (entry, responder) in batch {
-                // A panic is a broken invariant: nothing more may be applied to, or served from, this state.
-                let index = entry.log_id.index;
-                let is_refused = self.skipped_entries.contains(&index);
-                let apply = AssertUnwindSafe(|| apply_entry(&self.shared, &mut applied, &entry, is_refused));
-                let reply = std::panic::catch_unwind(apply).map_err(|_| {
-                    let reason = format!(
-                        "applying log entry {index} panicked: see the log above, and report it. If no node gets past it, start all of them with --refuse-entry {index}"
-                    );
-                    self.shared.fail(&reason);
-                    io::Error::other(reason)
-                })?;
-                let level = applied.store.level();
-                if level > runtime::newest_level() {
-                    let reason = format!(
-                        "the cluster is at feature level {}, but this version supports only up to {}: start the newer version",
-                        level.0,
-                        runtime::newest_level().0
-                    );
-                    self.shared.fail(&reason);
-                    return Err(io::Error::other(reason));
-                }
-                if let Some(process) = runtime::simulated() {
-                    process.applied(&entry, &reply, &applied.store);
-                }
+                let reply = self.apply_or_fail(&mut applied, &entry)?;
                 if let Some(responder) = responder {
                     replies.push((responder, reply));
                 }
             }
+
             let evicted = applied.store.take_evicted();
             let changes = match self.shared.hub.watchers() {
                 0 => Some(AppliedChanges::default()),
@@ -125,6 +106,7 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
             self.shared.apply_micros.time(locked.elapsed());
             (replies, changes)
         };
+
         self.update_identity_file();
         self.wake_waiters(changes.as_ref());
         for (responder, reply) in replies {
@@ -177,6 +159,39 @@ impl AppliedChanges {
 }
 
 impl StateMachine {
+    /// Applies one entry. Stops the node if that panics, or raises the feature level above what this version supports.
+    fn apply_or_fail(&self, applied: &mut AppliedState, entry: &Entry) -> io::Result<Reply> {
+        // A panic is a broken invariant: nothing more may be applied to, or served from, this state.
+        let index = entry.log_id.index;
+        let is_refused = self.skipped_entries.contains(&index);
+        let apply = AssertUnwindSafe(|| apply_entry(&self.shared, applied, entry, is_refused));
+        let reply = std::panic::catch_unwind(apply).map_err(|_| {
+            self.fail(format!(
+                "applying log entry {index} panicked: see the log above, and report it. If no node gets past it, start all of them with --refuse-entry {index}"
+            ))
+        })?;
+
+        let level = applied.store.level();
+        if level > runtime::newest_level() {
+            return Err(self.fail(format!(
+                "the cluster is at feature level {}, but this version supports only up to {}: start the newer version",
+                level.0,
+                runtime::newest_level().0
+            )));
+        }
+
+        if let Some(process) = runtime::simulated() {
+            process.applied(entry, &reply, &applied.store);
+        }
+        Ok(reply)
+    }
+
+    /// Stops the node, and returns the error for openraft.
+    fn fail(&self, reason: String) -> io::Error {
+        self.shared.fail(&reason);
+        io::Error::other(reason)
+    }
+
     /// Wakes the watchers that the changes affect, or all watchers if the individual changes are not available.
     fn wake_waiters(&self, changes: Option<&AppliedChanges>) {
         let (index, revision) = {
@@ -210,6 +225,7 @@ pub fn apply_entry(
     {
         shared.end_term(previous.leader_id.term);
     }
+
     match &entry.payload {
         EntryPayload::Blank => Reply { revision: applied.store.revision(), ..Reply::default() },
         EntryPayload::Membership(membership) => {
@@ -221,6 +237,7 @@ pub fn apply_entry(
         EntryPayload::Normal(payload) => {
             let before = applied.store.revision();
             shared.clock.observe(payload.time);
+
             // An empty command is invalid, so it only advances log time.
             let command = if is_refused { &[][..] } else { &payload.command };
             let reply = applied.store.apply(payload.time, command);
@@ -230,6 +247,7 @@ pub fn apply_entry(
                     "log entry skipped, as requested by --refuse-entry"
                 );
             }
+
             applied.unsaved += payload.command.len() as u64;
             shared.sample_hash(&applied.store, before);
             reply

@@ -41,11 +41,7 @@ impl Txn<'_> {
         let Event { key, record, previous, cause } = event;
         let newest = self.state.versions().newest(key);
         let newest = newest.or_else(|| previous.as_ref().map(|it| self.record_initial_value(key, it)));
-        if let Some(previous) = previous
-            && let Some(record) = record
-            && same_contents(previous, record)
-            && previous.session().is_some() == record.session().is_some()
-        {
+        if is_same_version(event) {
             return;
         }
         if record.is_none() && InjectedBug::DeletionNotVersioned.is_on() {
@@ -55,6 +51,7 @@ impl Txn<'_> {
                 .into_iter()
                 .for_each(|((at, _), it)| self.keep_value(key, at, it));
         }
+
         let revision = self.revision();
         let now = self.now();
         let mut number = 0;
@@ -66,12 +63,9 @@ impl Txn<'_> {
             first = row.first;
             absent_since = row.absent_since;
             has_been_permanent |= row.has_been_permanent;
-            if let Some(previous) = previous {
-                self.keep_value(key, replaced, previous);
-            } else if let Some(at) = row.deleted_at() {
-                self.delete(&layout::deleted_key(prefix, at, key), Cause::Command);
-            }
+            self.supersede_version(event, prefix, replaced, &row);
         }
+
         let row = VersionRow {
             number,
             first,
@@ -88,8 +82,19 @@ impl Txn<'_> {
         if record.is_none() {
             self.put_encoded(layout::deleted_key(prefix, now, key), &());
         }
+
         // One write adds one version. Any further excess comes from a lowered `keep`, and is trimmed in batches.
         self.remove_oldest(key, number, policy.keep);
+    }
+
+    /// Keeps the value of the version that `event` replaces. If that version is a deletion, it no longer expires.
+    fn supersede_version(&mut self, event: &Event, prefix: &Key, replaced: Revision, row: &VersionRow) {
+        let Event { key, previous, .. } = event;
+        if let Some(previous) = previous {
+            self.keep_value(key, replaced, previous);
+        } else if let Some(at) = row.deleted_at() {
+            self.delete(&layout::deleted_key(prefix, at, key), Cause::Command);
+        }
     }
 
     fn keep_value(&mut self, key: &Key, revision: Revision, record: &Record) {
@@ -113,4 +118,11 @@ impl Txn<'_> {
         self.put_encoded(layout::version_key(key, record.mod_revision), &row);
         (record.mod_revision, row)
     }
+}
+
+/// Returns whether a write changes neither the key's contents nor whether it is attached to a session.
+fn is_same_version(event: &Event) -> bool {
+    event.previous.as_ref().zip(event.record.as_ref()).is_some_and(|(previous, record)| {
+        same_contents(previous, record) && previous.session().is_some() == record.session().is_some()
+    })
 }

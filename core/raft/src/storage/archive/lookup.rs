@@ -8,9 +8,10 @@ use std::sync::Arc;
 use coracle_store::{Change, HistoryError, Key, Order, Record, Revision, Selection};
 
 use super::Archive;
+use super::block::BlockInfo;
 use super::frame::damaged;
 use super::index::{Entry, KeyRange, Visit, in_order};
-use super::reader::{Changes, Reader};
+use super::reader::{Changes, Reader, SegmentReader};
 
 /// The bytes of values after which [`Archive::records_before`] returns no further key.
 const MAX_RECORD_BYTES: u64 = 4 << 20;
@@ -66,6 +67,7 @@ impl ChangedKeys {
         {
             return Visit::Stop;
         }
+
         if let Some(known) = self.found.get_mut(key) {
             if event.revision < known.revision {
                 *known = event;
@@ -77,6 +79,7 @@ impl ChangedKeys {
                 Visit::NextEntry
             };
         }
+
         self.found.insert(key.to_vec(), event);
         if self.found.len() > self.capacity {
             drop(if is_ascending { self.found.pop_last() } else { self.found.pop_first() });
@@ -128,30 +131,12 @@ fn previous_records(
             records.extend(events.filter_map(|event| Some((event.key.clone(), event.previous.clone()?))));
         }
     };
+
     match &mut reader.changes {
         Changes::Memory(changes) => take_from(changes),
         Changes::Segment(segment) => {
             let blocks = segment.blocks()?;
-            let mut positions = BTreeSet::new();
-            let mut split = BTreeMap::new();
-            for (revision, key) in wanted {
-                let first = blocks.partition_point(|block| block.run.last < *revision);
-                if blocks.get(first + 1).is_none_or(|next| next.run.after >= *revision) {
-                    positions.insert(first);
-                } else {
-                    split.insert(key.as_bytes(), *revision);
-                }
-            }
-            // Only the index knows which piece of a split change has a key.
-            if let Some((first, last)) = split.keys().next().zip(split.keys().next_back()) {
-                let range = KeyRange { start: first.to_vec(), end: Some(KeyRange::successor(last)) };
-                segment.visit(&range, Order::Ascending, |entry| {
-                    let revision = split.get(entry.key).copied();
-                    let is_wanted = revision == Some(entry.revision) && entry.previous != Entry::ATTACHED;
-                    positions.extend(is_wanted.then_some(entry.block as usize));
-                    if revision >= Some(entry.revision) { Visit::NextEntry } else { Visit::NextKey }
-                })?;
-            }
+            let positions = blocks_of_events(segment, &blocks, wanted)?;
             let keys = wanted.iter().map(|(_, key)| key);
             let span = keys.clone().min()..=keys.max();
             for block in positions.into_iter().filter_map(|position| blocks.get(position)) {
@@ -159,10 +144,41 @@ fn previous_records(
             }
         }
     }
+
     if records.len() != wanted.len() {
         return Err(damaged("a block lacks an event that its index has", 0));
     }
     Ok(records)
+}
+
+/// Returns the positions in `blocks` of the blocks that hold the `wanted` events.
+fn blocks_of_events(
+    segment: &SegmentReader<'_>,
+    blocks: &[BlockInfo],
+    wanted: &[(Revision, Key)],
+) -> io::Result<BTreeSet<usize>> {
+    let mut positions = BTreeSet::new();
+    let mut split = BTreeMap::new();
+    for (revision, key) in wanted {
+        let first = blocks.partition_point(|block| block.run.last < *revision);
+        if blocks.get(first + 1).is_none_or(|next| next.run.after >= *revision) {
+            positions.insert(first);
+        } else {
+            split.insert(key.as_bytes(), *revision);
+        }
+    }
+
+    // Only the index knows which piece of a split change has a key.
+    if let Some((first, last)) = split.keys().next().zip(split.keys().next_back()) {
+        let range = KeyRange { start: first.to_vec(), end: Some(KeyRange::successor(last)) };
+        segment.visit(&range, Order::Ascending, |entry| {
+            let revision = split.get(entry.key).copied();
+            let is_wanted = revision == Some(entry.revision) && entry.previous != Entry::ATTACHED;
+            positions.extend(is_wanted.then_some(entry.block as usize));
+            if revision >= Some(entry.revision) { Visit::NextEntry } else { Visit::NextKey }
+        })?;
+    }
+    Ok(positions)
 }
 
 /// Returns the revision of the newest event of a key.
@@ -185,6 +201,7 @@ fn newest_revision(reader: &Reader<'_>, key: &Key) -> io::Result<Option<Revision
             })?;
         }
     }
+
     Ok(newest)
 }
 
@@ -213,6 +230,7 @@ impl Archive {
                 return Ok(Some((change, position.ok_or(HistoryError::Missing)?)));
             }
         }
+
         Ok(None)
     }
 
@@ -231,6 +249,7 @@ impl Archive {
     ) -> Result<PriorRecords, HistoryError> {
         let limit = limit.max(1);
         let keys = self.changed_keys(span, at, upto, order, limit).await?;
+
         let mut records = BTreeMap::new();
         let mut wanted = Vec::new();
         let mut bytes = 0;
@@ -243,6 +262,7 @@ impl Archive {
             wanted.extend((event.previous != Entry::CREATED).then(|| (event.revision, key.clone())));
             records.insert(key, None);
         }
+
         wanted.sort_unstable();
         while let Some((newest, _)) = wanted.last() {
             let location = self.shared.catalog().locate(at, *newest, Order::Descending);
@@ -250,6 +270,7 @@ impl Archive {
             let loaded = self.read(location, move |reader| previous_records(reader, &here)).await?;
             records.extend(loaded.into_iter().map(|(key, record)| (key, Some(record))));
         }
+
         let more = records.len() < keys.found.len();
         Ok(PriorRecords { records: in_order(records.into_iter(), order).collect(), more })
     }

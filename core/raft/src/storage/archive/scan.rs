@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use coracle_store::limits::CHANGE_BYTES;
@@ -86,6 +87,7 @@ impl Scan {
             if self.is_done() {
                 return false;
             }
+
             self.events += change.events.len();
             if self.selections.is_none() || change.events.iter().any(|event| self.selects(event)) {
                 let mut change = change.clone();
@@ -101,6 +103,7 @@ impl Scan {
             }
             self.pass(Revision(change.revision.0 - 1), change.revision);
         }
+
         true
     }
 
@@ -123,12 +126,11 @@ impl Scan {
         after: Revision,
         last: Revision,
     ) -> io::Result<bool> {
-        let ranges: Option<Vec<_>> =
-            self.selections.as_ref().and_then(|all| all.iter().map(KeyRange::of).collect());
-        let candidates = ranges.map(|ranges| segment.blocks_with(&ranges)).transpose()?.flatten();
+        let candidates = self.candidate_blocks(segment)?;
         if candidates.as_ref().is_some_and(BTreeSet::is_empty) {
             return Ok(true);
         }
+
         let is_candidate = |position: &usize| candidates.as_ref().is_none_or(|it| it.contains(position));
         let blocks = segment.blocks()?;
         let mut unread = blocks.partition_point(|it| it.run.last <= after)
@@ -137,6 +139,7 @@ impl Scan {
             Some(candidates) => candidates.iter().copied().collect(),
             None => unread.clone().collect(),
         };
+
         let mut read = 0;
         for position in in_order(positions.into_iter(), self.order) {
             if !unread.contains(&position) {
@@ -145,16 +148,15 @@ impl Scan {
             if read >= MAX_READ_BYTES || self.is_done() {
                 return Ok(false);
             }
-            // The pieces of one change form a group.
+
             let run = blocks[position].run;
-            let is_piece = |block: &&BlockInfo| block.run == run;
-            let group = position - blocks[..position].iter().rev().take_while(is_piece).count()
-                ..position + blocks[position..].iter().take_while(is_piece).count();
+            let group = pieces_of_change(&blocks, position);
             unread = if self.order == Order::Ascending {
                 group.end..unread.end
             } else {
                 unread.start..group.start
             };
+
             let is_trimmed = self.only_selected || self.is_oversized(run.bytes);
             let wanted: Vec<_> =
                 group.clone().filter(|it| !is_trimmed || is_candidate(it)).map(|it| blocks[it]).collect();
@@ -164,11 +166,20 @@ impl Scan {
             } else {
                 self.read_pieces(segment, &wanted, is_trimmed)?.into_iter().collect()
             };
+
             if self.too_large.is_some() || !self.examine(&changes) {
                 return Ok(false);
             }
         }
+
         Ok(true)
+    }
+
+    /// Returns the positions of the blocks that can have a selected event, or `None` if the index cannot narrow them.
+    fn candidate_blocks(&self, segment: &SegmentReader<'_>) -> io::Result<Option<BTreeSet<usize>>> {
+        let ranges: Option<Vec<_>> =
+            self.selections.as_ref().and_then(|all| all.iter().map(KeyRange::of).collect());
+        Ok(ranges.map(|ranges| segment.blocks_with(&ranges)).transpose()?.flatten())
     }
 
     fn read_block(&self, segment: &mut SegmentReader<'_>, block: &BlockInfo) -> io::Result<Vec<Arc<Change>>> {
@@ -191,6 +202,7 @@ impl Scan {
     ) -> io::Result<Option<Arc<Change>>> {
         let mut pieces = Vec::new();
         let mut bytes = 0;
+
         for block in blocks {
             for piece in self.read_block(segment, block)? {
                 let piece =
@@ -199,13 +211,23 @@ impl Scan {
                 bytes += (piece.bytes() - piece.piece([]).bytes()) as u64;
                 pieces.push(piece);
             }
+
             if self.is_oversized(bytes) {
                 self.too_large = Some(block.run.last);
                 return Ok(None);
             }
         }
+
         Ok(Change::join(&pieces).map(Arc::new))
     }
+}
+
+/// Returns the positions of all pieces of the change in the block at `position`. A block of whole changes is alone.
+fn pieces_of_change(blocks: &[BlockInfo], position: usize) -> Range<usize> {
+    let run = blocks[position].run;
+    let is_piece = |block: &&BlockInfo| block.run == run;
+    let before = blocks[..position].iter().rev().take_while(is_piece).count();
+    position - before..position + blocks[position..].iter().take_while(is_piece).count()
 }
 
 impl Archive {
