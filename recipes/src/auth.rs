@@ -223,7 +223,9 @@ impl TypeAuthorizer<'_> {
                 self.require_with_read(Verb::Configure, name)?;
                 self.queue_config(name, config)
             }
-            It::Pause(name, _) | It::ChangeFlow(name, _) => self.require_with_read(Verb::Configure, name),
+            It::Pause { queue: name, .. } | It::ChangeFlow(name, _) => {
+                self.require_with_read(Verb::Configure, name)
+            }
             It::Transfer { queue: name, from, to } => self.require_transfer(name, [*from, *to]),
             It::Control(it) => self.require_with_read(
                 if matches!(it.act, ControlAction::Break(..)) { Verb::Break } else { Verb::Write },

@@ -278,7 +278,7 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
 
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
-        Operation::Create(_) | Operation::Enter(_) | Operation::SetGate(..) => false,
+        Operation::Create(_) | Operation::Enter(_) | Operation::SetGate { .. } => false,
         Operation::Leave(_)
         | Operation::Withdraw(_)
         | Operation::Delete(_)

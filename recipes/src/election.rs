@@ -126,7 +126,7 @@ pub(crate) fn apply(
     match operation {
         Operation::Campaign(campaign) => run_campaign(txn, campaign),
         Operation::Proclaim { claim, value, content_type } => proclaim(txn, &claim, value, content_type),
-        Operation::Resign(claim, again) => resign(txn, &claim, again),
+        Operation::Resign { candidate: claim, campaigns_again } => resign(txn, &claim, campaigns_again),
         Operation::Withdraw(claim) => Ok(withdraw(txn, &claim)),
         Operation::Transfer(claim, to) => transfer(txn, &claim, to),
     }

@@ -33,7 +33,7 @@ pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRe
         ) => claim(it.session, it.token),
         Operation::Election(
             election::Operation::Proclaim { claim: it, .. }
-            | election::Operation::Resign(it, _)
+            | election::Operation::Resign { candidate: it, .. }
             | election::Operation::Withdraw(it)
             | election::Operation::Transfer(it, _),
         ) => claim(it.session, it.token),

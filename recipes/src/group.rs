@@ -82,7 +82,12 @@ pub enum Outcome {
     },
     /// The group's new summary, and whether the member existed.
     #[n(1)]
-    Left(#[n(0)] GroupSummary, #[n(1)] bool),
+    Left {
+        #[n(0)]
+        summary: GroupSummary,
+        #[n(1)]
+        existed: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -280,13 +285,15 @@ fn join_group(txn: &mut Txn<'_>, join: Join) -> Result<Outcome, StoreRejection> 
 
 fn leave_group(txn: &mut Txn<'_>, leave: &Leave) -> Result<Outcome, StoreRejection> {
     let Leave { group, id, session } = leave;
-    let now = read(txn.view(), group);
-    let Some((holder, _)) = member(txn.view(), group, id) else { return Ok(Outcome::Left(now, false)) };
+    let summary = read(txn.view(), group);
+    let Some((holder, _)) = member(txn.view(), group, id) else {
+        return Ok(Outcome::Left { summary, existed: false });
+    };
     if session.is_some_and(|session| session != holder) {
         return Err(Rejection::NotMember.into());
     }
     txn.delete(&member_key(group, id), Cause::Command);
-    Ok(Outcome::Left(write_summary(txn, group, now.size.saturating_sub(1)), true))
+    Ok(Outcome::Left { summary: write_summary(txn, group, summary.size.saturating_sub(1)), existed: true })
 }
 
 /// Writes the group's size with a new view revision. An empty group has no key.

@@ -66,10 +66,20 @@ pub struct CountDown {
 pub enum Outcome {
     /// The latch, and whether this operation created it.
     #[n(0)]
-    Latch(#[n(0)] Latch, #[n(1)] bool),
+    Latch {
+        #[n(0)]
+        latch: Latch,
+        #[n(1)]
+        is_new: bool,
+    },
     /// The latch, and whether the count changed. It does not if the ID had already counted or the latch was open.
     #[n(1)]
-    Counted(#[n(0)] Latch, #[n(1)] bool),
+    Counted {
+        #[n(0)]
+        latch: Latch,
+        #[n(1)]
+        is_counted: bool,
+    },
     /// The latch as it was before the deletion.
     #[n(2)]
     Deleted(#[n(0)] Latch),
@@ -236,7 +246,7 @@ fn create_latch(txn: &mut Txn<'_>, create: Create) -> Result<Outcome, StoreRejec
             return Err(Rejection::Exists(latch).into());
         }
         idle_ttl::set(txn, &names::object_prefix(RESOURCE_TYPE, &name), ttl)?;
-        return Ok(Outcome::Latch(latch, false));
+        return Ok(Outcome::Latch { latch, is_new: false });
     }
 
     let keys = if ttl.is_some() { 4 } else { 2 };
@@ -247,7 +257,7 @@ fn create_latch(txn: &mut Txn<'_>, create: Create) -> Result<Outcome, StoreRejec
     write(txn, &name, latch);
     txn.put(key(&name, CLOSED), Value::from(&[][..]), ContentType::Binary, None);
     idle_ttl::set(txn, &names::object_prefix(RESOURCE_TYPE, &name), ttl)?;
-    Ok(Outcome::Latch(latch, true))
+    Ok(Outcome::Latch { latch, is_new: true })
 }
 
 fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRejection> {
@@ -260,7 +270,7 @@ fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRejec
 
     let counted = counted_key(name, id);
     if latch.left == 0 || has_counted(txn.view(), name, id) {
-        return Ok(Outcome::Counted(latch, false));
+        return Ok(Outcome::Counted { latch, is_counted: false });
     }
 
     txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + name.len() + id.len())?;
@@ -272,7 +282,7 @@ fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRejec
     }
 
     idle_ttl::touch(txn, &names::object_prefix(RESOURCE_TYPE, name));
-    Ok(Outcome::Counted(latch, true))
+    Ok(Outcome::Counted { latch, is_counted: true })
 }
 
 /// Returns whether an ID has counted down this latch, ignoring keys left by a deleted latch of the same name.

@@ -229,7 +229,7 @@ pub(crate) fn apply(
             admin::configure(txn, &queue, Some(Config { paused, ..*wanted }), change)
         }
         Operation::ChangeFlow(queue, change) => admin::change_flow(txn, &queue, change),
-        Operation::Pause(queue, paused) => admin::pause(txn, &queue, paused),
+        Operation::Pause { queue, is_paused: paused } => admin::pause(txn, &queue, paused),
         Operation::Transfer { queue, from, to } => admin::transfer(txn, &queue, from, to),
         Operation::Control(control) => barrier::control::control(txn, control),
         Operation::Delete(queue) => delete::delete(txn, &queue),

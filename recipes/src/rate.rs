@@ -53,7 +53,10 @@ pub enum Outcome {
     Taken(#[n(0)] Taken),
     /// Whether the bucket existed.
     #[n(1)]
-    Reset(#[n(0)] bool),
+    Reset {
+        #[n(0)]
+        existed: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -122,7 +125,7 @@ pub(crate) fn apply(
             if let Some(limit) = read(txn.view(), &name) {
                 timer::clear(txn, limit.timer, RESOURCE_TYPE, name.as_bytes());
             }
-            Ok(Outcome::Reset(txn.delete(&key(&name), Cause::Command)))
+            Ok(Outcome::Reset { existed: txn.delete(&key(&name), Cause::Command) })
         }
     }
 }

@@ -165,7 +165,7 @@ pub(crate) fn apply(
         Operation::Renew(named, update) => lifecycle::renew(txn, &named, &update),
         Operation::Deregister(named) => lifecycle::deregister(txn, &named),
         Operation::Drain(named, deadline) => lifecycle::drain(txn, &named, deadline),
-        Operation::Report(named, succeeded) => lifecycle::report(txn, &named, succeeded),
+        Operation::Report { instance: named, is_success } => lifecycle::report(txn, &named, is_success),
         Operation::Configure(service, settings) => lifecycle::configure(txn, &service, &settings),
         Operation::Reset(service) => lifecycle::reset(txn, &service),
     }
@@ -188,7 +188,7 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, timer: &[u8]) {
 /// An instance can renew, drain and deregister even when the store is full. A renewal can add only a short note.
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
-        Operation::Register(_) | Operation::Report(..) | Operation::Configure(..) => false,
+        Operation::Register(_) | Operation::Report { .. } | Operation::Configure(..) => false,
         Operation::Renew(..) | Operation::Deregister(_) | Operation::Drain(..) | Operation::Reset(_) => true,
     }
 }

@@ -133,7 +133,7 @@ pub(crate) fn apply(
         Operation::Receive(receive) => receive::receive(txn, &receive),
         Operation::Settle { name, receipts, how } => delivery::settle(txn, &name, &receipts, &how),
         Operation::Ack(name, receipt) => match delivery::settle(txn, &name, &[receipt], &Settle::Ack)? {
-            Outcome::Settled(settled, _) if settled == [false] => Err(Rejection::Stale.into()),
+            Outcome::Settled { were_current, .. } if were_current == [false] => Err(Rejection::Stale.into()),
             outcome => Ok(outcome),
         },
         Operation::Seek(name, start) => subscription::seek(txn, &name, start),
@@ -326,7 +326,7 @@ fn configure(txn: &mut Txn<'_>, name: &str, retention: Option<Retention>) -> Res
         retention::on_config_change(txn, &topic, &mut log, &bounds);
         topic.save(txn, log);
     }
-    Ok(Outcome::Configured(before.is_none(), bounds))
+    Ok(Outcome::Configured { is_new: before.is_none(), retention: bounds })
 }
 
 fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {

@@ -445,7 +445,7 @@ fn check_guards(view: View<'_>, program: &dyn Program, guards: &[Condition]) -> 
 /// Checks that a condition on a key names a plain key, and not the internal state of a recipe.
 fn check_condition(condition: &Condition, level: FeatureLevel) -> Result<(), Rejection> {
     match condition {
-        Condition::Exists(key, _)
+        Condition::Exists { key, .. }
         | Condition::ModRevision { key, .. }
         | Condition::CreateRevision { key, .. }
         | Condition::Version { key, .. }
@@ -462,7 +462,7 @@ fn evaluate_condition(
 ) -> Result<(), Option<Rejection>> {
     let number = |key: &Key, of: fn(&Record) -> u64| view.get(key).map_or(0, |record| of(record));
     let held = match condition {
-        Condition::Exists(key, expected) => view.get(key).is_some() == *expected,
+        Condition::Exists { key, exists: expected } => view.get(key).is_some() == *expected,
         Condition::ModRevision { key, comparison, than } => {
             comparison.holds(&number(key, |record| record.mod_revision.0), &than.0)
         }

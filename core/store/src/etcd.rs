@@ -113,9 +113,14 @@ pub enum EtcdOp {
     Range(#[n(0)] RangeQuery),
     #[n(1)]
     Put(#[n(0)] EtcdPut),
-    /// The keys to delete, and whether to return their previous records.
+    /// Deletes the keys. With `returns_previous`, the result has their previous records.
     #[n(2)]
-    Delete(#[n(0)] EtcdKeyRange, #[n(1)] bool),
+    Delete {
+        #[n(0)]
+        keys: EtcdKeyRange,
+        #[n(1)]
+        returns_previous: bool,
+    },
     #[n(3)]
     Nested(#[n(0)] EtcdTxn),
 }

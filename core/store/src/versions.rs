@@ -111,9 +111,12 @@ pub enum VersionCommand {
 pub enum VersionOutcome {
     #[n(0)]
     PolicySet(#[n(0)] VersionPolicy),
-    /// Whether the policy existed.
+    /// The policy is deleted, if it existed.
     #[n(1)]
-    PolicyDeleted(#[n(0)] bool),
+    PolicyDeleted {
+        #[n(0)]
+        existed: bool,
+    },
     /// The number of versions removed, and the key at which the next batch starts.
     #[n(2)]
     Purged(#[n(0)] u64, #[n(1)] Option<Key>),
@@ -217,7 +220,7 @@ impl Txn<'_> {
                 if let Some(policy) = policy.clone() {
                     self.continue_trim(&prefix, VersionPolicy { keep: 0, ..policy }, &prefix);
                 }
-                VersionOutcome::PolicyDeleted(policy.is_some())
+                VersionOutcome::PolicyDeleted { existed: policy.is_some() }
             }
             VersionCommand::Purge { scope, from } => {
                 self.check_scope(&scope)?;

@@ -89,7 +89,7 @@ const ELECTION: RecipeOperations = RecipeOperations {
     give_up: |name, session| {
         let claim =
             election::CandidateRef { election: name.into(), session: SessionId(session), token: None };
-        Operation::Election(election::Operation::Resign(claim, false))
+        Operation::Election(election::Operation::Resign { candidate: claim, campaigns_again: false })
     },
     place: |view, name, session| match election::poll(view, name, SessionId(session)) {
         election::CandidacyState::Waiting(place) => Some(place.position),

@@ -33,7 +33,7 @@ pub(crate) fn apply(
             }
             Ok(Outcome::Withdrawn)
         }
-        Operation::SetGate(name, open) => set_gate(txn, &name, open),
+        Operation::SetGate { name, is_open } => set_gate(txn, &name, is_open),
         Operation::Delete(name) => {
             let handle = BarrierHandle::new(&name);
             handle.config(txn.view()).ok_or(Rejection::NotFound)?;
@@ -93,7 +93,7 @@ fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRe
             && declared_members::equals(txn.view(), RESOURCE_TYPE, &names::encode(name), members)
         {
             idle_ttl::set(txn, &handle.object_prefix(), *ttl)?;
-            return Ok(Outcome::Barrier(false));
+            return Ok(Outcome::Barrier { is_changed: false });
         }
         let state = handle.state(txn.view());
         if state.waiting + state.inside + state.leaving > 0 || state.open {
@@ -102,7 +102,7 @@ fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRe
     }
 
     handle.configure(txn, *config, members, *ttl)?;
-    Ok(Outcome::Barrier(true))
+    Ok(Outcome::Barrier { is_changed: true })
 }
 
 fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreRejection> {

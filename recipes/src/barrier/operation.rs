@@ -19,9 +19,14 @@ pub enum Operation {
     /// caller that did not ask to keep its position disconnects or times out.
     #[n(3)]
     Withdraw(#[n(0)] PartyRef),
-    /// Opens (true) or closes a gate, and creates it if it does not exist.
+    /// Opens or closes a gate, and creates it if it does not exist.
     #[n(4)]
-    SetGate(#[n(0)] Box<str>, #[n(1)] bool),
+    SetGate {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        is_open: bool,
+    },
     /// Deletes the barrier, which breaks it for the waiting parties.
     #[n(5)]
     Delete(#[n(0)] Box<str>),
@@ -110,9 +115,12 @@ pub struct PartyRef {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// True if the barrier was created or reconfigured, false if it was unchanged.
+    /// `is_changed` is true if the barrier was created or reconfigured.
     #[n(0)]
-    Barrier(#[n(0)] bool),
+    Barrier {
+        #[n(0)]
+        is_changed: bool,
+    },
     #[n(1)]
     Passed(#[n(0)] BarrierPassage),
     #[n(2)]

@@ -20,9 +20,14 @@ pub enum Operation {
         #[n(2)]
         content_type: ContentType,
     },
-    /// Steps down or leaves the queue. If true, campaigns again, behind all candidates of the same priority.
+    /// Steps down or leaves the queue. A candidate that campaigns again goes behind all of the same priority.
     #[n(2)]
-    Resign(#[n(0)] CandidateRef, #[n(1)] bool),
+    Resign {
+        #[n(0)]
+        candidate: CandidateRef,
+        #[n(1)]
+        campaigns_again: bool,
+    },
     /// Leaves the queue if the session is still a candidate. Does nothing if it leads or has no claim.
     #[n(3)]
     Withdraw(#[n(0)] CandidateRef),

@@ -91,7 +91,7 @@ pub(super) fn configure(txn: &mut Txn<'_>, name: &str, config: Config) -> Result
         txn.put(key, encode_value(&config), ContentType::Binary, None);
     }
 
-    Ok(Outcome::Configured(config, is_new))
+    Ok(Outcome::Configured { config, is_new })
 }
 
 /// Closes the lock until `until`, unless it is already closed for longer.

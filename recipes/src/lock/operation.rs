@@ -145,7 +145,12 @@ pub enum Outcome {
     HeldMany(#[n(0)] Vec<(Box<str>, Hold)>),
     /// The configuration, and whether the lock had none before.
     #[n(5)]
-    Configured(#[n(0)] Config, #[n(1)] bool),
+    Configured {
+        #[n(0)]
+        config: Config,
+        #[n(1)]
+        is_new: bool,
+    },
     /// A break ended more holds than a reply lists. Contains the first of them, and the holds granted as a result.
     #[n(6)]
     BrokenMany {

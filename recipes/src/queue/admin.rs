@@ -22,7 +22,7 @@ pub(super) fn remove(txn: &mut Txn<'_>, queue: &str, id: MessageId) -> Result<Ou
         return Err(Rejection::MessageNotFound(id).into());
     }
     queue_txn.finish();
-    Ok(Outcome::Moved(1, false))
+    Ok(Outcome::Moved { count: 1, has_more: false })
 }
 
 /// Removes one batch of messages. Dedup IDs are kept, so a send from before the purge is still recognized as a
@@ -55,7 +55,7 @@ pub(super) fn purge(
     }
 
     queue_txn.finish();
-    Ok(Outcome::Moved(gone as u64, gone == MAX_MESSAGES_PER_ENTRY || gone < ids.len()))
+    Ok(Outcome::Moved { count: gone as u64, has_more: gone == MAX_MESSAGES_PER_ENTRY || gone < ids.len() })
 }
 
 fn last_id(key: &Key) -> Option<MessageId> {
@@ -78,14 +78,14 @@ pub(super) fn configure(
     let mut queue_txn = QueueTxn::open(txn, queue);
     let key = queue_txn.keys.config();
     let before = queue_txn.config.clone();
-    let fresh = queue_txn.txn.get(&key).is_none();
+    let is_new = queue_txn.txn.get(&key).is_none();
 
     match config {
         Some(mut config) => {
             check(queue, &config)?;
             config.flow = change.apply_to(before.flow(), config.kind)?;
             check_kind_change(&queue_txn, &config)?;
-            check_config_quota(&mut queue_txn, &key, &config, fresh)?;
+            check_config_quota(&mut queue_txn, &key, &config, is_new)?;
 
             queue_txn.config = config;
             let barrier = queue_txn.config.barrier.clone();
@@ -93,7 +93,7 @@ pub(super) fn configure(
             queue_txn.config.barrier = barrier.map(|barrier| barrier.without_large_fields());
             queue_txn.save_config(true);
         }
-        None if fresh => return Err(Rejection::NotFound.into()),
+        None if is_new => return Err(Rejection::NotFound.into()),
         None => {
             check_kind_change(&queue_txn, &read::default_config(queue))?;
             queue_txn.set_barrier(None)?;
@@ -111,7 +111,7 @@ pub(super) fn configure(
     }
 
     queue_txn.finish();
-    Ok(Outcome::Configured(fresh))
+    Ok(Outcome::Configured { is_new })
 }
 
 /// Checks the quota for the declared IDs of `config`, and for its `key` if that is `fresh`.
@@ -146,9 +146,9 @@ pub(super) fn change_flow(
     check_queue(queue)?;
     let mut queue_txn = QueueTxn::open(txn, queue);
     let before = queue_txn.config.flow();
-    let fresh = !queue_txn.head.configured;
+    let is_new = !queue_txn.head.configured;
 
-    if fresh {
+    if is_new {
         let purpose = purpose_of_settings(&queue_txn);
         queue_txn.txn.check_quota(purpose, KEY_OVERHEAD + queue_txn.keys.config().as_bytes().len() + 512)?;
     }
@@ -159,7 +159,7 @@ pub(super) fn change_flow(
     queue_txn.on_flow_changed(before);
 
     queue_txn.finish();
-    Ok(Outcome::Configured(fresh))
+    Ok(Outcome::Configured { is_new })
 }
 
 /// Rejects a configuration change that the current contents do not allow. Barrier queues store messages differently

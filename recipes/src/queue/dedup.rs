@@ -127,11 +127,11 @@ pub(super) fn cancel(txn: &mut Txn<'_>, queue: &str, dedup_id: &str) -> Result<O
         return Err(Rejection::WrongKind(Kind::Barrier, "canceling by dedup_id".into()).into());
     }
     if !queue_txn.remove_waiting(dedup_id) {
-        return Ok(Outcome::Moved(0, false));
+        return Ok(Outcome::Moved { count: 0, has_more: false });
     }
     queue_txn.forget_dedup_id(dedup_id);
     queue_txn.finish();
-    Ok(Outcome::Moved(1, false))
+    Ok(Outcome::Moved { count: 1, has_more: false })
 }
 
 /// Deletes a dedup record if its window has ended.

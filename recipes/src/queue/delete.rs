@@ -33,7 +33,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRej
     queue_txn.save_config(false);
 
     queue_txn.finish();
-    Ok(Outcome::Moved(length, false))
+    Ok(Outcome::Moved { count: length, has_more: false })
 }
 
 impl QueueTxn<'_, '_> {

@@ -61,5 +61,5 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
         queue_txn.finish();
     }
 
-    Ok(Outcome::Moved(letters.len() as u64, letters.len() == *limit))
+    Ok(Outcome::Moved { count: letters.len() as u64, has_more: letters.len() == *limit })
 }

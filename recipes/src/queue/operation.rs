@@ -55,9 +55,14 @@ pub enum Operation {
     /// Sets the configuration, and keeps the stored flow control. `None` restores all defaults.
     #[n(10)]
     Configure(#[n(0)] Box<str>, #[n(1)] Option<Config>),
-    /// Pauses (true) or resumes delivery.
+    /// Pauses or resumes delivery.
     #[n(11)]
-    Pause(#[n(0)] Box<str>, #[n(1)] bool),
+    Pause {
+        #[n(0)]
+        queue: Box<str>,
+        #[n(1)]
+        is_paused: bool,
+    },
     /// Transfers the role of active consumer. The session `to` must be alive.
     #[n(12)]
     Transfer {

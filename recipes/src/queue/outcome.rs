@@ -24,13 +24,26 @@ pub enum Outcome {
     },
     /// Which receipts were current, in request order. Those deliveries were settled, or renewed for the given time.
     #[n(3)]
-    Settled(#[n(0)] Vec<bool>, #[n(1)] Option<Millis>),
+    Settled {
+        #[n(0)]
+        were_current: Vec<bool>,
+        #[n(1)]
+        visibility: Option<Millis>,
+    },
     /// The number of messages that were removed or moved, and whether there may be more.
     #[n(4)]
-    Moved(#[n(0)] u64, #[n(1)] bool),
+    Moved {
+        #[n(0)]
+        count: u64,
+        #[n(1)]
+        has_more: bool,
+    },
     /// Whether the queue was not configured before.
     #[n(5)]
-    Configured(#[n(0)] bool),
+    Configured {
+        #[n(0)]
+        is_new: bool,
+    },
     #[n(6)]
     Done,
     /// The generation that was signaled, opened or broken, whether this released it, and its number of items.

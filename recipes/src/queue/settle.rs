@@ -61,10 +61,10 @@ pub(super) fn renew(
     let span = visibility.unwrap_or(queue_txn.config.visibility);
     let until = queue_txn.txn.now().after(span);
 
-    let mut renewed = Vec::with_capacity(request.receipts.len());
+    let mut were_current = Vec::with_capacity(request.receipts.len());
     for receipt in &request.receipts {
         let in_flight = current_delivery(&queue_txn, *receipt);
-        renewed.push(in_flight.is_some());
+        were_current.push(in_flight.is_some());
         let Some(mut in_flight) = in_flight else { continue };
         // A delivery without a visibility timeout continues to depend only on its session.
         if in_flight.until.is_none() && visibility.is_none() {
@@ -78,9 +78,9 @@ pub(super) fn renew(
         queue_txn.write_in_flight(&in_flight);
     }
 
-    check_stale(request, &renewed)?;
+    check_stale(request, &were_current)?;
     queue_txn.finish();
-    Ok(Outcome::Settled(renewed, Some(span)))
+    Ok(Outcome::Settled { were_current, visibility: Some(span) })
 }
 
 /// Requeues those of the deliveries that are current, without counting a failure.
@@ -127,11 +127,11 @@ fn open_queue<'t, 'a>(txn: &'t mut Txn<'a>, request: &Receipts) -> Result<QueueT
 fn finish(
     queue_txn: QueueTxn<'_, '_>,
     request: &Receipts,
-    settled: Vec<bool>,
+    were_current: Vec<bool>,
 ) -> Result<Outcome, StoreRejection> {
-    check_stale(request, &settled)?;
+    check_stale(request, &were_current)?;
     queue_txn.finish();
-    Ok(Outcome::Settled(settled, None))
+    Ok(Outcome::Settled { were_current, visibility: None })
 }
 
 fn check_stale(request: &Receipts, settled: &[bool]) -> Result<(), StoreRejection> {

@@ -19,7 +19,7 @@ pub(super) fn put(
     check_put(txn, name, definition, &times)?;
     let before = state::read(txn.view(), name);
     if before.as_ref().is_some_and(|before| before.definition == *definition) {
-        return Ok(Outcome::Put(false));
+        return Ok(Outcome::Put { is_new: false });
     }
 
     let key = state::key(name, DEFINITION);
@@ -53,7 +53,7 @@ pub(super) fn put(
         Schedule { definition: definition.clone(), defined: txn.revision(), state },
         times,
     );
-    Ok(Outcome::Put(is_new))
+    Ok(Outcome::Put { is_new })
 }
 
 fn check_put(

@@ -179,7 +179,10 @@ pub enum Action {
 pub enum Outcome {
     /// Whether the schedule is new.
     #[n(0)]
-    Put(#[n(0)] bool),
+    Put {
+        #[n(0)]
+        is_new: bool,
+    },
     #[n(1)]
     Done,
     #[n(2)]

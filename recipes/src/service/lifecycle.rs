@@ -58,7 +58,7 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
     keys.set_error_reports(txn, &named.id, None);
     keys.write(txn, &named.id, was.as_ref(), Some(&instance), Cause::Command);
     keys.set_liveness(txn, &named.id, instance.session());
-    Ok(Outcome::Registered(instance.into(), was.is_none()))
+    Ok(Outcome::Registered { instance: instance.into(), is_new: was.is_none() })
 }
 
 /// Attaches a registration to its session, if it has one, and returns what keeps the instance alive.
@@ -228,14 +228,14 @@ pub fn configure(txn: &mut Txn<'_>, service: &str, settings: &Settings) -> Resul
     }
 
     let before = keys.settings(txn.view());
-    let created = before.is_none();
-    if created {
+    let is_new = before.is_none();
+    if is_new {
         txn.check_quota(Purpose::Coordination, coracle_store::limits::KEY_OVERHEAD + service.len() + 32)?;
     }
 
     let strategy = settings.strategy.or(before.and_then(|before| before.strategy));
     keys.set_settings(txn, Some(&Settings { strategy, ..settings.clone() }));
-    Ok(Outcome::Configured(created))
+    Ok(Outcome::Configured { is_new })
 }
 
 pub fn reset(txn: &mut Txn<'_>, service: &str) -> Result<Outcome, StoreRejection> {
@@ -244,7 +244,7 @@ pub fn reset(txn: &mut Txn<'_>, service: &str) -> Result<Outcome, StoreRejection
         return Err(Rejection::NoSettings.into());
     }
     keys.set_settings(txn, None);
-    Ok(Outcome::Configured(false))
+    Ok(Outcome::Configured { is_new: false })
 }
 
 /// Handles the end of an instance's session. If the session was closed, the instance is removed. If it expired, the

@@ -21,9 +21,14 @@ pub enum Operation {
     /// Stops picking the instance, and removes it after this time.
     #[n(3)]
     Drain(#[n(0)] InstanceRef, #[n(1)] Millis),
-    /// Reports the result of a call to the instance: true for a success.
+    /// Reports the result of a call to the instance.
     #[n(4)]
-    Report(#[n(0)] InstanceRef, #[n(1)] bool),
+    Report {
+        #[n(0)]
+        instance: InstanceRef,
+        #[n(1)]
+        is_success: bool,
+    },
     #[n(5)]
     Configure(#[n(0)] Box<str>, #[n(1)] Settings),
     /// Restores the default settings.
@@ -109,7 +114,12 @@ pub struct Settings {
 pub enum Outcome {
     /// The registered instance, and whether it is new.
     #[n(0)]
-    Registered(#[n(0)] Box<Instance>, #[n(1)] bool),
+    Registered {
+        #[n(0)]
+        instance: Box<Instance>,
+        #[n(1)]
+        is_new: bool,
+    },
     /// The instance after a renewal, drain or report.
     #[n(1)]
     Changed(#[n(0)] Box<Instance>),
@@ -118,7 +128,10 @@ pub enum Outcome {
     Deregistered(#[n(0)] Box<Instance>),
     /// Whether the service had no settings before.
     #[n(3)]
-    Configured(#[n(0)] bool),
+    Configured {
+        #[n(0)]
+        is_new: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -184,13 +184,13 @@ pub(super) fn settle(
         Settle::Nack(nack) => apply_nack(txn, &mut dead_letters, &keys, &mut subscription, (*receipt, nack)),
         Settle::Renew(_) => visibility.is_some_and(|visibility| renew(txn, &keys, *receipt, visibility)),
     };
-    let settled: Vec<bool> = receipts.iter().map(one).collect();
+    let were_current: Vec<bool> = receipts.iter().map(one).collect();
 
-    if settled.contains(&true) {
+    if were_current.contains(&true) {
         suspects::advance(txn, &keys, &mut subscription);
         keys.store(txn, &subscription);
     }
-    Ok(Outcome::Settled(settled, visibility))
+    Ok(Outcome::Settled { were_current, visibility })
 }
 
 /// Returns whether a receipt belongs to a delivery that has been neither settled nor requeued.

@@ -114,7 +114,12 @@ pub enum Outcome {
     },
     /// Whether the topic had no settings before, and its current settings.
     #[n(1)]
-    Configured(#[n(0)] bool, #[n(1)] Retention),
+    Configured {
+        #[n(0)]
+        is_new: bool,
+        #[n(1)]
+        retention: Retention,
+    },
     /// The numbers of deleted messages and subscriptions, and whether there are more.
     #[n(2)]
     Deleted {
@@ -127,14 +132,24 @@ pub enum Outcome {
     },
     /// Whether the subscription is new, and its current state.
     #[n(3)]
-    Subscribed(#[n(0)] bool, #[n(1)] Subscription),
+    Subscribed {
+        #[n(0)]
+        is_new: bool,
+        #[n(1)]
+        subscription: Subscription,
+    },
     #[n(4)]
     Unsubscribed,
     #[n(5)]
     Received(#[n(0)] Received),
     /// Whether each receipt referred to a current delivery and, for a renewal, the visibility timeout.
     #[n(6)]
-    Settled(#[n(0)] Vec<bool>, #[n(1)] Option<Millis>),
+    Settled {
+        #[n(0)]
+        were_current: Vec<bool>,
+        #[n(1)]
+        visibility: Option<Millis>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

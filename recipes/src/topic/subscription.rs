@@ -350,7 +350,7 @@ pub(super) fn subscribe(
             subscription.settings = settings;
             keys.store(txn, &subscription);
         }
-        return Ok(Outcome::Subscribed(false, subscription));
+        return Ok(Outcome::Subscribed { is_new: false, subscription });
     }
 
     let others = count(txn.view(), &name.subject);
@@ -362,7 +362,7 @@ pub(super) fn subscribe(
     let subscription = new_subscription(txn, name, settings, start);
     keys.store(txn, &subscription);
     recount(txn, &name.subject, others + 1);
-    Ok(Outcome::Subscribed(true, subscription))
+    Ok(Outcome::Subscribed { is_new: true, subscription })
 }
 
 fn check_settings(name: &SubscriptionName, settings: &Settings) -> Result<(), StoreRejection> {
@@ -440,7 +440,7 @@ pub(super) fn seek(
     subscription.suspects = None;
 
     keys.store(txn, &subscription);
-    Ok(Outcome::Subscribed(false, subscription))
+    Ok(Outcome::Subscribed { is_new: false, subscription })
 }
 
 /// Deletes a subscription. Returns whether it existed.

@@ -120,7 +120,7 @@ fn every_recorded_operation_is_authorized() {
         ];
         let users = [user("ann", &["all"]), user("bob", &[]), user("root", &["admin"])];
         // As many keys in both.
-        let last = if is_closed { AuthChange::SetEnabled(true) } else { user("other", &[]) };
+        let last = if is_closed { AuthChange::SetEnabled { is_enabled: true } } else { user("other", &[]) };
         let changes = roles.into_iter().chain(users).chain([last]).collect();
         let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
         store

@@ -218,7 +218,7 @@ impl Authorizer<'_> {
 
     fn check_conditions(self, conditions: &mut [Condition]) -> AuthzResult {
         conditions.iter_mut().try_for_each(|condition| match condition {
-            Condition::Exists(key, _)
+            Condition::Exists { key, .. }
             | Condition::ModRevision { key, .. }
             | Condition::CreateRevision { key, .. }
             | Condition::Version { key, .. }
@@ -274,8 +274,10 @@ impl Authorizer<'_> {
                 self.check_write(&put.key, put.return_previous)?;
                 put.lease.map_or(Ok(()), |id| self.check_session_id(id, SessionAccess::Claim))
             }
-            EtcdOp::Delete(EtcdKeyRange::One(key), answers) => self.check_write(key, *answers),
-            EtcdOp::Delete(keys, _) => self.require_with_read(Verb::Write, keys.names()),
+            EtcdOp::Delete { keys: EtcdKeyRange::One(key), returns_previous } => {
+                self.check_write(key, *returns_previous)
+            }
+            EtcdOp::Delete { keys, .. } => self.require_with_read(Verb::Write, keys.names()),
             EtcdOp::Nested(nested) => self.check_etcd_txn(nested),
         })
     }

@@ -22,9 +22,12 @@ pub const MAX_LOGINS: usize = 1_000;
 /// One change to the authentication and authorization state.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum AuthChange {
-    /// Enable (`true`) or disable authentication.
+    /// Enables or disables authentication.
     #[n(0)]
-    SetEnabled(#[n(0)] bool),
+    SetEnabled {
+        #[n(0)]
+        is_enabled: bool,
+    },
     /// Create or replace a role.
     #[n(1)]
     Role {
@@ -177,8 +180,10 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
     match change {
         AuthChange::RequireNoPrincipals if txn.state.policy.is_empty() => {}
         AuthChange::RequireNoPrincipals => return Err(Denial::Conflict(AuthKeyKind::Enabled, "".into())),
-        AuthChange::SetEnabled(true) => put_if_changed(txn, AuthKeyKind::Enabled.key(""), &()),
-        AuthChange::SetEnabled(false) => drop(txn.delete(&AuthKeyKind::Enabled.key(""), Cause::Command)),
+        AuthChange::SetEnabled { is_enabled: true } => put_if_changed(txn, AuthKeyKind::Enabled.key(""), &()),
+        AuthChange::SetEnabled { is_enabled: false } => {
+            drop(txn.delete(&AuthKeyKind::Enabled.key(""), Cause::Command))
+        }
         AuthChange::Role { name, mut role, precondition } => {
             // Versions that do not know the field drop it when they decode the role.
             role.limits.write_rate.take_if(|_| !txn.level().limits_write_rates());

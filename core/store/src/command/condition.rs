@@ -10,7 +10,12 @@ use crate::ids::{Key, Revision, SessionId, Value};
 pub enum Condition {
     /// The key exists (or not).
     #[n(0)]
-    Exists(#[n(0)] Key, #[n(1)] bool),
+    Exists {
+        #[n(0)]
+        key: Key,
+        #[n(1)]
+        exists: bool,
+    },
     /// `mod_revision` compared with a number; an absent key has 0.
     #[n(1)]
     ModRevision {

@@ -64,7 +64,7 @@ impl ScanCounter<'_> {
                     }
                 }
                 EtcdOp::Put(_) => self.puts += 1,
-                EtcdOp::Delete(..) => {}
+                EtcdOp::Delete { .. } => {}
                 EtcdOp::Nested(nested) => self.transaction(nested)?,
             }
         }

@@ -31,7 +31,10 @@ enum ChosenOp<'a> {
     /// writes of earlier operations in this transaction.
     PastRange(RangeResult),
     Put(&'a EtcdPut),
-    Delete(&'a EtcdKeyRange, bool),
+    Delete {
+        keys: &'a EtcdKeyRange,
+        returns_previous: bool,
+    },
     Nested(ChosenBranch<'a>),
 }
 
@@ -80,9 +83,8 @@ fn choose_branch<'a>(
                 }
                 ChosenOp::Put(put)
             }
-            EtcdOp::Delete(keys, return_previous) => {
-                check_key(keys.first()).map(|()| ChosenOp::Delete(keys, *return_previous))?
-            }
+            EtcdOp::Delete { keys, returns_previous } => check_key(keys.first())
+                .map(|()| ChosenOp::Delete { keys, returns_previous: *returns_previous })?,
             EtcdOp::Nested(nested) => ChosenOp::Nested(choose_branch(state, nested, budget)?),
         })
     };
@@ -132,7 +134,7 @@ fn execute_branch(
             ChosenOp::Range(query) => EtcdOpResult::Range(budget.charge_range(query.run(txn.view()))?),
             ChosenOp::PastRange(found) => EtcdOpResult::Range(found),
             ChosenOp::Put(request) => EtcdOpResult::Put(put(txn, request, budget)?),
-            ChosenOp::Delete(keys, return_previous) => delete(txn, keys, return_previous, budget)?,
+            ChosenOp::Delete { keys, returns_previous } => delete(txn, keys, returns_previous, budget)?,
             ChosenOp::Nested(branch) => EtcdOpResult::Nested(execute_branch(txn, branch, budget)?),
         };
         txn.needs_revision = txn.cost() > 0;

@@ -104,7 +104,7 @@ fn closed(level: FeatureLevel) -> (Store, Result<(), Rejection>) {
     let rest = [
         user("root", &["admin"], Some(password())),
         user("ann", &["0", "1"], None),
-        AuthChange::SetEnabled(true),
+        AuthChange::SetEnabled { is_enabled: true },
     ];
     let result =
         apply(&mut store, Principal::anonymous(None), Action::Auth(roles.into_iter().chain(rest).collect()));

@@ -177,7 +177,7 @@ fn condition() -> impl Strategy<Value = Condition> {
         ])
     };
     prop_oneof![
-        (key(), any::<bool>()).prop_map(|(key, exists)| Condition::Exists(key, exists)),
+        (key(), any::<bool>()).prop_map(|(key, exists)| Condition::Exists { key, exists }),
         (key(), comparison(), 0..20_u64).prop_map(|(key, sign, than)| {
             Condition::ModRevision { key, comparison: sign, than: Revision(than) }
         }),

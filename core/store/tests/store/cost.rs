@@ -62,7 +62,7 @@ fn a_transaction_scans_up_to_its_limit_or_changes_nothing() {
                     EtcdOp::Range(RangeQuery { sort: SortField::Value, without_values: true, ..all });
                     count
                 ];
-            then.push(EtcdOp::Delete(EtcdKeyRange::One(kv("v")), false));
+            then.push(EtcdOp::Delete { keys: EtcdKeyRange::One(kv("v")), returns_previous: false });
             let transaction = etcd::EtcdTxn { then, ..etcd::EtcdTxn::default() };
             let checked = store.check_scans(&transaction);
             assert_eq!(checked.is_ok(), count == most);
@@ -85,7 +85,10 @@ fn historical_reads_count_created_and_deleted_keys_toward_the_scan_limit() {
     }
     apply(
         &mut store,
-        Action::Etcd(EtcdCommand::Transact(etcd::EtcdTxn::single(EtcdOp::Delete(all.clone(), false)))),
+        Action::Etcd(EtcdCommand::Transact(etcd::EtcdTxn::single(EtcdOp::Delete {
+            keys: all.clone(),
+            returns_previous: false,
+        }))),
     )
     .unwrap();
     let read = EtcdOp::Range(RangeQuery { at: Some(before), ..RangeQuery::all(all) });

@@ -237,7 +237,7 @@ impl Model {
                         more: false,
                     });
                 }
-                EtcdOp::Delete(keys, _) => {
+                EtcdOp::Delete { keys, .. } => {
                     let gone = within(now, keys);
                     now.retain(|key, _| !keys.selection().contains(key));
                     all.push(Seen::Items { items: gone.clone(), count: gone.len() as u64, more: false });
@@ -338,7 +338,7 @@ fn any_ask() -> impl Strategy<Value = EtcdCommand> {
         },
     );
     let plain =
-        prop_oneof![3 => range, 6 => put, 1 => any_keys().prop_map(|keys| EtcdOp::Delete(keys, true))]
+        prop_oneof![3 => range, 6 => put, 1 => any_keys().prop_map(|keys| EtcdOp::Delete { keys, returns_previous: true })]
             .boxed();
     let step = prop_oneof![5 => plain.clone(), 1 => any_transaction(plain).prop_map(EtcdOp::Nested)].boxed();
     prop_oneof![
@@ -439,12 +439,15 @@ fn huge_delete_is_one_revision_whose_change_and_reply_are_not_stored() {
     for number in 0..count {
         node.step(put(&number.to_string(), &value, None));
     }
-    let refused = node.step(EtcdOp::Delete(everything(), true));
+    let refused = node.step(EtcdOp::Delete { keys: everything(), returns_previous: true });
     assert_eq!(
         (refused.result, refused.revision.0),
         (Err(Rejection::ResponseTooLarge(TXN_RESPONSE_BYTES as u64)), count + 1)
     );
-    assert_eq!(node.step(EtcdOp::Delete(everything(), false)).revision.0, count + 2);
+    assert_eq!(
+        node.step(EtcdOp::Delete { keys: everything(), returns_previous: false }).revision.0,
+        count + 2
+    );
     assert_eq!((node.store.key_count(), node.store.compact_revision().0), (0, count + 2));
     node.restart();
 }
@@ -454,5 +457,8 @@ fn etcd_commands_are_rejected_below_their_level_and_outside_plain_keys() {
     let mut node = Node { store: Store::new(Box::new(NoProgram), FeatureLevel::EPOCHS), ..Node::new() };
     assert_eq!(node.step(put("a", b"1", None)).result, Err(Rejection::Malformed));
     let sessions = EtcdKeyRange::Range(coracle_store::session::key(SessionId(0)), None);
-    assert_eq!(Node::new().step(EtcdOp::Delete(sessions, false)).result, Err(Rejection::Malformed));
+    assert_eq!(
+        Node::new().step(EtcdOp::Delete { keys: sessions, returns_previous: false }).result,
+        Err(Rejection::Malformed)
+    );
 }

@@ -145,7 +145,7 @@ fn an_oversized_change_is_evicted_and_erases_no_history() {
     }
     assert_eq!(store.tail_start(), Revision(0));
 
-    let then = vec![EtcdOp::Delete(EtcdKeyRange::Range(kv("0"), None), false)];
+    let then = vec![EtcdOp::Delete { keys: EtcdKeyRange::Range(kv("0"), None), returns_previous: false }];
     apply(&mut store, Action::Etcd(EtcdCommand::Transact(EtcdTxn { then, ..EtcdTxn::default() })));
     assert_eq!((store.compact_revision(), store.tail_start()), (Revision(0), store.revision()));
     assert_eq!(store.take_evicted().len() as u64, store.revision().0);

@@ -50,10 +50,10 @@ fn put_and_delete(store: &mut Store, name: &str) -> Revision {
     put(store, name);
     apply(
         store,
-        Action::Etcd(EtcdCommand::Transact(EtcdTxn::single(EtcdOp::Delete(
-            EtcdKeyRange::One(key(name)),
-            false,
-        )))),
+        Action::Etcd(EtcdCommand::Transact(EtcdTxn::single(EtcdOp::Delete {
+            keys: EtcdKeyRange::One(key(name)),
+            returns_previous: false,
+        }))),
     )
 }
 

@@ -210,7 +210,7 @@ fn holds(keys: &Keys, condition: &Condition) -> bool {
         Comparison::Greater => actual > than,
     };
     match condition {
-        Condition::Exists(key, exists) => keys.contains_key(key) == *exists,
+        Condition::Exists { key, exists } => keys.contains_key(key) == *exists,
         Condition::ModRevision { key, comparison: sign, than } => {
             compare(keys.get(key).map_or(0, |record| record.mod_revision.0), sign, than.0)
         }

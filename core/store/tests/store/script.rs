@@ -332,8 +332,8 @@ impl Script {
         let number = |text: &str| text.parse().expect("a number");
         let revision = |text| Revision(number(text));
         match words[..] {
-            ["exists", key] => Condition::Exists(kv(key), true),
-            ["absent", key] => Condition::Exists(kv(key), false),
+            ["exists", key] => Condition::Exists { key: kv(key), exists: true },
+            ["absent", key] => Condition::Exists { key: kv(key), exists: false },
             ["mod", key, sign, than] => {
                 Condition::ModRevision { key: kv(key), comparison: comparison(sign), than: revision(than) }
             }

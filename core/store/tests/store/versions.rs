@@ -181,7 +181,7 @@ fn versions_count_towards_the_byte_limit_of_a_role() {
             precondition: Precondition::None,
         });
     }
-    changes.push(AuthChange::SetEnabled(true));
+    changes.push(AuthChange::SetEnabled { is_enabled: true });
     apply(&mut store, Action::Auth(changes)).unwrap();
     let mut write =
         |value| apply_as(&mut store, Principal::user("ann"), Action::One(put(&kv("c/a"), &[value; 1_000])));

@@ -50,7 +50,7 @@ fn cluster(level: FeatureLevel) -> Store {
         user("bob", &["slow"]),
         user("cat", &["fast"]),
         user("dan", &["free", "slow", "fast"]),
-        AuthChange::SetEnabled(true),
+        AuthChange::SetEnabled { is_enabled: true },
     ];
     let mut store = Store::new(Box::new(NoProgram), level);
     apply(&mut store, 0, "root", Action::Auth(changes)).unwrap();
@@ -175,7 +175,7 @@ fn new_rate_starts_without_debt() {
     apply(&mut store, 0, "root", Action::Auth(vec![role("slow", Some(2000))])).unwrap();
     assert_eq!(apply(&mut store, 0, "ann", put("b", 4000)), Ok(()));
     assert_eq!(apply(&mut store, 0, "ann", put("b", 4000)), exceeded("slow", 2000, 1001));
-    apply(&mut store, 0, "ann", Action::Auth(vec![AuthChange::SetEnabled(false)])).unwrap();
+    apply(&mut store, 0, "ann", Action::Auth(vec![AuthChange::SetEnabled { is_enabled: false }])).unwrap();
     assert_eq!(apply(&mut store, 0, "ann", put("b", 4000)), Ok(()));
 }
 

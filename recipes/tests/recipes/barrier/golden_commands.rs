@@ -106,8 +106,8 @@ impl GoldenCommands for Commands {
             }
             "leave" => barrier::Operation::Leave(claim(script, words, name)),
             "withdraw" => barrier::Operation::Withdraw(claim(script, words, name)),
-            "open_gate" => barrier::Operation::SetGate(name, true),
-            "close_gate" => barrier::Operation::SetGate(name, false),
+            "open_gate" => barrier::Operation::SetGate { name, is_open: true },
+            "close_gate" => barrier::Operation::SetGate { name, is_open: false },
             "delete" => barrier::Operation::Delete(name),
             "delete_named" => barrier::Operation::DeleteByPrefix(NamePrefix { prefix: name, after: None }),
             other => panic!("{other} is not for barriers"),
@@ -117,8 +117,8 @@ impl GoldenCommands for Commands {
     fn outcome(&self, script: &Script, outcome: &Outcome) -> Option<String> {
         let Outcome::Barrier(outcome) = outcome else { return None };
         Some(match outcome {
-            barrier::Outcome::Barrier(true) => "made".into(),
-            barrier::Outcome::Barrier(false) => "as it was".into(),
+            barrier::Outcome::Barrier { is_changed: true } => "made".into(),
+            barrier::Outcome::Barrier { is_changed: false } => "as it was".into(),
             barrier::Outcome::Passed(passed) => {
                 let who = passed.session.map_or("nobody", |session| script.who(session));
                 let index = passed.index.map(|index| format!(" index={index}")).unwrap_or_default();

@@ -166,7 +166,7 @@ impl Run {
                 let length = queue::read(self.store.view(), QUEUE).unwrap();
                 let length = length.ready + length.held + length.in_flight + length.delayed;
                 let deleted = self.queue(Operation::Delete(QUEUE.into()));
-                prop_assert_eq!(deleted, Some(Outcome::Moved(length, false)));
+                prop_assert_eq!(deleted, Some(Outcome::Moved { count: length, has_more: false }));
                 prop_assert_eq!(queue::read(self.store.view(), QUEUE), None);
                 self.configure();
                 self.model.filling.clear();

@@ -293,11 +293,16 @@ fn deleted_object_with_thousands_of_keys_can_be_recreated_immediately() {
     run(&mut driver, create());
     meeting(&mut driver, barrier::Kind::Cyclic, false);
     let counted = run(&mut driver, down(MANY / 2));
-    assert!(matches!(counted, Outcome::Latch(latch::Outcome::Counted(it, true)) if it.left == MANY - 1));
+    assert!(
+        matches!(counted, Outcome::Latch(latch::Outcome::Counted { latch: it, is_counted: true }) if it.left == MANY - 1)
+    );
     assert!(matches!(enter(&mut driver, 9, Attach::None), barrier::Outcome::Waiting(it) if it.position == 1));
     assert!(settle(&mut driver, before) < EVENTS);
     let again = run(&mut driver, down(MANY / 2));
-    assert!(matches!(again, Outcome::Latch(latch::Outcome::Counted(_, false))), "it has counted");
+    assert!(
+        matches!(again, Outcome::Latch(latch::Outcome::Counted { is_counted: false, .. })),
+        "it has counted"
+    );
     assert_eq!(keys(&driver), 4);
     run(&mut driver, latch::Operation::Delete("l".into()));
     delete(&mut driver);

@@ -255,10 +255,10 @@ fn every_recipe_can_release_at_a_full_quota() {
             session,
             token,
         })),
-        Operation::Election(election::Operation::Resign(
-            election::CandidateRef { election: name.clone(), session, token },
-            false,
-        )),
+        Operation::Election(election::Operation::Resign {
+            candidate: election::CandidateRef { election: name.clone(), session, token },
+            campaigns_again: false,
+        }),
         Operation::Group(group::Operation::Leave(group::Leave {
             group: name,
             id: "w".into(),

@@ -53,7 +53,7 @@ fn cluster(level: FeatureLevel) -> Driver {
         change(&mut driver, token(who, who, (who == OLD).then_some(Millis(TTL))));
         by(&mut driver, who, Action::One(coracle_store::Operation::OpenSession(open(who.into()))));
     }
-    change(&mut driver, AuthChange::SetEnabled(true));
+    change(&mut driver, AuthChange::SetEnabled { is_enabled: true });
     driver
 }
 

@@ -333,7 +333,7 @@ proptest! {
                 Step::GiveUp(session) => {
                     let had = run.line.has(*session);
                     run.line.drop(&[*session]);
-                    (election::Operation::Resign(claim(*session, None), false), had)
+                    (election::Operation::Resign { candidate: claim(*session, None), campaigns_again: false }, had)
                 }
                 Step::Change(session) => {
                     // A leader goes to the tail; a candidate stands already.
@@ -346,7 +346,7 @@ proptest! {
                     line.waiters.sort_by_key(|(_, priority)| u64::MAX - priority);
                     line.advance(|holders, _| holders.is_empty());
                     line.waiters.extend(led.map(|priority| (*session, priority)));
-                    (election::Operation::Resign(claim(*session, None), true), had)
+                    (election::Operation::Resign { candidate: claim(*session, None), campaigns_again: true }, had)
                 }
                 Step::Withdraw(session) => {
                     if run.line.holds(*session).is_none() {
@@ -454,7 +454,12 @@ fn change_at_the_head_of_a_full_wait_queue_touches_few_keys() {
     for id in 1..20 {
         let claim =
             election::CandidateRef { election: "e".into(), session: SessionId(id + 20_000), token: None };
-        driver.run(&Operation::Election(election::Operation::Resign(claim, false))).unwrap();
+        driver
+            .run(&Operation::Election(election::Operation::Resign {
+                candidate: claim,
+                campaigns_again: false,
+            }))
+            .unwrap();
         // The same, and the public record of the leader.
         assert_eq!(newest(&driver), 6);
     }

@@ -66,8 +66,8 @@ impl GoldenCommands for Commands {
                 }
             }
             "resign" => {
-                let again = words.flag("rejoin");
-                election::Operation::Resign(claim(script, words), again)
+                let campaigns_again = words.flag("rejoin");
+                election::Operation::Resign { candidate: claim(script, words), campaigns_again }
             }
             "withdraw" => election::Operation::Withdraw(claim(script, words)),
             "transfer" => {

@@ -202,7 +202,7 @@ impl Generator {
                 precondition: Precondition::None,
             });
         }
-        changes.extend([self.token(), AuthChange::SetEnabled(self.chance(85))]);
+        changes.extend([self.token(), AuthChange::SetEnabled { is_enabled: self.chance(85) }]);
         changes
     }
 
@@ -210,7 +210,7 @@ impl Generator {
         let user = self.pick(&USERS);
         let role = self.pick(&ROLES);
         match self.below(14) {
-            0 => AuthChange::SetEnabled(self.chance(70)),
+            0 => AuthChange::SetEnabled { is_enabled: self.chance(70) },
             1 | 2 => {
                 AuthChange::Role { name: role.into(), role: self.role(), precondition: self.precondition() }
             }
@@ -330,7 +330,7 @@ impl Generator {
     fn step(&mut self, may_nest: bool) -> etcd::EtcdOp {
         match self.below(8) {
             0 if may_nest => etcd::EtcdOp::Nested(self.transaction(false)),
-            1 => etcd::EtcdOp::Delete(self.keys(), self.chance(50)),
+            1 => etcd::EtcdOp::Delete { keys: self.keys(), returns_previous: self.chance(50) },
             2 => etcd::EtcdOp::Range(etcd::RangeQuery {
                 keys: self.keys(),
                 at: self.chance(30).then(|| self.revision()),

@@ -65,14 +65,18 @@ impl GoldenCommands for Commands {
     fn outcome(&self, _: &Script, outcome: &Outcome) -> Option<String> {
         let Outcome::Group(outcome) = outcome else { return None };
         Some(match outcome {
-            group::Outcome::Joined { group: seen, is_new: true, .. } => {
-                format!("joined size={} view={}", seen.size, seen.view)
+            group::Outcome::Joined { group: summary, is_new: true, .. } => {
+                format!("joined size={} view={}", summary.size, summary.view)
             }
-            group::Outcome::Joined { group: seen, is_new: false, .. } => {
-                format!("there size={} view={}", seen.size, seen.view)
+            group::Outcome::Joined { group: summary, is_new: false, .. } => {
+                format!("there size={} view={}", summary.size, summary.view)
             }
-            group::Outcome::Left(seen, true) => format!("left size={} view={}", seen.size, seen.view),
-            group::Outcome::Left(seen, false) => format!("not there size={} view={}", seen.size, seen.view),
+            group::Outcome::Left { summary, existed: true } => {
+                format!("left size={} view={}", summary.size, summary.view)
+            }
+            group::Outcome::Left { summary, existed: false } => {
+                format!("not there size={} view={}", summary.size, summary.view)
+            }
         })
     }
 

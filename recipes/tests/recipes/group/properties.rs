@@ -168,7 +168,7 @@ proptest! {
                     let leave = Leave { group: NAMES[*name].into(), id: IDS[*id].into(), session };
                     let there = model.groups[*name].members.contains_key(IDS[*id]);
                     match driver.run(&Operation::Group(group::Operation::Leave(leave))) {
-                        Ok(Outcome::Group(group::Outcome::Left(_, left))) => {
+                        Ok(Outcome::Group(group::Outcome::Left { existed: left, .. })) => {
                             prop_assert_eq!(left, there);
                             true
                         }

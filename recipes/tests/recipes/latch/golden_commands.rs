@@ -54,10 +54,12 @@ impl GoldenCommands for Commands {
     fn outcome(&self, _: &Script, outcome: &Outcome) -> Option<String> {
         let Outcome::Latch(outcome) = outcome else { return None };
         Some(match outcome {
-            latch::Outcome::Latch(latch, true) => format!("created left={}", latch.left),
-            latch::Outcome::Latch(latch, false) => format!("there already left={}", latch.left),
-            latch::Outcome::Counted(latch, true) => format!("counted left={}", latch.left),
-            latch::Outcome::Counted(latch, false) => format!("not counted left={}", latch.left),
+            latch::Outcome::Latch { latch, is_new: true } => format!("created left={}", latch.left),
+            latch::Outcome::Latch { latch, is_new: false } => format!("there already left={}", latch.left),
+            latch::Outcome::Counted { latch, is_counted: true } => format!("counted left={}", latch.left),
+            latch::Outcome::Counted { latch, is_counted: false } => {
+                format!("not counted left={}", latch.left)
+            }
             latch::Outcome::Deleted(latch) => format!("deleted left={}", latch.left),
             latch::Outcome::DeletedByPrefix(done) => format!("deleted {} last={:?}", done.count, done.last),
         })

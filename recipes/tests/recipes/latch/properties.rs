@@ -76,7 +76,7 @@ proptest! {
                     let create = latch::Operation::Create(Create { latch: NAMES[name].into(), count, members, ttl: None });
                     let outcome = driver.run(&Operation::Latch(create)).ok();
                     let latch = models.get(&name).map(Model::latch);
-                    let expect = expect.map(|made| Outcome::Latch(latch::Outcome::Latch(latch.unwrap(), made)));
+                    let expect = expect.map(|made| Outcome::Latch(latch::Outcome::Latch { latch: latch.unwrap(), is_new: made }));
                     prop_assert_eq!(outcome, expect);
                 }
                 Step::Down { name, id } => {
@@ -85,7 +85,7 @@ proptest! {
                     let expect = models.get_mut(&name).and_then(|model| {
                         let named = model.members.is_empty() || model.members.contains(IDS[id]);
                         let counts = named && model.latch().left > 0 && model.counted.insert(IDS[id]);
-                        named.then(|| Outcome::Latch(latch::Outcome::Counted(model.latch(), counts)))
+                        named.then(|| Outcome::Latch(latch::Outcome::Counted { latch: model.latch(), is_counted: counts }))
                     });
                     prop_assert_eq!(outcome, expect);
                 }

@@ -118,7 +118,7 @@ impl GoldenCommands for Commands {
                 let one = |(name, held): &(Box<str>, Hold)| format!("{name}: {}", hold(script, held));
                 format!("held [{}]", many.iter().map(one).collect::<Vec<_>>().join(", "))
             }
-            lock::Outcome::Configured(config, is_new) => {
+            lock::Outcome::Configured { config, is_new } => {
                 let lock::Config { lock_delay, min_hold, max_hold } = config;
                 let new = if *is_new { "new " } else { "" };
                 format!(

@@ -335,9 +335,9 @@ fn reconfiguring_needs_its_level_and_keeps_a_pause() {
     let operation = Operation::Reconfigure("q".into(), Box::default(), FlowChange::default());
     assert_eq!(driver.run(&operation.clone().into()), Err(DriverError::Store(Rejection::Malformed)));
     driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
-    for paused in [true, false] {
-        run(&mut driver, Operation::Pause("q".into(), paused));
+    for is_paused in [true, false] {
+        run(&mut driver, Operation::Pause { queue: "q".into(), is_paused });
         run(&mut driver, operation.clone());
-        assert_eq!(queue::config(driver.store.view(), "q").paused, paused);
+        assert_eq!(queue::config(driver.store.view(), "q").paused, is_paused);
     }
 }

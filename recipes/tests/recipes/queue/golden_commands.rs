@@ -140,8 +140,8 @@ impl GoldenCommands for Commands {
                 let how = words.maybe("items").map(|how| on_break(&how));
                 ControlAction::Break(words.maybe("reason").unwrap_or_default().into(), how)
             }),
-            "pause" => queue::Operation::Pause(name, true),
-            "resume" => queue::Operation::Pause(name, false),
+            "pause" => queue::Operation::Pause { queue: name, is_paused: true },
+            "resume" => queue::Operation::Pause { queue: name, is_paused: false },
             "transfer" => {
                 let from = script.id(&words.text("from"));
                 let to = script.id(&words.text("to"));
@@ -174,12 +174,12 @@ impl GoldenCommands for Commands {
             queue::Outcome::Waiting { ticket: place, session, acked: acks } => {
                 format!("waiting {} {}{}", ticket(*place), script.who(*session), acked(acks))
             }
-            queue::Outcome::Settled(settled, span) => {
+            queue::Outcome::Settled { were_current: settled, visibility: span } => {
                 let span = span.map(|span| format!(" for {}ms", span.0)).unwrap_or_default();
                 format!("settled {settled:?}{span}")
             }
-            queue::Outcome::Moved(count, more) => {
-                format!("moved {count}{}", if *more { " and there may be more" } else { "" })
+            queue::Outcome::Moved { count, has_more } => {
+                format!("moved {count}{}", if *has_more { " and there may be more" } else { "" })
             }
             queue::Outcome::RedrivenIds(count, skipped) => {
                 let skipped = skipped.iter().map(|it| format!(", skipped {} {:?}", it.id, it.reason));
@@ -189,7 +189,9 @@ impl GoldenCommands for Commands {
                 let next = next.map(|id| format!(", perhaps more behind {id}")).unwrap_or_default();
                 format!("redriven {count}{next}")
             }
-            queue::Outcome::Configured(fresh) => if *fresh { "configured" } else { "configured anew" }.into(),
+            queue::Outcome::Configured { is_new } => {
+                if *is_new { "configured" } else { "configured anew" }.into()
+            }
             queue::Outcome::Done => "done".into(),
             queue::Outcome::Controlled { generation: number, released, items: count } => {
                 format!("generation={number} items={count}{}", if *released { " released" } else { "" })

@@ -69,7 +69,7 @@ fn purged(level: FeatureLevel, count: usize) -> (Driver, Receipt) {
     run(&mut driver, Operation::Configure(QUEUE.into(), Some(config)));
     send(&mut driver, count);
     let first = receive(&mut driver).expect("released");
-    while let Outcome::Moved(_, true) = run(
+    while let Outcome::Moved { has_more: true, .. } = run(
         &mut driver,
         Operation::Purge { queue: QUEUE.into(), until: Revision(u64::MAX), in_flight: false },
     ) {}
@@ -182,7 +182,7 @@ fn a_large_queue_is_deleted_at_once() {
     take(&mut driver, 1, 300);
     let ttl = Some(coracle_store::Millis(3_600_000));
     send_as(&mut driver, 1, &Message { ttl, delay: coracle_store::Millis(60_000), ..message() });
-    assert_eq!(deleted(&mut driver), Outcome::Moved(5_001, false));
+    assert_eq!(deleted(&mut driver), Outcome::Moved { count: 5_001, has_more: false });
     assert!(!there(&driver), "nobody sees what is cleared away");
     assert_eq!(receive(&mut driver), None);
     // Its next life: as if there had been none before.
@@ -191,7 +191,7 @@ fn a_large_queue_is_deleted_at_once() {
     take(&mut driver, 2, 100);
     driver.expire(&[1]);
     assert_eq!(queue::read(driver.store.view(), QUEUE).unwrap().in_flight, 100, "the others are nobody's");
-    assert_eq!(deleted(&mut driver), Outcome::Moved(3_000, false));
+    assert_eq!(deleted(&mut driver), Outcome::Moved { count: 3_000, has_more: false });
     driver.restart();
     driver.expire(&[2]);
     send(&mut driver, 1);
@@ -226,7 +226,7 @@ fn large_messages_are_dead_lettered_over_several_entries() {
 #[test]
 fn many_receivers_are_served_in_their_order() {
     let mut driver = Driver::new();
-    run(&mut driver, Operation::Pause(QUEUE.into(), true));
+    run(&mut driver, Operation::Pause { queue: QUEUE.into(), is_paused: true });
     send(&mut driver, 2_000);
     let terms =
         QueueReceiveOptions { max: 5, visibility: None, bound: true, at_most_once: false, node: None };
@@ -243,7 +243,7 @@ fn many_receivers_are_served_in_their_order() {
         let Outcome::Waiting { ticket, .. } = outcome else { panic!("{outcome:?}") };
         tickets.push(ticket);
     }
-    run(&mut driver, Operation::Pause(QUEUE.into(), false));
+    run(&mut driver, Operation::Pause { queue: QUEUE.into(), is_paused: false });
     let waits = |driver: &Driver, ticket| {
         queue::receiver_state(driver.store.view(), QUEUE, ticket) == queue::ReceiverState::Waiting
     };

@@ -272,7 +272,7 @@ impl Run {
             Step::Delete => {
                 let deleted = self.queue(Operation::Delete(name));
                 let length = self.model.messages.len() as u64;
-                prop_assert_eq!(deleted, Some(Outcome::Moved(length, false)));
+                prop_assert_eq!(deleted, Some(Outcome::Moved { count: length, has_more: false }));
                 self.model.messages.clear();
                 self.model.totals = Totals { since: self.store.view().now().0, ..Totals::default() };
                 self.model.active = None;
@@ -280,9 +280,9 @@ impl Run {
                 self.configure();
                 self.model.assign(revision);
             }
-            Step::Pause(paused) => {
-                self.queue(Operation::Pause(name, *paused)).unwrap();
-                self.model.paused = *paused;
+            Step::Pause(is_paused) => {
+                self.queue(Operation::Pause { queue: name, is_paused: *is_paused }).unwrap();
+                self.model.paused = *is_paused;
                 self.model.assign(revision);
             }
             Step::Tick(by) => {

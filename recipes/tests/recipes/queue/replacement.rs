@@ -45,8 +45,8 @@ fn a_ready_delayed_or_blocked_message_is_replaced_and_canceled_after_its_window(
 
             driver.wait(3_600_000);
             let cancel = Operation::Cancel("q".into(), "u".into());
-            assert_eq!(run(&mut driver, cancel.clone()), Outcome::Moved(1, false));
-            assert_eq!(run(&mut driver, cancel), Outcome::Moved(0, false));
+            assert_eq!(run(&mut driver, cancel.clone()), Outcome::Moved { count: 1, has_more: false });
+            assert_eq!(run(&mut driver, cancel), Outcome::Moved { count: 0, has_more: false });
             assert!(!exists(&driver, second.id));
             assert!(!send(&mut driver, job.clone(), false).duplicate);
 
@@ -80,7 +80,7 @@ fn a_message_is_canceled_after_a_delivery_only_if_that_did_not_count() {
         } else {
             assert!(driver.close(&[1]));
         }
-        let expected = Outcome::Moved(u64::from(is_only_assigned || !has_crashed), false);
+        let expected = Outcome::Moved { count: u64::from(is_only_assigned || !has_crashed), has_more: false };
         assert_eq!(run(&mut driver, Operation::Cancel("q".into(), "u".into())), expected);
     }
 }

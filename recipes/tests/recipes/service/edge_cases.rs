@@ -92,8 +92,12 @@ fn change_to_one_instance_touches_no_other() {
     assert_eq!(touched(Operation::Renew(of(1), news)), 1);
     let critical = InstanceUpdate { status: Some(Status::Critical), ..InstanceUpdate::default() };
     assert_eq!(touched(Operation::Renew(of(1), critical)), 2, "and the counts");
-    assert_eq!(touched(Operation::Report(of(2), false)), 1);
-    assert_eq!(touched(Operation::Report(of(2), false)), 4, "errors, instance, timer, counts");
+    assert_eq!(touched(Operation::Report { instance: of(2), is_success: false }), 1);
+    assert_eq!(
+        touched(Operation::Report { instance: of(2), is_success: false }),
+        4,
+        "errors, instance, timer, counts"
+    );
     assert_eq!(touched(Operation::Drain(of(3), Millis(1_000))), 3, "instance, timer, counts");
     assert_eq!(touched(register("web", 4, Attach::Keep)), 1);
     assert_eq!(touched(Operation::Deregister(of(5))), 4, "instance, liveness, its session, counts");

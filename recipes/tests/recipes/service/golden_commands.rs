@@ -107,9 +107,9 @@ impl GoldenCommands for Commands {
                 service::Operation::Drain(named(service, words), deadline)
             }
             "report" => {
-                let well = words.flag("ok");
-                assert!(words.flag("error") != well, "either ok or error");
-                service::Operation::Report(named(service, words), well)
+                let is_success = words.flag("ok");
+                assert!(words.flag("error") != is_success, "either ok or error");
+                service::Operation::Report { instance: named(service, words), is_success }
             }
             verb => panic!("{verb} is no word of services"),
         };
@@ -119,12 +119,12 @@ impl GoldenCommands for Commands {
     fn outcome(&self, script: &Script, outcome: &Outcome) -> Option<String> {
         let Outcome::Service(outcome) = outcome else { return None };
         Some(match outcome {
-            service::Outcome::Registered(instance, new) => {
-                format!("{} {}", if *new { "new" } else { "again" }, shown(script, instance))
+            service::Outcome::Registered { instance, is_new } => {
+                format!("{} {}", if *is_new { "new" } else { "again" }, shown(script, instance))
             }
             service::Outcome::Changed(instance) => format!("now {}", shown(script, instance)),
             service::Outcome::Deregistered(instance) => format!("gone {}", shown(script, instance)),
-            service::Outcome::Configured(new) => if *new { "new" } else { "ok" }.into(),
+            service::Outcome::Configured { is_new } => if *is_new { "new" } else { "ok" }.into(),
         })
     }
 

@@ -370,7 +370,9 @@ fn action(step: &Step, model: &Model) -> Action {
         ),
         Step::Deregister(whom) => Operation::Deregister(named(whom)),
         Step::Drain(whom, span) => Operation::Drain(named(whom), Millis(*span)),
-        Step::Report(whom, well) => Operation::Report(named(whom), *well),
+        Step::Report(whom, is_success) => {
+            Operation::Report { instance: named(whom), is_success: *is_success }
+        }
         Step::Expire(ids) => {
             let expiry = |id: &u64| Expiry { session: SessionId(*id), generation: 1 };
             return Action::Expire(ids.iter().map(expiry).collect());
@@ -472,7 +474,7 @@ reply.result
             model.tidy();
             prop_assert_eq!(answer(&result), expected, "{:?} {:?}", step, result);
             if let Ok(StoreOutcome::Program(bytes)) = &result
-                && let coracle_recipes::Outcome::Service(Outcome::Registered(it, _)) =
+                && let coracle_recipes::Outcome::Service(Outcome::Registered { instance: it, .. }) =
                     coracle_recipes::Outcome::decode(bytes).unwrap()
             {
                 prop_assert_eq!(it.generation, store.revision(), "generations rise");

@@ -129,7 +129,7 @@ fn old_deliveries_are_deleted_in_batches() {
     let settle = |driver: &mut Driver, receipt: Receipt, how: Settle| {
         let outcome =
             run(driver, Operation::Settle { name: name.clone(), receipts: vec![receipt], how }).unwrap();
-        matches!(outcome, topic::Outcome::Settled(settled, _) if settled == [true])
+        matches!(outcome, topic::Outcome::Settled { were_current, .. } if were_current == [true])
     };
     let nacked: Vec<_> = old.iter().take(1_000).map(|delivery| delivery.receipt).collect();
     run(

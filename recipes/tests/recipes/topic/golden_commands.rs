@@ -173,18 +173,22 @@ impl GoldenCommands for Commands {
         Some(match outcome {
             topic::Outcome::Published { first, last } if first == last => format!("published seq={first}"),
             topic::Outcome::Published { first, last } => format!("published seq={first}..{last}"),
-            topic::Outcome::Configured(created, _) => if *created { "configured" } else { "changed" }.into(),
+            topic::Outcome::Configured { is_new, .. } => {
+                if *is_new { "configured" } else { "changed" }.into()
+            }
             topic::Outcome::Deleted { messages, subscriptions, more } => {
                 let more = if *more { " and there is more" } else { "" };
                 format!("deleted messages={messages} subscriptions={subscriptions}{more}")
             }
-            topic::Outcome::Subscribed(true, snapshot) => format!("subscribed {}", subscription(snapshot)),
-            topic::Outcome::Subscribed(false, snapshot) => subscription(snapshot),
+            topic::Outcome::Subscribed { is_new: true, subscription: snapshot } => {
+                format!("subscribed {}", subscription(snapshot))
+            }
+            topic::Outcome::Subscribed { is_new: false, subscription: snapshot } => subscription(snapshot),
             topic::Outcome::Unsubscribed => "unsubscribed".into(),
             topic::Outcome::Received(received) => got(script, received),
-            topic::Outcome::Settled(settled, _) => {
+            topic::Outcome::Settled { were_current, .. } => {
                 let one = |current: &bool| if *current { "ok" } else { "stale" };
-                settled.iter().map(one).collect::<Vec<_>>().join(" ")
+                were_current.iter().map(one).collect::<Vec<_>>().join(" ")
             }
         })
     }

@@ -334,7 +334,10 @@ impl Run {
                     self.operate(Operation::Settle { name: name(of), receipts: vec![receipt], how: settle });
                 let expected = self.model.settle(of, receipt, *how, revision);
                 let visibility = (*how > 3).then_some(Millis(5_000));
-                assert_eq!(actual.ok(), expected.map(|ok| topic::Outcome::Settled(vec![ok], visibility)));
+                assert_eq!(
+                    actual.ok(),
+                    expected.map(|ok| topic::Outcome::Settled { were_current: vec![ok], visibility })
+                );
                 if *how == 0 && expected == Some(true) {
                     self.acked.push((of, topic.unwrap(), receipt.position.seq));
                 }

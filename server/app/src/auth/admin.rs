@@ -298,7 +298,7 @@ pub fn enable_auth_changes(digest: Digest) -> Vec<AuthChange> {
             ttl: None,
             precondition: Precondition::None,
         },
-        AuthChange::SetEnabled(true),
+        AuthChange::SetEnabled { is_enabled: true },
     ]
 }
 

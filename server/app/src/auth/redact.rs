@@ -75,7 +75,7 @@ impl Redactor<'_> {
         let branch = if done.succeeded { &request.then } else { &request.otherwise };
         for (step, (_, stepped)) in branch.iter().zip(&mut done.results) {
             match (step, stepped) {
-                (EtcdOp::Delete(EtcdKeyRange::One(key), _), EtcdOpResult::Delete(count, _))
+                (EtcdOp::Delete { keys: EtcdKeyRange::One(key), .. }, EtcdOpResult::Delete(count, _))
                     if self.cannot_read_key(key) =>
                 {
                     *count = 1;

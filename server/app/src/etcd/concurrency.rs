@@ -105,7 +105,8 @@ pub async fn wait(
 
     let own = Requester { claim: ClaimId::UNNAMED, request: Some(runtime::random()) };
     let resource = ClaimedResource::key(Some(lease), key.clone());
-    let delete = EtcdTxn::single(EtcdOp::Delete(EtcdKeyRange::One(key.clone()), false));
+    let delete =
+        EtcdTxn::single(EtcdOp::Delete { keys: EtcdKeyRange::One(key.clone()), returns_previous: false });
     let undo = |steps| Some(Undo::Etcd(own, resource.clone(), steps));
     let abandon = (Abandon, delete.clone());
     let mut undo_guard = UndoGuard::new(app, caller.unconditional(), undo(vec![abandon.clone()]));
@@ -232,7 +233,7 @@ pub async fn change(
 ) -> Result<(bool, Revision), ApiError> {
     let WaiterKey { key, created, lease } = place;
     let step = value.map_or_else(
-        || EtcdOp::Delete(EtcdKeyRange::One(key.clone()), false),
+        || EtcdOp::Delete { keys: EtcdKeyRange::One(key.clone()), returns_previous: false },
         |value| put(key, value, *lease),
     );
     let transaction = only_if(key, EtcdCompareTarget::Created(created.0.cast_signed()), step);

@@ -73,7 +73,9 @@ pub async fn create(app: &App, caller: Caller, create: Create) -> Result<AppRepl
     let done = app.run_recipe(caller, Operation::Create(create)).await?;
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
-        let Outcome::Barrier(is_new) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
+        let Outcome::Barrier { is_changed: is_new } = outcome else {
+            return Err(ApiError::unexpected_outcome(&outcome));
+        };
         Ok(BarrierCreated { barrier: app.node.read(|store| read_snapshot(store.view(), &name)), is_new })
     })
 }
@@ -102,8 +104,13 @@ pub async fn delete_prefix(app: &App, caller: &Caller, prefix: &str) -> Result<A
 ///
 /// # Errors
 /// The barrier is not a gate.
-pub async fn set_open(app: &App, caller: Caller, name: &str, open: bool) -> Result<AppReply<bool>, ApiError> {
-    Ok(app.run_recipe(caller, Operation::SetGate(name.into(), open)).await?.map(|_| open))
+pub async fn set_open(
+    app: &App,
+    caller: Caller,
+    name: &str,
+    is_open: bool,
+) -> Result<AppReply<bool>, ApiError> {
+    Ok(app.run_recipe(caller, Operation::SetGate { name: name.into(), is_open }).await?.map(|_| is_open))
 }
 
 /// Waits until a gate is open, or has been open at any time after the revision `after` (default: the current revision).

@@ -65,17 +65,17 @@ pub async fn resign(
     app: &App,
     caller: Caller,
     held: Held,
-    again: bool,
+    campaigns_again: bool,
 ) -> Result<AppReply<Option<Leader>>, ApiError> {
     let resource = election::claimed_resource(&held.election, held.session);
     let name = held.election.clone();
-    app.release_claim(caller, resource, Operation::Resign(held, again)).await?.and_then(|outcome| {
-        match outcome {
+    app.release_claim(caller, resource, Operation::Resign { candidate: held, campaigns_again })
+        .await?
+        .and_then(|outcome| match outcome {
             None => Ok(app.node.read(|store| election::leader(store.view(), &name))),
             Some(Outcome::Resigned(leader)) => Ok(leader),
             other => Err(ApiError::unexpected_outcome(&other)),
-        }
-    })
+        })
 }
 
 impl Claim for ElectionClaim {
@@ -92,7 +92,10 @@ impl Claim for ElectionClaim {
 
     fn claimed_resources(&self, session: SessionId) -> ClaimedResources {
         let held = Held { election: self.0.election.clone(), session, token: None };
-        vec![(election::claimed_resource(&held.election, session), Operation::Resign(held, false).into())]
+        vec![(
+            election::claimed_resource(&held.election, session),
+            Operation::Resign { candidate: held, campaigns_again: false }.into(),
+        )]
     }
 
     fn is_still_held(&mut self, store: &Store, grant: &Self::Grant) -> bool {

@@ -60,7 +60,10 @@ pub struct GroupLeft {
 impl GroupSnapshot {
     fn read(view: View<'_>, name: &str) -> Self {
         let member = |(id, session, payload)| GroupMemberInfo { id, session, data: payload, slots: None };
-        Self { summary: group::read(view, name), members: group::members(view, name).map(member).collect() }
+        Self {
+            summary: summary::read(view, name),
+            members: summary::members(view, name).map(member).collect(),
+        }
     }
 
     /// Assigns `slots` slots to the members.
@@ -222,7 +225,7 @@ pub async fn leave(app: &App, caller: Caller, leave: Leave) -> Result<AppReply<G
     let name = leave.group.clone();
     let resource = group::claimed_resource(&name, &leave.id, leave.session.unwrap_or(NO_SESSION));
     app.release_claim(caller, resource, Operation::Leave(leave)).await?.and_then(|outcome| match outcome {
-        Some(Outcome::Left(group, was_there)) => Ok(GroupLeft { group, was_member: was_there }),
+        Some(Outcome::Left { summary: group, existed }) => Ok(GroupLeft { group, was_member: existed }),
         Some(Outcome::Joined { .. }) => Err(ApiError::unexpected_outcome(&outcome)),
         None => {
             Ok(GroupLeft { group: app.node.read(|store| group::read(store.view(), &name)), was_member: true })

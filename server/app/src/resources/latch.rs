@@ -62,7 +62,7 @@ pub async fn create(app: &App, caller: Caller, create: Create) -> Result<AppRepl
     let done = app.run_recipe(caller, Operation::Create(create)).await?;
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
-        let Outcome::Latch(latch, is_new) = outcome else {
+        let Outcome::Latch { latch, is_new } = outcome else {
             return Err(ApiError::unexpected_outcome(&outcome));
         };
         let latch = app.node.read(|store| LatchSnapshot::of(store.view(), &name, latch));
@@ -80,7 +80,7 @@ pub async fn count_down(
     down: CountDown,
 ) -> Result<AppReply<LatchCountedDown>, ApiError> {
     app.run_recipe(caller, Operation::CountDown(down)).await?.and_then(|outcome| match outcome {
-        Outcome::Counted(latch, counted) => Ok(LatchCountedDown { latch, counted }),
+        Outcome::Counted { latch, is_counted: counted } => Ok(LatchCountedDown { latch, counted }),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
 }

@@ -105,7 +105,7 @@ pub async fn configure(
     let done = app.run_recipe(caller, Operation::Configure(name.into(), config)).await?;
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
-        let Outcome::Configured(config, is_new) = outcome else {
+        let Outcome::Configured { config, is_new } = outcome else {
             return Err(ApiError::unexpected_outcome(&outcome));
         };
         let lock = app.node.read(|store| LOCKS.read_for_list(store.view(), name));

@@ -148,7 +148,7 @@ pub async fn renew(
 
 async fn settle(app: &App, caller: Caller, operation: Operation) -> Result<AppReply<QueueSettled>, ApiError> {
     app.run_recipe(caller, operation).await?.and_then(|outcome| match outcome {
-        Outcome::Settled(current, visibility) => {
+        Outcome::Settled { were_current: current, visibility } => {
             Ok(QueueSettled { current, visibility, visibility_left: Vec::new() })
         }
         other => Err(ApiError::unexpected_outcome(&other)),
@@ -194,7 +194,7 @@ pub async fn cancel(
 /// How many messages were moved or removed, and whether there may be more.
 fn moved(done: AppReply<Outcome>) -> Result<AppReply<(u64, bool)>, ApiError> {
     done.and_then(|outcome| match outcome {
-        Outcome::Moved(count, more) => Ok((count, more)),
+        Outcome::Moved { count, has_more } => Ok((count, has_more)),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
 }

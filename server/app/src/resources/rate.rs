@@ -43,7 +43,7 @@ pub async fn take(app: &App, caller: Caller, take: Take) -> Result<Deferred<AppR
 
     let done = app.run_recipe(caller, Operation::Take(take)).await?.and_then(|outcome| match outcome {
         Outcome::Taken(taken) => Ok(taken),
-        Outcome::Reset(_) => Err(ApiError::unexpected_outcome(&outcome)),
+        Outcome::Reset { .. } => Err(ApiError::unexpected_outcome(&outcome)),
     })?;
 
     let Taken { allowed, available_at, delay, .. } = done.outcome;
@@ -71,7 +71,7 @@ pub async fn take(app: &App, caller: Caller, take: Take) -> Result<Deferred<AppR
 pub async fn reset(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
     app.require_rule(FeatureLevel::rate_limits, caller.deadline).await?;
     let done = app.run_recipe(caller, Operation::Reset(name.into())).await?;
-    Ok(done.map(|outcome| u64::from(outcome == Outcome::Reset(true))))
+    Ok(done.map(|outcome| u64::from(outcome == Outcome::Reset { existed: true })))
 }
 
 /// The `rate_not_found` error.

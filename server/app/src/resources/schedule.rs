@@ -56,7 +56,7 @@ pub async fn put(
     }
 
     let done = app.run_recipe(caller, Operation::Put { name: name.into(), definition, times }).await?;
-    let is_new = done.outcome == Outcome::Put(true);
+    let is_new = done.outcome == Outcome::Put { is_new: true };
     Ok(read_after(app, done, name).await?.map(|schedule| ScheduleSaved { schedule, is_new }))
 }
 

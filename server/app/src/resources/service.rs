@@ -110,7 +110,7 @@ pub async fn register(
     };
     let (done, undo_guard) =
         app.claim_immediately(caller.clone(), shared, Operation::Register(register.clone().into())).await?;
-    let AppReply { revision, replayed, outcome: Outcome::Registered(instance, is_new) } = done else {
+    let AppReply { revision, replayed, outcome: Outcome::Registered { instance, is_new } } = done else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
 
@@ -191,7 +191,9 @@ pub async fn configure(
     let done = app.run_recipe(caller, Operation::Configure(name.into(), settings)).await?;
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
-        let Outcome::Configured(is_new) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
+        let Outcome::Configured { is_new } = outcome else {
+            return Err(ApiError::unexpected_outcome(&outcome));
+        };
         let service = app.node.read(|store| ServiceOverview::read(store.view(), name));
         Ok(ServiceConfigured { service, is_new })
     })

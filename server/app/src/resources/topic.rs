@@ -85,7 +85,7 @@ pub async fn configure(
     let done = app.run_recipe(caller, Operation::Configure(name.into(), Some(retention))).await?;
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
-        let Outcome::Configured(is_new, _) = outcome else {
+        let Outcome::Configured { is_new, .. } = outcome else {
             return Err(ApiError::unexpected_outcome(&outcome));
         };
         let topic = app.node.read(|store| topic::read(store.view(), name));

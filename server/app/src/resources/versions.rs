@@ -49,7 +49,7 @@ pub async fn set_policy(
 /// The write fails.
 pub async fn delete_policy(app: &App, caller: Caller, prefix: Key) -> Result<AppReply<u64>, ApiError> {
     run(app, caller, VersionCommand::DeletePolicy(prefix)).await?.and_then(|it| match it {
-        VersionOutcome::PolicyDeleted(existed) => Ok(existed.into()),
+        VersionOutcome::PolicyDeleted { existed } => Ok(existed.into()),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
 }

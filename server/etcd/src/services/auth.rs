@@ -42,7 +42,8 @@ pub async fn enable(call: EtcdCall, _: EmptyMessage) -> GrpcResult<HeaderRespons
         if !root.roles.iter().any(|role| &**role == ROOT) {
             return Err(errors::etcd(FailedPrecondition, "root user does not have root role"));
         }
-        let enabled = admin::change(&call.app, call.caller(), vec![AuthChange::SetEnabled(true)]).await;
+        let enabled =
+            admin::change(&call.app, call.caller(), vec![AuthChange::SetEnabled { is_enabled: true }]).await;
         // This must not use the text above: etcdctl reacts to it by granting the role, and then retries forever.
         with_etcd_error(
             enabled,
@@ -55,7 +56,9 @@ pub async fn enable(call: EtcdCall, _: EmptyMessage) -> GrpcResult<HeaderRespons
 
 pub async fn disable(call: EtcdCall, _: EmptyMessage) -> GrpcResult<HeaderResponse> {
     if call.app.is_auth_enabled() {
-        admin::change(&call.app, call.caller(), vec![AuthChange::SetEnabled(false)]).await.or_status()?;
+        admin::change(&call.app, call.caller(), vec![AuthChange::SetEnabled { is_enabled: false }])
+            .await
+            .or_status()?;
     }
     Ok(header_response(&call))
 }

@@ -79,7 +79,7 @@ pub async fn delete(call: EtcdCall, request: DeleteRangeRequest) -> GrpcResult<D
 
 /// Deletes one key and returns the response header.
 pub async fn delete_key(call: &EtcdCall, key: Key) -> GrpcResult<Option<Header>> {
-    Ok(run_step(call, EtcdOp::Delete(EtcdKeyRange::One(key), false))
+    Ok(run_step(call, EtcdOp::Delete { keys: EtcdKeyRange::One(key), returns_previous: false })
         .await?
         .delete
         .ok_or_else(unexpected_reply)?
@@ -140,7 +140,7 @@ pub async fn txn(call: EtcdCall, request: TxnRequest) -> GrpcResult<TxnResponse>
                 .then
                 .iter()
                 .chain(&transaction.otherwise)
-                .all(|it| matches!(it, EtcdOp::Delete(..)))
+                .all(|it| matches!(it, EtcdOp::Delete { .. }))
     };
 
     call.auth.count_request(&call.app, only_frees).or_status()?;

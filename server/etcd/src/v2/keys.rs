@@ -34,7 +34,9 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
     let caller = client.auth.caller(Instant::now(), app.deadline());
 
     match parse(&head.method, &head.uri.path()[KEYS.len()..], &form)? {
-        KeysRequest::Change(operation, is_terse) => change(client, caller, operation, is_terse).await,
+        KeysRequest::Change { operation, omits_nodes } => {
+            change(client, caller, operation, omits_nodes).await
+        }
         KeysRequest::Read(request) => read(client, &caller, request).await,
         KeysRequest::Wait(request) => wait(client, &caller, request).await,
     }

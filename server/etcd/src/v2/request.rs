@@ -14,8 +14,11 @@ use super::form::{FormOptions, decode_percent};
 pub enum KeysRequest {
     Read(V2ReadRequest),
     Wait(V2WaitRequest),
-    /// The flag is `noValueOnSuccess`: the response omits the nodes.
-    Change(Operation, bool),
+    /// `omits_nodes` is `noValueOnSuccess`.
+    Change {
+        operation: Operation,
+        omits_nodes: bool,
+    },
 }
 
 /// Parses a request. `key` is the path after `/v2/keys`.
@@ -37,7 +40,7 @@ pub fn parse(method: &Method, key: &str, form: &FormOptions) -> Result<KeysReque
     if expected.is_some_and(<[u8]>::is_empty) {
         return Err(Error::new(V2ErrorCode::NoPreviousValue, r#""prevValue" cannot be empty"#));
     }
-    let is_terse = form.flag("noValueOnSuccess")?;
+    let omits_nodes = form.flag("noValueOnSuccess")?;
     let ttl =
         if form.bytes("ttl") == Some(b"") { None } else { form.number("ttl", V2ErrorCode::InvalidTtl)? };
     let exists = form.optional_bool("prevExist")?;
@@ -67,7 +70,7 @@ pub fn parse(method: &Method, key: &str, form: &FormOptions) -> Result<KeysReque
         _ if waits => return Ok(KeysRequest::Wait(V2WaitRequest { path, recursive, from, is_stream })),
         _ => return Ok(KeysRequest::Read(V2ReadRequest { path, recursive, quorum })),
     };
-    Ok(KeysRequest::Change(Operation { path, verb }, is_terse))
+    Ok(KeysRequest::Change { operation: Operation { path, verb }, omits_nodes })
 }
 
 fn path(key: &str) -> Result<Path, Error> {
@@ -113,7 +116,7 @@ mod tests {
             let mut form = FormOptions::default();
             form.read(format!("value={escaped}").as_bytes()).unwrap();
             match form.read(query.as_bytes()).and_then(|()| parse(&Method::PUT, &key, &form)) {
-                Ok(KeysRequest::Change(Operation { path, verb }, _)) => {
+                Ok(KeysRequest::Change { operation: Operation { path, verb }, .. }) => {
                     let (TreeOperation::Set(write) | TreeOperation::CompareAndSwap(write, _)) = verb else {
                         panic!("{verb:?}")
                     };

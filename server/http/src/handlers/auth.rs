@@ -60,7 +60,8 @@ async fn status(QueryParams(freshness): QueryParams<Freshness>, call: Call) -> A
 
 async fn set_status(Write(call, caller, body): Write<OptionalJson<api::Status>>) -> ApiResult<api::Status> {
     let status = body.required(r#"{"closed":true}"#)?;
-    let done = admin::change(&call.state, caller, vec![AuthChange::SetEnabled(status.closed)]).await?;
+    let done = admin::change(&call.state, caller, vec![AuthChange::SetEnabled { is_enabled: status.closed }])
+        .await?;
     Ok(Reply::written(&done, &status).audit_note(&status))
 }
 

@@ -132,10 +132,12 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
 
         let mut expected_sends = 0;
         match step {
-            Some((Operation::Put { name, times, .. }, Outcome::Put(true))) if &*name == NAME => {
+            Some((Operation::Put { name, times, .. }, Outcome::Put { is_new: true })) if &*name == NAME => {
                 next = Some(times[0].0);
             }
-            Some((Operation::Put { name, .. }, Outcome::Put(false))) if &*name == NAME && is_rewound => {
+            Some((Operation::Put { name, .. }, Outcome::Put { is_new: false }))
+                if &*name == NAME && is_rewound =>
+            {
                 omitted = just_missed;
             }
             Some((Operation::Rewind { name, times, .. }, Outcome::Done)) if &*name == NAME => {

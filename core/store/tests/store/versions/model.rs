@@ -46,7 +46,7 @@ fn step() -> impl Strategy<Value = Step> {
         ]
     };
     let etcd = (key(), 0..4_u8).prop_map(|(key, it)| match it {
-        0 => EtcdOp::Delete(EtcdKeyRange::Range(key, None), false),
+        0 => EtcdOp::Delete { keys: EtcdKeyRange::Range(key, None), returns_previous: false },
         _ => EtcdOp::Put(EtcdPut {
             key,
             value: Some(vec![it].into()),

@@ -110,7 +110,7 @@ impl Generator {
         let kind = self.pick(&[queue::Kind::Fifo, queue::Kind::Priority]);
         let config = queue::Config { kind, paused: self.chance(30), ..queue::Config::default() };
         one(match self.below(4) {
-            0 => queue::Operation::Pause(NAME.into(), self.chance(70)),
+            0 => queue::Operation::Pause { queue: NAME.into(), is_paused: self.chance(70) },
             1 => queue::Operation::Reconfigure(NAME.into(), Box::new(config), queue::FlowChange::default()),
             _ => return self.flow_control(),
         })

@@ -60,7 +60,7 @@ impl ReadOnlyTxn<'_> {
             let stepped = match step {
                 EtcdOp::Range(query) => EtcdOpResult::Range(self.range(query).await?),
                 EtcdOp::Nested(nested) => EtcdOpResult::Nested(Box::pin(self.transaction(nested)).await?),
-                EtcdOp::Put(_) | EtcdOp::Delete(..) => {
+                EtcdOp::Put(_) | EtcdOp::Delete { .. } => {
                     return Err(rejection_to_error(&Rejection::Malformed, self.now));
                 }
             };

@@ -74,7 +74,9 @@ async fn configured(
 ) -> Result<AppReply<QueueConfigured>, ApiError> {
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
-        let Outcome::Configured(is_new) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
+        let Outcome::Configured { is_new } = outcome else {
+            return Err(ApiError::unexpected_outcome(&outcome));
+        };
         // The queue may have been deleted since. The response still describes what this request did.
         let fresh =
             || QueueSnapshot { statistics: Statistics::fresh(name, config), progress: None, consumers: None };
@@ -87,8 +89,8 @@ async fn configured(
 ///
 /// # Errors
 /// The write fails (see [`App::write`]).
-pub async fn pause(app: &App, caller: Caller, name: &str, paused: bool) -> Result<AppReply<()>, ApiError> {
-    app.run_recipe(caller, Operation::Pause(name.into(), paused)).await?.and_then(expect_done)
+pub async fn pause(app: &App, caller: Caller, name: &str, is_paused: bool) -> Result<AppReply<()>, ApiError> {
+    app.run_recipe(caller, Operation::Pause { queue: name.into(), is_paused }).await?.and_then(expect_done)
 }
 
 fn expect_done(outcome: Outcome) -> Result<(), ApiError> {

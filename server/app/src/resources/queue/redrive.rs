@@ -46,20 +46,20 @@ pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Resu
         let redrive = Operation::Redrive { queue: queue.clone(), to: to.clone(), limit: slice, after };
         let done = app.run_recipe(caller.part(part).with_deadline(app.deadline()), redrive).await?;
 
-        let (count, more) = match done.outcome {
+        let (count, has_more) = match done.outcome {
             Outcome::Redriven(count, next) => {
                 after = next;
                 (count, next.is_some())
             }
             // The outcome at feature level 1.
-            Outcome::Moved(count, more) => (count, more),
+            Outcome::Moved { count, has_more } => (count, has_more),
             other => return Err(ApiError::unexpected_outcome(&other)),
         };
 
         all.outcome += count;
         all.revision = done.revision;
         all.replayed = all.replayed || done.replayed;
-        if !more || all.outcome >= most {
+        if !has_more || all.outcome >= most {
             break;
         }
         if let Some(rate) = rate {

@@ -107,16 +107,16 @@ pub async fn report(
     app: &App,
     caller: Caller,
     named: InstanceRef,
-    well: bool,
+    is_success: bool,
 ) -> Result<AppReply<Instance>, ApiError> {
-    if well && caller.guards.is_empty() {
+    if is_success && caller.guards.is_empty() {
         // A success is the common case and usually changes nothing, so it needs no log entry.
         let (instance, revision) = find(app, &named, caller.deadline).await?;
         if !app.node.read(|store| service::is_reported(store.view(), &named.service, &named.id)) {
             return Ok(AppReply { revision, replayed: false, outcome: instance });
         }
     }
-    change(app, caller, Operation::Report(named, well)).await
+    change(app, caller, Operation::Report { instance: named, is_success }).await
 }
 
 async fn change(app: &App, caller: Caller, operation: Operation) -> Result<AppReply<Instance>, ApiError> {

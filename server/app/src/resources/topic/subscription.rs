@@ -124,7 +124,7 @@ pub async fn subscribe(
     begin.check(app, &caller, &name.subject, "from").await?;
     let start = start(app, &caller, &name, begin).await?;
     let done = app.run_recipe(caller, Operation::Subscribe { name: name.clone(), settings, start }).await?;
-    let Outcome::Subscribed(is_new, _) = done.outcome else {
+    let Outcome::Subscribed { is_new, .. } = done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
     let subscription = read_after(app, &name, done.revision).await?;
@@ -174,7 +174,9 @@ pub async fn settle(
     let received = caller.received;
     let renewed = matches!(how, Settle::Renew(_)).then(|| (name.clone(), receipts.clone()));
     let done = app.run_recipe(caller, Operation::Settle { name, receipts, how }).await?;
-    let AppReply { revision, replayed, outcome: Outcome::Settled(settled, visibility) } = done else {
+    let AppReply { revision, replayed, outcome: Outcome::Settled { were_current: settled, visibility } } =
+        done
+    else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
 

@@ -85,7 +85,7 @@ pub fn put(request: &PutRequest) -> GrpcResult<EtcdOp> {
 }
 
 pub fn delete(request: &DeleteRangeRequest) -> GrpcResult<EtcdOp> {
-    Ok(EtcdOp::Delete(keys(&request.key, &request.range_end)?, request.prev_kv))
+    Ok(EtcdOp::Delete { keys: keys(&request.key, &request.range_end)?, returns_previous: request.prev_kv })
 }
 
 pub fn transaction(request: &TxnRequest, operations: usize) -> GrpcResult<EtcdTxn> {
@@ -156,7 +156,7 @@ impl<'a> WriteSet<'a> {
         all.deletes.extend(
             steps
                 .iter()
-                .filter_map(|step| if let EtcdOp::Delete(keys, _) = step { Some(keys) } else { None }),
+                .filter_map(|step| if let EtcdOp::Delete { keys, .. } = step { Some(keys) } else { None }),
         );
 
         for step in steps {

@@ -32,7 +32,9 @@ fn range_deletes<'a>(
     let mut ranges = Vec::new();
     for (index, operation) in then.chain(otherwise).enumerate() {
         match (operation, result.and_then(|it| it.results.get(index))) {
-            (EtcdOp::Delete(EtcdKeyRange::Range(start, end), _), _) => ranges.push((start, end.as_ref())),
+            (EtcdOp::Delete { keys: EtcdKeyRange::Range(start, end), .. }, _) => {
+                ranges.push((start, end.as_ref()))
+            }
             (EtcdOp::Nested(nested), Some((_, EtcdOpResult::Nested(result)))) => {
                 ranges.extend(range_deletes(nested, Some(result)));
             }

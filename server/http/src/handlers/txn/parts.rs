@@ -52,7 +52,7 @@ pub fn condition(app: &App, compare: api::Compare) -> HandlerResult<Condition> {
 fn key_condition(key: Key, comparison: Comparison, condition: api::Condition) -> Condition {
     match condition {
         api::Condition::Is(word, of) => key_condition(key, comparison_of(word), *of),
-        api::Condition::Exists(exists) => Condition::Exists(key, exists),
+        api::Condition::Exists(exists) => Condition::Exists { key, exists },
         api::Condition::CreateRevision(r) => Condition::CreateRevision { key, comparison, than: Revision(r) },
         api::Condition::ModRevision(r) => Condition::ModRevision { key, comparison, than: Revision(r) },
         api::Condition::Version(than) => Condition::Version { key, comparison, than },
@@ -215,7 +215,10 @@ fn release(
         api::Holding::Election(name) => {
             let election = object_name(app, election::NAME, &name)?;
             let claim = election::CandidateRef { election, session, token };
-            recipes::Operation::Election(election::Operation::Resign(claim, false))
+            recipes::Operation::Election(election::Operation::Resign {
+                candidate: claim,
+                campaigns_again: false,
+            })
         }
     })
 }

@@ -75,7 +75,7 @@ async fn a_transaction_reads_a_revision_that_is_archived_after_it_was_proposed()
     let at = put(&app, 0..2, b"first").await.next();
     let then = vec![
         EtcdOp::Range(RangeQuery { at: Some(at), ..RangeQuery::all(key(0)) }),
-        EtcdOp::Delete(key(1), false),
+        EtcdOp::Delete { keys: key(1), returns_previous: false },
     ];
     let transaction = kv::transact(&app, caller(TIMEOUT), EtcdTxn { then, ..EtcdTxn::default() }, false);
     let (_, third, done) = futures::join!(put(&app, 0..1, b"second"), put(&app, 0..1, b"third"), transaction);
@@ -118,7 +118,10 @@ async fn a_page_of_an_archived_revision_counts_the_other_keys_without_reading_th
     }
     // Keys are deleted, overwritten and created, in more than one batch of the count.
     let deleted = EtcdKeyRange::Range(key(600).first().clone(), Some(key(6000).first().clone()));
-    let delete = EtcdTxn { then: vec![EtcdOp::Delete(deleted, false)], ..EtcdTxn::default() };
+    let delete = EtcdTxn {
+        then: vec![EtcdOp::Delete { keys: deleted, returns_previous: false }],
+        ..EtcdTxn::default()
+    };
     kv::transact(&app, caller.clone(), delete, false).await.unwrap();
     put(&app, 5000..8000, b"new").await;
     put(&app, 8999..9100, b"new").await;

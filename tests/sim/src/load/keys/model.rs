@@ -134,7 +134,7 @@ impl Draft {
         };
 
         match condition {
-            Condition::Exists(key, expected) => self.keys.contains_key(key) == *expected,
+            Condition::Exists { key, exists: expected } => self.keys.contains_key(key) == *expected,
             Condition::ModRevision { key, comparison: how, than } => {
                 is(how, number(key, |it| it.mod_revision.0).cmp(&than.0))
             }

@@ -123,7 +123,7 @@ impl WriteGenerator<'_> {
         let how =
             self.rng.pick(&[Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater]);
         match self.rng.draw(0..5) {
-            0 => Condition::Exists(key, self.rng.chance(0.7)),
+            0 => Condition::Exists { key, exists: self.rng.chance(0.7) },
             1 => Condition::Version { key, comparison: how, than: self.rng.draw(0..4) },
             2 => Condition::Value { key, comparison: how, than: b"5".as_slice().into() },
             3 => Condition::CreateRevision { key, comparison: how, than: revision },

@@ -86,7 +86,7 @@ pub fn on_queue(entry: &Entry, name: &str) -> Option<(Operation, Option<Outcome>
         Operation::Ack(it) | Operation::Nack(it, _) | Operation::Renew(it, _) => &it.queue,
         Operation::Collect(queue, _)
         | Operation::Leave(queue, _)
-        | Operation::Pause(queue, _)
+        | Operation::Pause { queue, .. }
         | Operation::Purge { queue, .. } => queue,
         _ => return None,
     };
@@ -209,14 +209,16 @@ impl Source for Queue {
             ),
             _ => (Vec::new(), Settle::Ack),
         };
-        let (current, handed) = match outcome? {
+        let (were_current, handed) = match outcome? {
             Outcome::Delivered(delivered) => {
                 (delivered.acked.clone(), jobs(QueueReceived { delivered, ..QueueReceived::default() }))
             }
-            Outcome::Waiting { acked: current, .. } | Outcome::Settled(current, _) => (current, Vec::new()),
+            Outcome::Waiting { acked: were_current, .. } | Outcome::Settled { were_current, .. } => {
+                (were_current, Vec::new())
+            }
             _ => return None,
         };
-        Some(Logged { receipts: receipts.into_iter().zip(current).collect(), how, handed })
+        Some(Logged { receipts: receipts.into_iter().zip(were_current).collect(), how, handed })
     }
 }
 

@@ -187,16 +187,16 @@ impl<'a> Replay<'a> {
             (Operation::Collect(_, ticket), None | Some(Outcome::Waiting { .. }))
                 if !model.called.contains_key(&ticket) => {}
             (Operation::Leave(_, ticket), Some(_)) => model.leave(ticket),
-            (Operation::Ack(it), Some(Outcome::Settled(current, _))) => {
-                self.settle(&it.receipts, &current, Model::finish)?;
+            (Operation::Ack(it), Some(Outcome::Settled { were_current, .. })) => {
+                self.settle(&it.receipts, &were_current, Model::finish)?;
             }
-            (Operation::Nack(it, how), Some(Outcome::Settled(current, _))) => {
-                self.settle(&it.receipts, &current, |model, id| model.fail(id, &how))?;
+            (Operation::Nack(it, how), Some(Outcome::Settled { were_current, .. })) => {
+                self.settle(&it.receipts, &were_current, |model, id| model.fail(id, &how))?;
             }
-            (Operation::Renew(it, span), Some(Outcome::Settled(current, _))) => {
-                self.settle(&it.receipts, &current, |model, id| model.renew(id, span))?;
+            (Operation::Renew(it, span), Some(Outcome::Settled { were_current, .. })) => {
+                self.settle(&it.receipts, &were_current, |model, id| model.renew(id, span))?;
             }
-            (Operation::Pause(_, paused), Some(_)) => model.config.paused = paused,
+            (Operation::Pause { is_paused, .. }, Some(_)) => model.config.paused = is_paused,
             (Operation::Purge { until, in_flight, .. }, Some(_)) => {
                 model
                     .messages

@@ -122,15 +122,15 @@ impl Source for Subscription {
     }
 
     fn logged(self, entry: &Entry) -> Option<Logged<Self>> {
-        let (receipts, current, how, handed) = match on_topics(entry)? {
+        let (receipts, were_current, how, handed) = match on_topics(entry)? {
             (Operation::Receive(it), Some(Outcome::Received(got))) => {
                 (it.acks, got.acks.clone(), Settle::Ack, jobs(got))
             }
-            (Operation::Settle { receipts, how, .. }, Some(Outcome::Settled(current, _))) => {
-                (receipts, current, how, Vec::new())
+            (Operation::Settle { receipts, how, .. }, Some(Outcome::Settled { were_current, .. })) => {
+                (receipts, were_current, how, Vec::new())
             }
             _ => return None,
         };
-        Some(Logged { receipts: receipts.into_iter().zip(current).collect(), how, handed })
+        Some(Logged { receipts: receipts.into_iter().zip(were_current).collect(), how, handed })
     }
 }

@@ -196,9 +196,10 @@ fn shown(entry: &Entry) -> Option<(&'static str, Box<str>, Option<SessionId>, Re
         Semaphore(semaphore::Operation::Release(it)) => {
             Some(("L6", it.semaphore, Some(it.session), it.token?))
         }
-        Election(election::Operation::Resign(it, _) | election::Operation::Proclaim { claim: it, .. }) => {
-            Some(("E3", it.election, Some(it.session), it.token?))
-        }
+        Election(
+            election::Operation::Resign { candidate: it, .. }
+            | election::Operation::Proclaim { claim: it, .. },
+        ) => Some(("E3", it.election, Some(it.session), it.token?)),
         _ => None,
     }
 }
