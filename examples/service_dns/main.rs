@@ -9,7 +9,8 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use coracle_examples::{Cluster, Process, Signal, coracle_binary, get, installed, ports, run_with_backends};
+use coracle_examples::{Cluster, Process, Signal, coracle_binary, get, installed, run_with_backends};
+use coracle_test_support::ports;
 
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(20);

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use coracle_client::api;
-use coracle_examples::{Cluster, Process, Signal, coracle_binary, get, installed, ports, run_with_backends};
+use coracle_examples::{Cluster, Process, Signal, coracle_binary, get, installed, run_with_backends};
+use coracle_test_support::ports;
 
 const SERVICE: &str = "web";
 /// The TTL is short so that the example does not wait long for a dead backend to expire.

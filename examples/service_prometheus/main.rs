@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use coracle_client::{Coracle, Instance, api};
-use coracle_examples::{
-    Cluster, Process, Signal, check_arguments, flag, get, installed, option, ports, serve,
-};
+use coracle_examples::{Cluster, Process, Signal, check_arguments, flag, get, installed, option, serve};
+use coracle_test_support::ports;
 use serde::Deserialize;
 
 const SERVICE: &str = "exporters";

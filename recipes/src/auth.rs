@@ -178,7 +178,7 @@ impl TypeAuthorizer<'_> {
         use crate::election::Operation::{Campaign, Proclaim, Resign, Transfer, Withdraw};
         match operation {
             Campaign(it) => self.require_acquire(&it.election, &it.attach),
-            Proclaim { claim: it, .. } | Resign(it, _) | Withdraw(it) => {
+            Proclaim { claim: it, .. } | Resign { candidate: it, .. } | Withdraw(it) => {
                 self.require_claim(&it.election, it.session)
             }
             Transfer(it, to) => self.require_transfer(&it.election, [it.session, *to]),
@@ -294,7 +294,7 @@ impl TypeAuthorizer<'_> {
         use crate::service::Operation::{Configure, Deregister, Drain, Register, Renew, Report, Reset};
         match operation {
             Register(it) => self.require_acquire(&it.named.service, &it.attach),
-            Renew(it, _) | Deregister(it) | Drain(it, _) | Report(it, _) => {
+            Renew(it, _) | Deregister(it) | Drain(it, _) | Report { instance: it, .. } => {
                 self.require_with_read(Verb::Write, &it.service)
             }
             Configure(name, _) | Reset(name) => self.require_with_read(Verb::Configure, name),
@@ -307,7 +307,7 @@ impl TypeAuthorizer<'_> {
             Create(it) => self.require_with_read(Verb::Configure, &it.barrier),
             Enter(it) => self.require_acquire(&it.barrier, &it.attach),
             Leave(it) | Withdraw(it) => self.require_claim(&it.barrier, it.session),
-            SetGate(name, _) => self.require_with_read(Verb::Write, name),
+            SetGate { name, .. } => self.require_with_read(Verb::Write, name),
             Delete(name) => self.require_with_read(Verb::Purge, name),
             DeleteByPrefix(named) => self.require_purge(named),
         }

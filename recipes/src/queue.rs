@@ -229,7 +229,7 @@ pub(crate) fn apply(
             admin::configure(txn, &queue, Some(Config { paused, ..*wanted }), change)
         }
         Operation::ChangeFlow(queue, change) => admin::change_flow(txn, &queue, change),
-        Operation::Pause { queue, is_paused: paused } => admin::pause(txn, &queue, paused),
+        Operation::Pause { queue, is_paused } => admin::pause(txn, &queue, is_paused),
         Operation::Transfer { queue, from, to } => admin::transfer(txn, &queue, from, to),
         Operation::Control(control) => barrier::control::control(txn, control),
         Operation::Delete(queue) => delete::delete(txn, &queue),
@@ -306,7 +306,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         | Operation::Cancel(..)
         | Operation::Purge { .. }
         | Operation::Configure(_, None)
-        | Operation::Pause(..)
+        | Operation::Pause { .. }
         | Operation::Transfer { .. }
         | Operation::Control(_)
         | Operation::Delete(_) => true,

@@ -2,12 +2,11 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coracle_store::program::NoProgram;
 use coracle_test_support::{clock, ports, wait};
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::state::inner::NodeInner;
 use crate::types::Member;

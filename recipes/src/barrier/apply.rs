@@ -175,11 +175,11 @@ fn enter_other_generation(
 fn check_admission(
     state: &State,
     config: Config,
-    stage: Option<PartyStage>,
+    current_stage: Option<PartyStage>,
     wait: bool,
 ) -> Result<(), Rejection> {
-    let is_waiting = stage == Some(PartyStage::Waiting);
-    let is_admitted = match stage {
+    let is_waiting = current_stage == Some(PartyStage::Waiting);
+    let is_admitted = match current_stage {
         Some(PartyStage::Inside) => true,
         Some(PartyStage::Waiting) => false,
         Some(PartyStage::Out) | None => state.admits_immediately(config),

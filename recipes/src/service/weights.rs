@@ -84,7 +84,7 @@ mod tests {
                     plain.push(n % 4);
                 }
             }
-            assert_eq!(shares.total(), plain.iter().sum());
+            assert_eq!(shares.total(), plain.iter().sum::<u64>());
             let points =
                 plain.iter().enumerate().flat_map(|(index, weight)| (0..*weight).map(move |_| index));
             if n % 20 == 0 {

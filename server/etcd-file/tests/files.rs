@@ -144,7 +144,7 @@ fn random_damage_never_panics_or_passes_the_checksum() {
                     [0, 1, 0xff, random.random_range(0..16), random.random()][random.random_range(0..5)];
             }
             assert!(file == whole || all(&file).is_err());
-            refused += usize::from(all(&without_checksum(&file)).is_err());
+            refused += u64::from(all(&without_checksum(&file)).is_err());
             assert!(all(&whole[..random.random_range(0..whole.len() - 32)]).is_err());
         }
         assert!(refused > rounds / 10, "refused={refused}");

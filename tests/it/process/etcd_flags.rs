@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use coracle_test_support::ports;
 use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::certificates::TestCa;
 use coracle_tests::http::HttpClient;

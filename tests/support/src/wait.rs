@@ -2,6 +2,8 @@
 //!
 //! A check returns a `bool`, an `Option` or a `Result`. The last error of a `Result` appears in the panic at the deadline.
 //! The async functions follow tokio's time, so they also work on a paused or [stepped](crate::clock) clock.
+//!
+//! In a spawned task, the compiler accepts a check only if it owns what it captures: write `async move ||` there.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -173,9 +173,9 @@ async fn dropping_the_last_handle_closes_the_session() {
     tokio::time::sleep(Duration::from_millis(400)).await;
     assert_eq!(renewals(&server), 1, "still kept for the clone");
     drop(clone);
-    let close = format!("DELETE /v1/sessions/{ID}");
+    let deletion = format!("DELETE /v1/sessions/{ID}");
     wait::within("the session is closed", Duration::from_secs(2), async || {
-        server.lines().last() == Some(&close)
+        server.lines().last() == Some(&deletion)
     })
     .await;
 }

@@ -8,7 +8,7 @@ use coracle_raft::types::Member;
 use coracle_raft::{MemberError, Node, Options, StartMode};
 use coracle_test_support::wait;
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::node::{Cluster, addresses, options, program, put, soon, value};
 

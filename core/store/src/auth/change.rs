@@ -182,7 +182,7 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
         AuthChange::RequireNoPrincipals => return Err(Denial::Conflict(AuthKeyKind::Enabled, "".into())),
         AuthChange::SetEnabled { is_enabled: true } => put_if_changed(txn, AuthKeyKind::Enabled.key(""), &()),
         AuthChange::SetEnabled { is_enabled: false } => {
-            drop(txn.delete(&AuthKeyKind::Enabled.key(""), Cause::Command))
+            txn.delete(&AuthKeyKind::Enabled.key(""), Cause::Command);
         }
         AuthChange::Role { name, mut role, precondition } => {
             // Versions that do not know the field drop it when they decode the role.

@@ -104,9 +104,13 @@ fn elections() -> Recipe {
         name: "election",
         stake: election::claimed_resource("x", OURS),
         ask,
-        release: Resign(of(OURS), false).into(),
-        line: Some([ask(AHEAD, false), Resign(of(AHEAD), false).into(), Withdraw(of(OURS)).into()]),
-        take_away: Resign(of(OURS), false).into(),
+        release: Resign { candidate: of(OURS), campaigns_again: false }.into(),
+        line: Some([
+            ask(AHEAD, false),
+            Resign { candidate: of(AHEAD), campaigns_again: false }.into(),
+            Withdraw(of(OURS)).into(),
+        ]),
+        take_away: Resign { candidate: of(OURS), campaigns_again: false }.into(),
         is_exclusive: true,
     }
 }

@@ -34,11 +34,11 @@ impl App {
 
             deleted += batch.count;
             replayed |= done.replayed;
-            if batch.last.is_none() {
+            let Some(last) = &batch.last else {
                 return Ok(AppReply { revision: done.revision, replayed, outcome: deleted });
-            }
+            };
             part += 1;
-            after.clone_from(&batch.last);
+            after = Some(last.clone());
         }
     }
 }

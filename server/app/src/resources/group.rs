@@ -60,10 +60,7 @@ pub struct GroupLeft {
 impl GroupSnapshot {
     fn read(view: View<'_>, name: &str) -> Self {
         let member = |(id, session, payload)| GroupMemberInfo { id, session, data: payload, slots: None };
-        Self {
-            summary: summary::read(view, name),
-            members: summary::members(view, name).map(member).collect(),
-        }
+        Self { summary: group::read(view, name), members: group::members(view, name).map(member).collect() }
     }
 
     /// Assigns `slots` slots to the members.

@@ -8,13 +8,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::time::Duration;
 
 use coracle_store::Revision;
 use coracle_test_support::variables;
 use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::openapi;
 use crate::support::client::{Client, Frames, RawResponse};

@@ -16,7 +16,7 @@ use hickory_proto::rr::{Name, RecordType};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::auth::TestPrincipal;
 use crate::support::client::Client;

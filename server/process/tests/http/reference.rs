@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use coracle_api::ByteSize;
 use coracle_server::Config;
@@ -11,7 +10,6 @@ use coracle_server::config::etcd::{self, Effect};
 use coracle_test_support::reference::{assert_section, inline};
 use coracle_test_support::wait;
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
 
 use crate::support::server::start;
 

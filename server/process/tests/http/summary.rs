@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coracle_test_support::wait;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::openapi;
 use crate::support::client::{Client, Frames, request};

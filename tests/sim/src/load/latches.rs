@@ -109,7 +109,7 @@ fn count_histories(ledger: &Ledger) -> BTreeMap<String, CountHistory<'_>> {
             (latch, COUNT.saturating_sub(ids.len() as u64))
         };
         let (name, left) = match entry.operation() {
-            Some(Barrier(SetGate(name, open))) => (name, u64::from(!open)),
+            Some(Barrier(SetGate { name, is_open })) => (name, u64::from(!is_open)),
             Some(Latch(Operation::CountDown(down))) => count(down.latch, Some(down.id)),
             Some(Latch(Operation::Create(create))) => count(create.latch, None),
             _ => continue,

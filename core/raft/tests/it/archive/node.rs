@@ -1,7 +1,6 @@
 //! Tests a whole node's readers across the archive and the tail, and the archive's part in checkpoints.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use coracle_raft::node::PartialSettings;
 use coracle_raft::types::Member;
@@ -9,7 +8,6 @@ use coracle_raft::{Node, Options, StartMode};
 use coracle_store::{Change, Revision, Selection, Store, Timestamp};
 use coracle_test_support::wait;
 use tempfile::TempDir;
-use tokio::time::Instant;
 
 use super::history::key;
 use crate::node::{options, program, put, soon, value};

@@ -20,7 +20,6 @@ use openraft::raft::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub const CLUSTER: u128 = 0x00c0_ffee;

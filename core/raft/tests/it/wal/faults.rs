@@ -1,7 +1,7 @@
 //! Tests disk errors while the log runs: a failed write or sync stops it, but a full disk does not.
 
 use std::io::ErrorKind;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_raft::runtime::files::sim::{DataLoss, Operation, SimDisk};
 use coracle_raft::storage::wal::Options;

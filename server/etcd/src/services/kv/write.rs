@@ -33,7 +33,7 @@ fn range_deletes<'a>(
     for (index, operation) in then.chain(otherwise).enumerate() {
         match (operation, result.and_then(|it| it.results.get(index))) {
             (EtcdOp::Delete { keys: EtcdKeyRange::Range(start, end), .. }, _) => {
-                ranges.push((start, end.as_ref()))
+                ranges.push((start, end.as_ref()));
             }
             (EtcdOp::Nested(nested), Some((_, EtcdOpResult::Nested(result)))) => {
                 ranges.extend(range_deletes(nested, Some(result)));

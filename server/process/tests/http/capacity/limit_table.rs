@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use coracle_api::Span;
-use futures::future::BoxFuture;
+use futures::future::LocalBoxFuture;
 use serde_json::Value;
 
 use self::scenarios::{
@@ -24,9 +24,9 @@ enum LimitCheck {
     /// A lower bound, tested in the same way.
     Min(fn(u64) -> LimitRequest, &'static str),
     /// A dedicated scenario.
-    Scenario(for<'a> fn(&'a TestServer, &'a mut Client, u64) -> BoxFuture<'a, ()>),
+    Scenario(for<'a> fn(&'a TestServer, &'a mut Client, u64) -> LocalBoxFuture<'a, ()>),
     /// A scenario that needs thousands of objects, and runs in the slow tier.
-    LongScenario(for<'a> fn(&'a TestServer, &'a mut Client, u64) -> BoxFuture<'a, ()>),
+    LongScenario(for<'a> fn(&'a TestServer, &'a mut Client, u64) -> LocalBoxFuture<'a, ()>),
     /// Another test, because this one would need hours or tens of thousands of sessions: a file, and text in it.
     Elsewhere(&'static str, &'static str),
 }

@@ -1,9 +1,7 @@
 //! etcd calls at the limits of a node, and their deadlines.
 
-use std::time::Duration;
-
 use coracle_test_support::wait::{self, TIMEOUT};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::support::client::{Client, Frames, request};
 use crate::support::server::{TestServer, start};

@@ -2,8 +2,6 @@
 
 mod recorded;
 
-use std::time::Duration;
-
 use coracle_test_support::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 

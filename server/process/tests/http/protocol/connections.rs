@@ -45,7 +45,7 @@ async fn draining_is_reported_while_a_request_runs() {
     slow.send(&put[..put.len() - 1]).await;
     slow.fill().await;
     assert_eq!(idle.get("/readyz").await.status, 200);
-    let stopped = tokio::spawn(server.stop());
+    let stopped = tokio::spawn(server.process.stop());
     assert_eq!(idle.fill().await, 0);
     assert_eq!(Client::connect(server.address).await.get("/readyz").await.status, 503);
     let late = Client::connect(server.address).await.put("/v1/kv/b", b"x").await;
@@ -62,7 +62,7 @@ async fn only_readiness_fails_during_the_shutdown_delay() {
     let server = start(|config| config.shutdown_delay = "1h".parse().unwrap()).await;
     let mut watch = Frames::open(server.address, "GET", "/v1/events", &[]).await;
     assert_eq!(watch.next_non_progress().await["type"], "synced");
-    tokio::spawn(server.stop());
+    tokio::spawn(server.process.stop());
     assert_eq!(Client::connect(server.address).await.get("/readyz").await.status, 503);
     assert_eq!(Client::connect(server.address).await.put("/v1/kv/a", b"x").await.status, 201);
     assert_eq!(watch.next_non_progress().await["type"], "change");

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use coracle_test_support::wait;
-use tokio::time::Instant;
 
 use crate::support::client::Client;
 use crate::support::pages::{pages, sum, texts};

@@ -17,7 +17,7 @@ use coracle_recipes::queue::{Message, QueueReceiveOptions, Receipt, Send};
 use coracle_server::Config;
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, ContentType, Epoch, IdempotencyKey, Millis, Principal, Revision, Value};
-use coracle_test_support::wait::TIMEOUT;
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::time::Instant;
 
 use crate::support::client::Client;
@@ -161,7 +161,7 @@ async fn a_canceled_acquire_does_not_hold_the_lock() {
             Duration::from_secs(10),
             async || {
                 let response = client.get(&path).await;
-                if response.status == 404 { Ok(()) } else { Err(response.text().to_owned()) }
+                if response.status == 404 { Ok(()) } else { Err(response.text()) }
             },
         )
         .await;

@@ -1,11 +1,8 @@
 //! Tests of durable subscriptions: their lag, and deliveries when their mode changes.
 
-use std::time::Duration;
-
 use coracle_recipes::topic::{self, SubscriptionName};
 use coracle_test_support::wait;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
 
 use crate::support::client::{Client, Frames};
 use crate::support::server::{TestServer, start};

@@ -11,7 +11,7 @@ use coracle_app::{ApiError, App, AppReply, Caller};
 use coracle_recipes::lock::{Acquire, Mode};
 use coracle_server::Config;
 use coracle_store::{Attach, Epoch, Principal, Revision, SessionId};
-use coracle_test_support::wait::TIMEOUT;
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::time::Instant;
 
 use crate::support::client::{Client, Frames, request};

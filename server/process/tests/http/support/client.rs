@@ -1,7 +1,6 @@
 //! A minimal HTTP/1.1 client that sends exactly the bytes that a test gives it.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use coracle_test_support::wait::TIMEOUT;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,7 +1,6 @@
 //! Runs a single-node server in the test process, on its own ports.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use coracle_raft::Node;
 use coracle_server::{Config, Server};

@@ -5,10 +5,7 @@
 //! schema, headers and the fields of bodies. `hostile.rs` sends values that violate a schema and malformed JSON to every
 //! endpoint, and `document.rs` sends unknown parameters, so those need no row here.
 
-use std::time::Duration;
-
 use coracle_test_support::wait;
-use tokio::time::Instant;
 
 use crate::support::client::Client;
 use crate::support::rejections::{all_are_rejected, bad};

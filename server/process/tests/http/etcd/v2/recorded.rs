@@ -10,7 +10,6 @@ use std::fmt::Write as _;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
 
 use coracle_test_support::variables;
 use coracle_test_support::wait::{self, TIMEOUT};
