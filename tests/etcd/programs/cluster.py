@@ -39,7 +39,7 @@ def soon(what: str, look: Callable[[], T | None], despite: type[Exception] = OSE
 
 
 def reserve_port() -> int:
-    """Reserves a port until this process exits, using the scheme of tests/src/ports.rs."""
+    """Reserves a port until this process exits, using the scheme of tests/support/src/ports.rs."""
     folder = Path(tempfile.gettempdir(), "coracle-test-ports")
     folder.mkdir(exist_ok=True)
     for port in random.sample(range(20_000, 30_000), 10_000):

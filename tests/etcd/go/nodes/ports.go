@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// Reserve reserves an address for this test, using the scheme of tests/src/ports.rs. The port is below the ephemeral
+// Reserve reserves an address for this test, using the scheme of tests/support/src/ports.rs. The port is below the ephemeral
 // range, and belongs to the process that has locked its file.
 func Reserve(t testing.TB) string {
 	folder := filepath.Join(os.TempDir(), "coracle-test-ports")
