@@ -78,7 +78,7 @@ pub enum Outcome {
         #[n(0)]
         latch: Latch,
         #[n(1)]
-        is_counted: bool,
+        is_changed: bool,
     },
     /// The latch as it was before the deletion.
     #[n(2)]
@@ -270,7 +270,7 @@ fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRejec
 
     let counted = counted_key(name, id);
     if latch.left == 0 || has_counted(txn.view(), name, id) {
-        return Ok(Outcome::Counted { latch, is_counted: false });
+        return Ok(Outcome::Counted { latch, is_changed: false });
     }
 
     txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + name.len() + id.len())?;
@@ -282,7 +282,7 @@ fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRejec
     }
 
     idle_ttl::touch(txn, &names::object_prefix(RESOURCE_TYPE, name));
-    Ok(Outcome::Counted { latch, is_counted: true })
+    Ok(Outcome::Counted { latch, is_changed: true })
 }
 
 /// Returns whether an ID has counted down this latch, ignoring keys left by a deleted latch of the same name.

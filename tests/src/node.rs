@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
+use std::future::ready;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -197,17 +198,24 @@ impl Node {
     /// # Panics
     /// If the process exits, or is not ready in time.
     pub async fn ready_within(&mut self, timeout: Duration) {
-        wait::within(&format!("{} is ready", self.name), timeout, async || {
-            if let Some(status) = self.process.as_mut().and_then(|process| process.try_wait().ok().flatten())
-            {
-                panic!("{} exited with {status}:\n{}", self.name, last_lines(&self.log(), 40));
-            }
-            match self.http.get("/readyz").timeout(Duration::from_secs(2)).send().await {
-                Ok(reply) if reply.status == 200 => Ok(()),
-                other => Err(format!("{other:?}")),
+        let exit = wait::within(&format!("{} is ready", self.name), timeout, || {
+            let exit = self.process.as_mut().and_then(|process| process.try_wait().ok().flatten());
+            let probe = self.http.get("/readyz").timeout(Duration::from_secs(2));
+            async move {
+                if exit.is_some() {
+                    return Ok(exit);
+                }
+                match probe.send().await {
+                    Ok(reply) if reply.status == 200 => Ok(None),
+                    other => Err(format!("{other:?}")),
+                }
             }
         })
         .await;
+
+        if let Some(status) = exit {
+            panic!("{} exited with {status}:\n{}", self.name, last_lines(&self.log(), 40));
+        }
     }
 
     /// Starts the node and waits until it is ready.
@@ -224,7 +232,7 @@ impl Node {
         let process = self.process.as_mut().expect("the process was started");
         let what = format!("{} exits", self.name);
         let status =
-            wait::within(&what, timeout, async || process.try_wait().expect("the process can be polled"))
+            wait::within(&what, timeout, || ready(process.try_wait().expect("the process can be polled")))
                 .await;
         self.process = None;
         status

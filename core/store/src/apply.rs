@@ -62,10 +62,15 @@ impl Store {
             Err(rejection) => return rejected(rejection),
         };
 
-        if let Some(idempotency_key) = &idempotency
-            && let Some(stored) = stored_reply(state, &**program, &principal, idempotency_key, &action)
-        {
-            return stored.unwrap_or_else(rejected);
+        if let Some(idempotency_key) = &idempotency {
+            if let Err(rejection) =
+                check_bounds("idempotency_key", idempotency_key.key.len(), 1..=IDEMPOTENCY_KEY_BYTES)
+            {
+                return rejected(rejection);
+            }
+            if let Some(stored) = stored_reply(state, &**program, &principal, idempotency_key, &action) {
+                return stored.unwrap_or_else(rejected);
+            }
         }
 
         // An entry that raises the feature level is itself applied at the previous level.
@@ -87,7 +92,7 @@ impl Store {
     }
 }
 
-/// Resets what the previous entry has left behind, and advances log time.
+/// Resets what the previous entry has left behind, advances log time, and evicts the waiters whose tokens have expired.
 fn begin_entry(state: &mut State, program: &dyn Program, time: Timestamp) {
     let before = state.now;
     state.comment = None;
@@ -114,12 +119,6 @@ fn stored_reply(
     idempotency_key: &IdempotencyKey,
     action: &Action,
 ) -> Option<Result<Reply, Rejection>> {
-    if let Err(rejection) =
-        check_bounds("idempotency_key", idempotency_key.key.len(), 1..=IDEMPOTENCY_KEY_BYTES)
-    {
-        return Some(Err(rejection));
-    }
-
     let stored = state.replies.lookup(principal, idempotency_key, action)?;
     Some(stored.map(|mut reply| {
         if Some(reply.revision) <= state.compacted_by_client {

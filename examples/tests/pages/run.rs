@@ -69,9 +69,9 @@ fn ports() -> u16 {
         .expect("free ports")
 }
 
-/// Waits at most `time_limit` for the command to print something or to finish.
-fn allow_to_start(running: &RunningCommand, time_limit: Duration) {
-    _ = wait::try_blocking(time_limit, || running.ended().is_some() || !running.said().0.is_empty());
+/// Whether the command prints something or finishes in time.
+fn started(running: &RunningCommand, time_limit: Duration) -> bool {
+    wait::try_blocking(time_limit, || running.ended().is_some() || !running.said().0.is_empty()).is_ok()
 }
 
 impl PageRunner<'_> {
@@ -119,10 +119,7 @@ impl PageRunner<'_> {
                 let mut terminal = self.terminal();
                 for typed in &block.commands {
                     let running = terminal.enter(&self.as_here(&typed.text));
-                    allow_to_start(
-                        &running,
-                        if typed.text.starts_with("coracle dev") { START } else { MOMENT },
-                    );
+                    started(&running, if typed.text.starts_with("coracle dev") { START } else { MOMENT });
                     elsewhere.push((typed, running));
                 }
                 self.open.push(terminal);
@@ -146,7 +143,7 @@ impl PageRunner<'_> {
         let running = here.enter(&self.as_here(&typed.text));
         let mut note = typed.note.clone();
         if note.endless {
-            allow_to_start(&running, MOMENT);
+            started(&running, MOMENT);
             // What it tells may come in more than one piece.
             _ = wait::try_blocking(START, || wrong(&note, &running).is_none());
             if running.ended().is_none() {

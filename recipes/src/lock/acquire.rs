@@ -267,7 +267,8 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
 
     let within = nesting::enclosing_sessions(txn, session, within)?;
     let entry = |mode| WaitingClaim { within: within.clone(), ..waiter(mode, &together) };
-    enqueue_many(txn, &locks, entry)?;
+    enqueue_many(txn, &locks, entry);
+    check_deadlock(txn, &locks[0].0, &entry(locks[0].1))?;
 
     let mut position = waiter(locks[0].1, &[]).into_position(waiting + 1, blockers);
     position.closed_until = closed;
@@ -301,18 +302,13 @@ fn attach_many(
 }
 
 /// Joins the wait queue of each lock, with the claim that `entry` makes for its mode.
-fn enqueue_many(
-    txn: &mut Txn<'_>,
-    locks: &[(Box<str>, Mode)],
-    entry: impl Fn(Mode) -> WaitingClaim<Mode>,
-) -> Result<(), StoreRejection> {
+fn enqueue_many(txn: &mut Txn<'_>, locks: &[(Box<str>, Mode)], entry: impl Fn(Mode) -> WaitingClaim<Mode>) {
     for (name, mode) in locks {
         let lock = Lock::new(name);
         let mut counts = lock.counts(txn.view());
         lock.enqueue(txn, &mut counts, &entry(*mode), RANK_NORMAL);
         lock.set_counts(txn, counts);
     }
-    check_deadlock(txn, &locks[0].0, &entry(locks[0].1))
 }
 
 /// What a new claim on several locks finds at all of them together.

@@ -114,19 +114,19 @@ pub(super) fn configure(
     Ok(Outcome::Configured { is_new })
 }
 
-/// Checks the quota for the declared IDs of `config`, and for its `key` if that is `fresh`.
+/// Checks the quota for the declared IDs of `config`, and for its `key` if that is `is_new`.
 fn check_config_quota(
     queue_txn: &mut QueueTxn<'_, '_>,
     key: &Key,
     config: &Config,
-    fresh: bool,
+    is_new: bool,
 ) -> Result<(), StoreRejection> {
     let ids = config.barrier.as_ref().map_or(&[][..], |barrier| &barrier.contains);
     let room: usize = ids.iter().map(|id| KEY_OVERHEAD + key.as_bytes().len() + id.len()).sum();
     let purpose = if room == 0 { purpose_of_settings(queue_txn) } else { Purpose::Messaging };
     queue_txn
         .txn
-        .check_quota(purpose, if fresh { KEY_OVERHEAD + key.as_bytes().len() + 512 + room } else { room })
+        .check_quota(purpose, if is_new { KEY_OVERHEAD + key.as_bytes().len() + 512 + room } else { room })
 }
 
 /// Sets the retention timer to when the oldest message expires under the current configuration.

@@ -172,8 +172,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Opens the ports, the data directory and the node, in this order, so that errors surface before anything is
-    /// changed.
+    /// Checks the settings and opens the ports before it starts the node, so that an error in them leaves the cluster
+    /// unchanged.
     ///
     /// # Errors
     /// See [`RunError`]; nothing is left running.
@@ -363,7 +363,7 @@ async fn enter_cluster(
     Ok(())
 }
 
-/// Starts the Raft node. If it bootstraps a cluster, the request for the first admin token is written beforehand.
+/// Starts the Raft node. If it bootstraps a cluster with `--admin-token-file`, the token is requested beforehand.
 async fn start_node(data_dir: &DataDirState, config: &Config, options: Options) -> Result<Node, RunError> {
     let is_bootstrapping =
         matches!(data_dir, DataDirState::New) && matches!(options.start, StartMode::Bootstrap { .. });

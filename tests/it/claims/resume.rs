@@ -2,7 +2,6 @@
 //! and takes effect once.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use coracle_test_support::wait::{self, TIMEOUT};

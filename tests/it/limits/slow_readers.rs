@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::io::Read;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::ensure;
 use coracle_test_support::wait::{self, TIMEOUT};

@@ -192,7 +192,7 @@ async fn dev_nodes_do_not_notify_the_service_manager() {
         .unwrap();
     let (code, output) = asked_if_ready(&format!("http://127.0.0.1:{port}"), &["--timeout", "1m"]);
     kill_process(Pid::from_child(&dev), Signal::TERM).unwrap();
-    wait::until("dev ends", async || dev.try_wait().unwrap()).await;
+    wait::until_mut("dev ends", async || dev.try_wait().unwrap()).await;
     assert_eq!(code, Some(0), "{output}");
     systemd.socket.set_nonblocking(true).unwrap();
     assert_eq!(systemd.socket.recv(&mut [0; 64]).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);

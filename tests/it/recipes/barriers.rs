@@ -151,10 +151,9 @@ impl Barrier {
                 tokio::time::sleep(Duration::from_millis(n as u64 % 8)).await;
                 // Its own node may be down until the barrier moves on, which this session would prevent.
                 let mut nodes = barrier.nodes.iter().cycle().skip(n % 3);
-                let mut end =
-                    || nodes.next().expect("a node").delete(&format!("/v1/sessions/{session}")).send();
-                wait::until("the session is closed", async || {
-                    end().await.is_ok_and(|reply| matches!(reply.status, 200 | 404 | 410))
+                wait::until("the session is closed", || {
+                    let close = nodes.next().expect("a node").delete(&format!("/v1/sessions/{session}"));
+                    async { close.send().await.is_ok_and(|reply| matches!(reply.status, 200 | 404 | 410)) }
                 })
                 .await;
                 tokio::time::sleep(Duration::from_millis(30)).await;

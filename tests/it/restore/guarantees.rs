@@ -35,12 +35,12 @@ impl Given {
             http.post(&format!("/v1/elections/{name}/campaign?session={session}"), "").expect(200).await;
         let message = http.post("/v1/queues/jobs/messages", name.to_owned()).expect(201).await.string("id");
         let seq = http.post("/v1/topics/news/messages", name.to_owned()).expect(201).await.number("seq");
-        let receipt = async |path: &str| {
+        let receive = async |path: &str| {
             let received = http.post(&format!("{path}/receive?visibility=1h"), "").expect(200).await.json();
             received["items"][0]["receipt"].as_str().unwrap().to_owned()
         };
-        let delivery = receipt(AUDIT).await;
-        let receipt = receipt("/v1/queues/jobs").await;
+        let receipt = receive("/v1/queues/jobs").await;
+        let delivery = receive(AUDIT).await;
         let id = http.post("/v1/counters/ids/add", "").expect(200).await.number("value");
         let page = http.get("/v1/kv?prefix=&limit=1").expect(200).await;
         let token = lock.number("token");

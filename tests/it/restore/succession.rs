@@ -1,7 +1,6 @@
 //! Members of a replaced cluster stop when they meet its successor, and a trial stops nothing.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
@@ -48,7 +47,7 @@ async fn the_lost_majority_stops_for_good_after_repeated_recoveries() {
     recover(survivor, "second", &[]).await;
 
     old.iter_mut().for_each(Node::start);
-    wait::until("the replaced nodes stop", async || {
+    wait::until_mut("the replaced nodes stop", async || {
         for node in &*old {
             let reply = node.http().post("/v1/locks/deploy/acquire?ttl=1m", "").send().await;
             assert!(!reply.is_ok_and(|reply| reply.status == 200), "{} granted the lock", node.name);

@@ -133,7 +133,7 @@ impl Process {
     }
 
     pub async fn status(&mut self) -> ExitStatus {
-        wait::until("the program ends", async || self.0.try_wait().expect("a child").is_some()).await;
+        wait::until_mut("the program ends", async || self.0.try_wait().expect("a child").is_some()).await;
         self.0.wait().expect("a child")
     }
 

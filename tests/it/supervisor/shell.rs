@@ -51,7 +51,7 @@ impl Shell {
 
     /// Waits for `text` to appear after the previous match.
     pub async fn shows(&mut self, text: &str) {
-        wait::until(&format!("the screen shows {text:?}"), async || {
+        wait::until_mut(&format!("the screen shows {text:?}"), async || {
             let mut more = Vec::new();
             let _ = self.terminal.as_ref().expect("open").read_to_end(&mut more);
             self.screen.push_str(&String::from_utf8_lossy(&more));

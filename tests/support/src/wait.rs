@@ -2,8 +2,6 @@
 //!
 //! A check returns a `bool`, an `Option` or a `Result`. The last error of a `Result` appears in the panic at the deadline.
 //! The async functions follow tokio's time, so they also work on a paused or [stepped](crate::clock) clock.
-//!
-//! In a spawned task, the compiler accepts a check only if it owns what it captures: write `async move ||` there.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -53,32 +51,34 @@ impl<T, E: Display> Checked for Result<T, E> {
 /// Repeats `check` until it succeeds, and returns its value. `what` describes the condition.
 ///
 /// # Panics
-/// After [`TIMEOUT`].
-pub async fn until<C: Checked>(what: &str, check: impl AsyncFnMut() -> C) -> C::Value {
+/// After [`TIMEOUT`], also if a check is still running then.
+pub async fn until<C: Checked, F: Future<Output = C>>(what: &str, check: impl FnMut() -> F) -> C::Value {
     within(what, TIMEOUT, check).await
 }
 
 /// Like [`until`], for a test that needs more time, or that would prove nothing with that much.
-///
-/// # Panics
-/// After `limit`, also if a check is still running then.
-pub async fn within<C: Checked>(what: &str, limit: Duration, mut check: impl AsyncFnMut() -> C) -> C::Value {
-    let end = Instant::now() + limit;
-    let mut pause = FIRST_PAUSE;
-    let mut failure = "no check completed".to_owned();
-
+pub async fn within<C: Checked, F: Future<Output = C>>(
+    what: &str,
+    limit: Duration,
+    mut check: impl FnMut() -> F,
+) -> C::Value {
+    let mut attempts = Attempts::new(what, limit);
     loop {
-        let left = end.saturating_duration_since(Instant::now());
-        match timeout(left.max(LONGEST_PAUSE), check()).await.map(C::into_result) {
-            Ok(Ok(value)) => return value,
-            Ok(Err(error)) => failure = error,
-            // The deadline interrupted this attempt, so keep the previous, more informative error.
-            Err(_) => {}
+        if let Some(value) = attempts.make(check()).await {
+            return value;
         }
-        assert!(Instant::now() < end, "timed out after {limit:?} waiting for: {what}; last error: {failure}");
+    }
+}
 
-        sleep(pause).await;
-        pause = LONGEST_PAUSE.min(2 * pause);
+/// Like [`until`], for a check that borrows something mutably, such as a connection.
+///
+/// It cannot replace `until`, because the compiler fails to prove that its future is `Send`.
+pub async fn until_mut<C: Checked>(what: &str, mut check: impl AsyncFnMut() -> C) -> C::Value {
+    let mut attempts = Attempts::new(what, TIMEOUT);
+    loop {
+        if let Some(value) = attempts.make(check()).await {
+            return value;
+        }
     }
 }
 
@@ -124,6 +124,44 @@ pub fn try_blocking<C: Checked>(limit: Duration, mut check: impl FnMut() -> C) -
     }
 }
 
+/// The progress of one async wait.
+struct Attempts<'a> {
+    what: &'a str,
+    limit: Duration,
+    start: Instant,
+    pause: Duration,
+    last_error: String,
+}
+
+impl<'a> Attempts<'a> {
+    fn new(what: &'a str, limit: Duration) -> Self {
+        let last_error = "no check completed".to_owned();
+        Self { what, limit, start: Instant::now(), pause: FIRST_PAUSE, last_error }
+    }
+
+    /// Runs one check. If it fails, this pauses before the next one, or panics at the deadline.
+    async fn make<C: Checked>(&mut self, check: impl Future<Output = C>) -> Option<C::Value> {
+        let left = self.limit.saturating_sub(self.start.elapsed());
+        match timeout(left.max(LONGEST_PAUSE), check).await.map(C::into_result) {
+            Ok(Ok(value)) => return Some(value),
+            Ok(Err(error)) => self.last_error = error,
+            // The deadline interrupted this check, so keep the previous, more informative error.
+            Err(_) => {}
+        }
+
+        assert!(
+            self.start.elapsed() < self.limit,
+            "timed out after {:?} waiting for: {}; last error: {}",
+            self.limit,
+            self.what,
+            self.last_error
+        );
+        sleep(self.pause).await;
+        self.pause = LONGEST_PAUSE.min(2 * self.pause);
+        None
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,14 +169,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_first_successful_check_supplies_the_value() {
         let mut values = [None, None, Some(7), Some(8)].into_iter();
-        assert_eq!(until("a value", async || values.next().flatten()).await, 7);
+        assert_eq!(until_mut("a value", async || values.next().flatten()).await, 7);
     }
 
     #[tokio::test(start_paused = true)]
     #[should_panic(expected = "waiting for: the door opens; last error: it is locked")]
     async fn a_check_that_hangs_ends_at_the_deadline_with_the_previous_error() {
         let mut errors = ["it is locked"].into_iter();
-        until("the door opens", async || match errors.next() {
+        until_mut("the door opens", async || match errors.next() {
             Some(error) => Err::<(), _>(error),
             None => std::future::pending().await,
         })
@@ -150,6 +188,16 @@ mod tests {
         let start = Instant::now();
         for_count("three steps", 3, || start.elapsed().as_secs() / (TIMEOUT.as_secs() - 1)).await;
         assert!(start.elapsed() > 2 * TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_spawned_task_can_wait_with_borrowed_values() {
+        let task = tokio::spawn(async {
+            let start = Instant::now();
+            until("a second passes", async || start.elapsed() >= Duration::from_secs(1)).await;
+            start.elapsed()
+        });
+        assert!(task.await.unwrap() >= Duration::from_secs(1));
     }
 
     #[test]

@@ -167,7 +167,8 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
     connection.output().item(&summary, &summary.fields())
 }
 
-/// Reports the keys that cannot be imported as they are. Fails unless `args` allow skipping or overwriting them.
+/// Reports the keys that cannot be imported as they are. Fails unless `args` allow skipping or overwriting
+/// them, except that keys with an expired lease are always skipped.
 fn check_plan(plan: &ImportPlan, v2: &v2::V2Plan, args: &ImportEtcdArgs) -> Result<(), Failure> {
     report_keys("skipped, because its lease has expired in the source", &plan.lease_ended);
     report_keys("too large for a request of 1.5 MiB", &plan.too_large);

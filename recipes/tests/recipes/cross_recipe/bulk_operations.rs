@@ -294,13 +294,13 @@ fn deleted_object_with_thousands_of_keys_can_be_recreated_immediately() {
     meeting(&mut driver, barrier::Kind::Cyclic, false);
     let counted = run(&mut driver, down(MANY / 2));
     assert!(
-        matches!(counted, Outcome::Latch(latch::Outcome::Counted { latch: it, is_counted: true }) if it.left == MANY - 1)
+        matches!(counted, Outcome::Latch(latch::Outcome::Counted { latch: it, is_changed: true }) if it.left == MANY - 1)
     );
     assert!(matches!(enter(&mut driver, 9, Attach::None), barrier::Outcome::Waiting(it) if it.position == 1));
     assert!(settle(&mut driver, before) < EVENTS);
     let again = run(&mut driver, down(MANY / 2));
     assert!(
-        matches!(again, Outcome::Latch(latch::Outcome::Counted { is_counted: false, .. })),
+        matches!(again, Outcome::Latch(latch::Outcome::Counted { is_changed: false, .. })),
         "it has counted"
     );
     assert_eq!(keys(&driver), 4);

@@ -56,8 +56,8 @@ impl GoldenCommands for Commands {
         Some(match outcome {
             latch::Outcome::Latch { latch, is_new: true } => format!("created left={}", latch.left),
             latch::Outcome::Latch { latch, is_new: false } => format!("there already left={}", latch.left),
-            latch::Outcome::Counted { latch, is_counted: true } => format!("counted left={}", latch.left),
-            latch::Outcome::Counted { latch, is_counted: false } => {
+            latch::Outcome::Counted { latch, is_changed: true } => format!("counted left={}", latch.left),
+            latch::Outcome::Counted { latch, is_changed: false } => {
                 format!("not counted left={}", latch.left)
             }
             latch::Outcome::Deleted(latch) => format!("deleted left={}", latch.left),

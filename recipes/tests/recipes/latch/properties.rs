@@ -85,7 +85,7 @@ proptest! {
                     let expect = models.get_mut(&name).and_then(|model| {
                         let named = model.members.is_empty() || model.members.contains(IDS[id]);
                         let counts = named && model.latch().left > 0 && model.counted.insert(IDS[id]);
-                        named.then(|| Outcome::Latch(latch::Outcome::Counted { latch: model.latch(), is_counted: counts }))
+                        named.then(|| Outcome::Latch(latch::Outcome::Counted { latch: model.latch(), is_changed: counts }))
                     });
                     prop_assert_eq!(outcome, expect);
                 }

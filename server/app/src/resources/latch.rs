@@ -80,7 +80,7 @@ pub async fn count_down(
     down: CountDown,
 ) -> Result<AppReply<LatchCountedDown>, ApiError> {
     app.run_recipe(caller, Operation::CountDown(down)).await?.and_then(|outcome| match outcome {
-        Outcome::Counted { latch, is_counted: counted } => Ok(LatchCountedDown { latch, counted }),
+        Outcome::Counted { latch, is_changed: counted } => Ok(LatchCountedDown { latch, counted }),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
 }

@@ -77,7 +77,7 @@ async fn a_restart_preserves_all_data() {
     let directory = tempfile::tempdir().unwrap();
     let first = Server::start(config(directory.path())).await.unwrap();
     let mut client = Client::connect(first.address()).await;
-    wait::until("the node accepts a write", async || client.put("/v1/kv/k", b"kept").await.status < 300)
+    wait::until_mut("the node accepts a write", async || client.put("/v1/kv/k", b"kept").await.status < 300)
         .await;
     let held = client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json();
     drop(client);
@@ -85,7 +85,7 @@ async fn a_restart_preserves_all_data() {
 
     let second = Server::start(config(directory.path())).await.unwrap();
     let mut client = Client::connect(second.address()).await;
-    let answer = wait::until("the node serves the key", async || {
+    let answer = wait::until_mut("the node serves the key", async || {
         Some(client.get("/v1/kv/k").await).filter(|answer| answer.status == 200)
     })
     .await;

@@ -77,17 +77,6 @@ pub async fn write(
     );
     let puts =
         stream::iter(first).map(Ok).chain(changes).map_ok(|change| put(connection, client, change, comment));
-    let deletes = stream::iter(deletions)
-        .map(|key| async move { Ok::<_, Failure>(client.kv().delete(key).comment(comment).await?.revision) });
-    write_separately(puts, deletes, parallel).await
-}
-
-/// Sends the puts and then the deletes, `parallel` at a time. Each request yields its revision.
-async fn write_separately(
-    puts: impl Stream<Item = Result<impl Future<Output = Result<u64, Failure>>, Failure>>,
-    deletes: impl Stream<Item = impl Future<Output = Result<u64, Failure>>>,
-    parallel: usize,
-) -> Result<KvImportTotals, Failure> {
     let count = async |before: KvImportTotals, revision: u64| {
         Ok(KvImportTotals {
             keys: before.keys + 1,
@@ -95,8 +84,10 @@ async fn write_separately(
             revision: before.revision.max(revision),
         })
     };
-
     let written = puts.try_buffer_unordered(parallel).try_fold(KvImportTotals::default(), count).await?;
+
+    let deletes = stream::iter(deletions)
+        .map(|key| async move { Ok::<_, Failure>(client.kv().delete(key).comment(comment).await?.revision) });
     Ok(KvImportTotals {
         keys: written.keys,
         ..deletes.buffer_unordered(parallel).try_fold(written, count).await?

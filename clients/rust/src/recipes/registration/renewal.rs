@@ -116,10 +116,10 @@ fn updates_to_send(
     updates
 }
 
-/// Clears the updates that were `sent`, unless they have changed since, and publishes the new state.
-fn record_renewal(shared: &RegistrationShared, sent: &InstanceUpdates, renewed: &InstanceRenewed) {
+/// Clears the updates that were `pending` at the renewal, unless they have changed since, and publishes the new state.
+fn record_renewal(shared: &RegistrationShared, pending: &InstanceUpdates, renewed: &InstanceRenewed) {
     let mut left = lock(&shared.updates);
-    if *left == *sent {
+    if *left == *pending {
         *left = InstanceUpdates::default();
     }
     drop(left);

@@ -65,7 +65,7 @@ async fn a_cancelled_transfer_leaves_nothing_behind() {
     let mut client = client(&pair, Some(1_000_000)).await;
     let begun = pair.node.begun.clone();
     let cancel = async move {
-        wait::until("the transfer begins", async move || begun.load(Ordering::SeqCst) > 0).await;
+        wait::until("the transfer begins", async || begun.load(Ordering::SeqCst) > 0).await;
         ReplicationClosed::new("enough")
     };
     let answer = client.full_snapshot(Vote::new(1, 1), snapshot(10_000_000), cancel, option()).await;

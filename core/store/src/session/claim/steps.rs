@@ -40,7 +40,7 @@ pub(crate) fn apply_step(
     }
 
     // Requesters stay as long as the resource does. A withdrawal that arrives after the grant removes neither.
-    if removes_last_requester(state, step, requester, &resources) && has_operation {
+    if ends_resources(state, step, requester, &resources) && has_operation {
         return run(state);
     }
 
@@ -63,8 +63,8 @@ fn removes(step: ClaimStep, requester: Requester, other: Requester) -> bool {
     }
 }
 
-/// Returns whether the resources end with this step, because no other requester keeps them.
-fn removes_last_requester(
+/// Returns whether the resources end with this step.
+fn ends_resources(
     state: &State,
     step: ClaimStep,
     requester: Requester,

@@ -62,6 +62,7 @@ async fn receive(
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::queue::ReceivedBatch> {
     let ReceiveParams { max, visibility, ack, after, acks, owner, wait, keep, format, lifetime } = params;
+    let at_most_once = ack;
 
     if app::is_broadcast(&call.state, &call.plain_caller(), &name, after.is_some()).await? {
         check_broadcast_params(&mut call, format)?;
@@ -84,7 +85,7 @@ async fn receive(
     let prepared = holds::prepare_deliveries(&call, lifetime.hold, is_raw, !acks.is_empty())?;
     let bound = lifetime.is_given();
     let Lifetime { attach, private, .. } = lifetime;
-    let terms = QueueReceiveOptions { max: max.into(), visibility, bound, at_most_once: ack, node: None };
+    let terms = QueueReceiveOptions { max: max.into(), visibility, bound, at_most_once, node: None };
     let queue = name.as_str().into();
 
     if let Some(prepared) = prepared
@@ -103,7 +104,7 @@ async fn receive(
         }
         deferred => deferred?,
     };
-    Ok(Reply::deferred(deferred, move |done| received_response(&done, is_raw, ack, &acks)))
+    Ok(Reply::deferred(deferred, move |done| received_response(&done, is_raw, at_most_once, &acks)))
 }
 
 /// Rejects the parameters that do not apply to a queue with `delivery=broadcast`.

@@ -22,7 +22,7 @@ fn index(answer: &RawResponse) -> u64 {
 
 async fn until_waiting(client: &mut Client, count: u64) {
     let there = async {
-        wait::until(&format!("{count} watchers wait"), async || {
+        wait::until_mut(&format!("{count} watchers wait"), async || {
             client.get("/v2/stats/store").await.json()["watchers"] == count
         })
         .await;

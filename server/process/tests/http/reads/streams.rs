@@ -108,7 +108,7 @@ async fn history_beyond_the_configured_count_is_compacted_automatically() {
     for n in 0..10 {
         assert_eq!(client.put(&format!("/v1/kv/k{n}"), b"x").await.status, 201);
     }
-    wait::until("the history is compacted to five changes", async || {
+    wait::until_mut("the history is compacted to five changes", async || {
         client.get("/v1/cluster").await.json()["compact_revision"] == 5
     })
     .await;

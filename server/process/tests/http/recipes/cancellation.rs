@@ -95,7 +95,7 @@ async fn a_canceled_receive_holds_no_messages() {
             &format!("the message is ready after a disconnect at step {count}"),
             Duration::from_secs(10),
             async || {
-                let queue = client.get(&path).await.json();
+                let queue = Client::connect(server.address).await.get(&path).await.json();
                 if queue["ready"] == 1 { Ok(()) } else { Err(queue) }
             },
         )
@@ -160,7 +160,7 @@ async fn a_canceled_acquire_does_not_hold_the_lock() {
             &format!("{path} is gone after a disconnect at step {count}"),
             Duration::from_secs(10),
             async || {
-                let response = client.get(&path).await;
+                let response = Client::connect(server.address).await.get(&path).await;
                 if response.status == 404 { Ok(()) } else { Err(response.text()) }
             },
         )

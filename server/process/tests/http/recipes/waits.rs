@@ -24,7 +24,7 @@ async fn wait_for_body(
     wanted: impl Fn(&serde_json::Value) -> bool,
 ) -> Duration {
     let began = Instant::now();
-    wait::until(path, async || {
+    wait::until_mut(path, async || {
         let body = client.get(path).await.json();
         if wanted(&body) { Ok(()) } else { Err(body) }
     })

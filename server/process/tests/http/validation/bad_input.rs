@@ -326,7 +326,7 @@ async fn a_full_store_still_drains() {
     server.expect(200, "POST", &format!("/v1/locks/l/acquire?session={session}"), "").await;
     let mut client = Client::connect(server.address).await;
     // The node proposes its quota after it has become the leader.
-    wait::until("the quota takes effect", async || {
+    wait::until_mut("the quota takes effect", async || {
         client.get("/v1/limits").await.json()["quota_bytes"] == QUOTA
     })
     .await;

@@ -133,7 +133,7 @@ pub async fn a_full_store() {
     let server = start(|config| config.quota.0 = quota).await;
     let mut client = Client::connect(server.address).await;
     // The leader writes its settings into the log once it leads.
-    wait::until("the quota takes effect", async || {
+    wait::until_mut("the quota takes effect", async || {
         client.get("/v1/limits").await.json()["quota_bytes"] == quota
     })
     .await;
