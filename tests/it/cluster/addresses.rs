@@ -30,9 +30,10 @@ async fn a_rolling_restart_at_new_ip_addresses_does_not_wait_for_dns() {
     for moved in 0..3 {
         let host = format!("127.0.0.{}", moved + 2);
         restart_at(&mut cluster.nodes[moved], &host).await;
-        for next in &cluster.nodes[moved + 1..] {
+        // A node that restarts before it has saved any current address cannot find the others.
+        for (_, other) in cluster.nodes.iter().enumerate().filter(|(index, _)| *index != moved) {
             wait::until("the new address is saved", || async {
-                ensure!(std::fs::read_to_string(next.data().join("ADDRESSES"))?.contains(&host), "not yet");
+                ensure!(std::fs::read_to_string(other.data().join("ADDRESSES"))?.contains(&host), "not yet");
                 Ok(())
             })
             .await;
