@@ -28,7 +28,7 @@ from .held import AsyncHeld, Held
 from .kv import AsyncKv, Kv
 from .latch import AsyncLatch, Latch
 from .lock import AsyncLock, AsyncLocks, Lock, Locks
-from .mirror import AsyncMirror, Mirror
+from .mirror import AsyncMirror, AsyncNextChange, Mirror, NextChange
 from .queue.consumer import Jobs
 from .queue.handle import AsyncQueue, Queue
 from .queue.job import AsyncJob, Job
@@ -63,6 +63,7 @@ __all__ = [
     "AsyncLocks",
     "AsyncMembership",
     "AsyncMirror",
+    "AsyncNextChange",
     "AsyncParty",
     "AsyncQueue",
     "AsyncRateLimit",
@@ -104,6 +105,7 @@ __all__ = [
     "Locks",
     "Membership",
     "Mirror",
+    "NextChange",
     "NotAcquiredError",
     "Options",
     "Party",

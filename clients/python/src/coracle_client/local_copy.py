@@ -29,6 +29,8 @@ class _Following:
     def __init__(self, engine: Engine) -> None:
         self.engine, self.stop = engine, Signal()
         self.loaded, self.ended = Signal(), Signal()
+        self.updated = Signal()
+        """Each update sets this signal and replaces it."""
         self.error: BaseException | None = None
         self.catch_up_until = now() + min(engine.config.timeout, _CATCH_UP_TIMEOUT)
         self.first_route = engine.keepalive.routes.current.number
@@ -39,6 +41,8 @@ class LocalCopy(ABC, Generic[T]):
         self._core, self._description = core, description
         self._state: T
         self._has_state = self._is_closed = False
+        self.update_count = 0
+        """How many states were published. Unlike a revision, it never repeats after a restore."""
         self._following: dict[Engine, _Following] = {}
         self._mutexes: dict[Engine, AbstractContextManager[object]] = {}
 
@@ -70,8 +74,7 @@ class LocalCopy(ABC, Generic[T]):
 
     def current(self) -> T:
         """Returns the latest state, or raises the error that has ended the updates."""
-        if self._is_closed:
-            raise ClosedError("this local copy is closed")
+        self._check_open()
         following = self._follow_in_this_process()
         if not following.loaded.is_set:
             self._catch_up(following)
@@ -79,11 +82,37 @@ class LocalCopy(ABC, Generic[T]):
             raise following.error.with_traceback(None)
         return self._state
 
+    async def wait_for_update(self, seen: int, timeout: float) -> bool:
+        """Returns whether `update_count` passes `seen` in time. It raises like `current`."""
+        self._check_open()
+        following, end = self._follow_in_this_process(), now() + timeout
+        engine = following.engine
+
+        while True:
+            # Taking the signal first means that an update after the checks below sets it.
+            updated, has_ended = following.updated, following.ended.is_set
+            self._check_open()
+            engine.check_open()
+            if following.error:
+                raise following.error.with_traceback(None)
+            if has_ended:
+                raise ClosedError(f"{self._description} is no longer updated")
+
+            if self.update_count != seen:
+                return True
+            if (left := end - now()) <= 0:
+                return False
+            await engine.wait(updated, following.stop, following.ended, engine.closed, timeout=left)
+
     def close(self) -> None:
         self._is_closed = True
         for following in self._following.copy().values():
             if not following.engine.is_orphaned:
                 following.stop.set()
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise ClosedError("this local copy is closed")
 
     def _follow_in_this_process(self) -> _Following:
         engine = self._core.engine
@@ -114,7 +143,10 @@ class LocalCopy(ABC, Generic[T]):
     async def _run(self, following: _Following) -> None:
         def publish(state: T) -> None:
             self._state, self._has_state = state, True
+            self.update_count += 1
+            updated, following.updated = following.updated, Signal()
             following.loaded.set()
+            updated.set()
 
         try:
             await self._follow(following.engine, following.stop, publish)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Self
 
+from .duration import Duration, wait_seconds
 from .generated.models import Entry
 from .local_copy import LocalCopy
 from .runtime.blocking import blocking
@@ -45,6 +46,7 @@ class KeyCopy(LocalCopy[_Keys]):
                     publish(_Keys(update))
                 elif isinstance(update, Change):
                     self._apply(update)
+                    publish(self._state)
         finally:
             reader.disconnect()
 
@@ -56,6 +58,32 @@ class KeyCopy(LocalCopy[_Keys]):
                 elif event.key is not None and event.value is not None:
                     self._state.values[event.key] = event.value
             self._state.revision = change.revision
+
+
+class BaseNextChange:
+    def __init__(self, copy: KeyCopy) -> None:
+        copy.current()  # Raises like a read, and lets a forked child catch up first.
+        self._copy = copy
+        self._seen = copy.update_count
+
+
+class AsyncNextChange(BaseNextChange):
+    """The first change to a mirror after the call of its `next_change()`."""
+
+    async def wait(self, timeout: Duration | None = None) -> bool:
+        """Returns `True` as soon as the mirror has changed, or `False` at the timeout.
+
+        A reload, as after a compaction, counts as a change even if the keys are the same. It
+        raises `ClosedError` once the mirror or the client is closed, or else the error that has
+        ended the watch. Any number of callers may wait, also after a timeout or a cancellation.
+        """
+        return await self._copy.wait_for_update(self._seen, wait_seconds(timeout, "timeout"))
+
+
+class NextChange(BaseNextChange):
+    """The blocking form of `AsyncNextChange`."""
+
+    wait = blocking(AsyncNextChange.wait)
 
 
 class BaseMirror(Mapping[str, Value]):
@@ -99,6 +127,10 @@ class AsyncMirror(BaseMirror):
     If the watch ends with an error, such as `permission_denied`, every read raises that error.
     """
 
+    def next_change(self) -> AsyncNextChange:
+        """Returns the next change, to `wait()` for. Call it before reading, to miss no change."""
+        return AsyncNextChange(self._copy)
+
     async def close(self) -> None:
         self._copy.close()
 
@@ -114,6 +146,10 @@ class Mirror(BaseMirror):
 
     close = blocking(AsyncMirror.close)
     __exit__ = blocking(AsyncMirror.__aexit__)
+
+    def next_change(self) -> NextChange:
+        """Returns the next change, to `wait()` for. Call it before reading, to miss no change."""
+        return NextChange(self._copy)
 
     def __enter__(self) -> Self:
         return self
