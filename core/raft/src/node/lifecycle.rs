@@ -57,10 +57,7 @@ impl NodeInner {
         let shared = Arc::new(NodeShared::new(applied, archive));
         let peer_tracker =
             Arc::new(PeerTracker::new(&identity, wal.clone(), shared.clone(), options.data.clone(), timing));
-        let peers = PeerClient::new(peer_tracker.clone(), options.keyring.clone());
-        for (id, member) in identity.members.iter().filter(|(id, _)| *id != identity.node) {
-            peers.set_member(*id, member);
-        }
+        let peers = peer_client(&identity, &options, peer_tracker.clone());
 
         let state_machine = StateMachine::new(
             shared.clone(),
@@ -68,17 +65,11 @@ impl NodeInner {
             options.refuse_entries.clone(),
             options.data.clone(),
         );
-        let raft = Raft::new(
-            identity.node,
-            Arc::new(config),
-            RaftClientFactory::<RaftSnapshotData>::new(peers.clone()),
-            wal.clone(),
-            state_machine,
-        )
-        .await
-        .map_err(|error| {
-            StartError::Data(format!("cannot start from {}: {error}", options.data.display()))
-        })?;
+        let network = RaftClientFactory::<RaftSnapshotData>::new(peers.clone());
+        let raft =
+            Raft::new(identity.node, Arc::new(config), network, wal.clone(), state_machine).await.map_err(
+                |error| StartError::Data(format!("cannot start from {}: {error}", options.data.display())),
+            )?;
 
         let node = Arc::new(Self {
             id: identity.node,
@@ -229,6 +220,15 @@ impl NodeInner {
         let seen = self.peer_tracker.clone();
         let _ = runtime::spawn_blocking(move || (disk.close(), seen.save())).await;
     }
+}
+
+/// Returns the client for calls to peers, which knows the other initial members.
+fn peer_client(identity: &NodeIdentity, options: &Options, tracker: Arc<PeerTracker>) -> PeerClient {
+    let peers = PeerClient::new(tracker, options.keyring.clone());
+    for (id, member) in identity.members.iter().filter(|(id, _)| *id != identity.node) {
+        peers.set_member(*id, member);
+    }
+    peers
 }
 
 /// Builds openraft's configuration. ADR 0001 explains the values that differ from openraft's defaults.
