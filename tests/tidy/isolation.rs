@@ -6,7 +6,8 @@ use std::path::{Component, Path, PathBuf};
 use crate::tree::{code_lines, manifests, none, tracked};
 
 /// The variables that the system or Cargo defines, and that tests may read.
-const STANDARD_VARIABLES: &[&str] = &["PATH", "HOME", "XDG_CACHE_HOME", "OUT_DIR"];
+const STANDARD_VARIABLES: &[&str] =
+    &["PATH", "HOME", "TMPDIR", "XDG_CACHE_HOME", "OUT_DIR", "CARGO_TARGET_DIR"];
 
 /// The functions that read a variable.
 const READERS: &[&str] = &["env::var", "variables::read"];
@@ -31,9 +32,13 @@ fn no_module_is_included_from_another_crate() {
     none(&wrong);
 }
 
-/// The file that `line` of the file `path` names in a `path` attribute, relative to the repository's root.
+/// The Rust file that `line` of the file `path` includes, relative to the repository's root.
 fn included_file(path: &str, line: &str) -> Option<PathBuf> {
-    let target = line.trim().strip_prefix("#[path = \"")?.strip_suffix("\"]")?;
+    let line = line.trim();
+    let opening = if line.starts_with("#[") { "path = \"" } else { "include!(\"" };
+    let (_, rest) = line.split_once(opening)?;
+    let target = rest.split('"').next().filter(|target| target.ends_with(".rs"))?;
+
     let mut file = Path::new(path).parent()?.to_owned();
     for component in Path::new(target).components() {
         if component == Component::ParentDir {
@@ -47,14 +52,15 @@ fn included_file(path: &str, line: &str) -> Option<PathBuf> {
 
 #[test]
 fn tests_read_only_coracle_variables() {
-    let is_test =
-        |path: &str| path.ends_with(".rs") && (path.contains("tests/") || path.ends_with("tests.rs"));
     let mut wrong = String::new();
-    for path in tracked(|path| is_test(path) && !path.starts_with("tests/tidy/")) {
-        for (number, line) in code_lines(&path) {
+    for path in tracked(|path| path.ends_with(".rs") && !path.starts_with("tests/tidy/")) {
+        let is_test_file = path.contains("tests/") || path.ends_with("tests.rs");
+        let lines =
+            code_lines(&path).into_iter().skip_while(|(_, line)| !is_test_file && line != "mod tests {");
+        for (number, line) in lines {
             let Some(name) = variable_read(&line) else { continue };
             if !name.starts_with("CORACLE_") && !STANDARD_VARIABLES.contains(&name) {
-                writeln!(wrong, "{path}:{number} reads {name}; start its name with CORACLE_").unwrap();
+                writeln!(wrong, "{path}:{number} reads {name}; start its name with CORACLE_, or list it in STANDARD_VARIABLES").unwrap();
             }
         }
     }
@@ -70,8 +76,14 @@ fn variable_read(line: &str) -> Option<&str> {
 
 #[test]
 fn included_files_and_variables_are_found() {
-    let included = included_file("core/raft/src/lib.rs", "#[path = \"../../store/src/a.rs\"]");
-    assert_eq!(included, Some("core/store/src/a.rs".into()));
+    for form in ["#[path = FILE]", "#[cfg_attr(test, path = FILE)]", "include!(FILE);"] {
+        let line = form.replace("FILE", "\"../../store/src/a.rs\"");
+        assert_eq!(
+            included_file("core/raft/src/lib.rs", &line),
+            Some("core/store/src/a.rs".into()),
+            "{line}"
+        );
+    }
 
     assert_eq!(variable_read("if std::env::var_os(\"ETCD\").is_some() {"), Some("ETCD"));
     assert_eq!(variable_read("variables::read::<u64>(\"SEED\")"), Some("SEED"));

@@ -12,7 +12,7 @@ fn each_statement_does_one_thing() {
     for path in tracked(|path| path.ends_with(".rs")) {
         let code = masked(&read(&path));
         for line in packed_bindings(&code) {
-            writeln!(wrong, "{path}:{line} binds or assigns several values; write one statement for each")
+            writeln!(wrong, "{path}:{line} binds or assigns several values; write one statement for each, or a chain of `let`s")
                 .unwrap();
         }
         for line in packed_assertions(&code) {

@@ -27,7 +27,15 @@ fn comment_length(text: &str) -> Option<usize> {
     if text.starts_with("//") {
         return Some(text.find('\n').unwrap_or(text.len()));
     }
-    Some(text.strip_prefix("/*")?.find("*/")? + "/**/".len())
+
+    // Block comments nest.
+    let mut length = text.starts_with("/*").then_some("/*".len())?;
+    while !text[length..].starts_with("*/") {
+        let rest = &text[length..];
+        length +=
+            if rest.starts_with("/*") { comment_length(rest)? } else { rest.chars().next()?.len_utf8() };
+    }
+    Some(length + "*/".len())
 }
 
 /// The length of the string or character literal that `text` starts with. A lifetime is neither.
@@ -100,6 +108,7 @@ pub fn line_number(text: &str, offset: usize) -> usize {
 
 #[test]
 fn comments_and_literals_are_masked() {
+    assert_eq!(masked("a /* /* b */ :) */ c").replace(' ', ""), "ac");
     assert_eq!(masked("a // (\nb /* \" */ c"), "a     \nb         c");
     assert_eq!(masked(r#"f("\")", '(', '\'', 'é')"#), "f(_____, ___, ____, ____)");
     assert_eq!(masked(r##"f(r#"")"#, r"\")"##), "f(_______, ____)");
