@@ -78,7 +78,8 @@ async def run(options: argparse.Namespace, directory: Path, timeline: Timeline) 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/company/run", description=__doc__)
     add = parser.add_argument
-    add("--seed", type=int, default=os.environ.get("CORACLE_SEED", "1"), help="default: CORACLE_SEED, or 1")
+    default_seed = os.environ.get("CORACLE_SEED", "1")
+    add("--seed", type=int, default=default_seed, help="default: CORACLE_SEED, or 1")
     add("--seconds", type=float, default=1200, help="when the last pair starts (default: 1200)")
     add("--proxy", choices=proxies.COMMANDS, help="connect all programs through this proxy")
     add("rounds", nargs="*", type=lambda text: text.split("+"), help="only these, as in kill+stall")

@@ -24,7 +24,7 @@ INVALID = "invalid-on-purpose"
 
 
 def blocks(heading: str, language: str) -> list[str]:
-    """Return the code blocks in that language from a section of the Kubernetes pages or the changelog."""
+    """Return a section's code blocks in that language, from the Kubernetes pages or changelog."""
     files = [*ROOT.glob("docs/operations/kubernetes*.md"), ROOT / "CHANGELOG.md"]
     pages = "".join(it.read_text() for it in files)
     section = pages.split(f"## {heading}\n")[1].split("\n#")[0]

@@ -38,7 +38,9 @@ type Node struct {
 func SubjectIsEtcd() bool { return os.Getenv("CORACLE_SUBJECT") == "etcd" }
 
 // Tool is the path of one of etcd's programs.
-func Tool(t testing.TB, name string) string { return filepath.Join(variable(t, "CORACLE_ETCD_BIN"), name) }
+func Tool(t testing.TB, name string) string {
+	return filepath.Join(variable(t, "CORACLE_ETCD_BIN"), name)
+}
 
 func variable(t testing.TB, name string) string {
 	value := os.Getenv(name)
