@@ -149,7 +149,7 @@ impl Collector {
     fn take(&self, headers: BTreeMap<String, String>, body: &[u8]) -> Option<Mishap> {
         let mut seen = self.seen();
         let injected_fault = seen.mishaps.pop_front();
-        seen.requests = seen.requests + 1;
+        seen.requests += 1;
         seen.headers = headers;
         match ExportTraceServiceRequest::decode(body) {
             Err(error) => seen.wrong = Some(error.to_string()),
