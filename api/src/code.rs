@@ -224,6 +224,7 @@ codes! {[
     RateNotFound "rate_not_found" 404 AfterChange None "The rate limit is not in use";
     ScheduleNotFound "schedule_not_found" 404 AfterChange None "The schedule does not exist";
     GenerationMismatch "generation_mismatch" 409 AfterReread None "The generation of the barrier queue is not filling";
+    SubscriptionForwards "subscription_forwards" 409 AfterChange None "The subscription forwards its messages into a queue";
 ]}
 
 #[cfg(test)]
@@ -319,6 +320,7 @@ limit_reached 429 after_change none
 rate_not_found 404 after_change none
 schedule_not_found 404 after_change none
 generation_mismatch 409 after_reread none
+subscription_forwards 409 after_change none
 ";
 
     #[test]

@@ -10,6 +10,7 @@ mod delivery;
 mod list;
 pub(crate) mod queue;
 mod service;
+mod subscription;
 mod watch;
 
 #[doc(hidden)]
@@ -22,6 +23,8 @@ pub use delivery::{Settled, SettledMany, TopicReceived};
 pub use list::{KvList, Page};
 #[doc(hidden)]
 pub use service::{Instance, Picked, Registration, Service, ServiceConfig, ServiceInstances};
+#[doc(hidden)]
+pub use subscription::{Subscription, SubscriptionConfig};
 #[doc(hidden)]
 pub use watch::{Event, Frame};
 
@@ -55,4 +58,4 @@ macro_rules! same_schema {
         }
     };
 }
-use same_schema;
+pub(crate) use same_schema;

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::compat::same_schema;
 use crate::shared_fields::shared_fields;
 use crate::types::value::{exact_fields, response_fields};
 use crate::{Instant, Key, SessionId, Span, Value};
@@ -305,15 +306,31 @@ impl TryFrom<PutWire> for Put {
     }
 }
 
-/// Response to deleting a key or a range of keys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Deleted {
-    /// The number of keys deleted. It is always 1 if the caller lacks permission to read the key.
-    pub deleted: u64,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
-    /// The deleted entry. Only present when a single key is deleted with `return=previous`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub previous: Option<Entry>,
+shared_fields! {
+    delete_result_fields:
+    /// Response to deleting a key or a range of keys.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Deleted"))]
+    #[non_exhaustive]
+    pub struct DeleteResult {
+        /// The number of keys deleted. It is always 1 if the caller lacks permission to read the key.
+        pub deleted: u64,
+        /// The revision at which the request was applied or read.
+        pub revision: u64,
+        /// The deleted entry. Only present when a single key is deleted with `return=previous`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub previous: Option<Entry>,
+        /// After a cancellation, the number of messages with the `dedup_id` that are left and may still run. They are in
+        /// flight, or beyond the 1,000 that one request removes. Absent below feature level 11, and for other requests.
+        #[added]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub remaining: Option<u64>,
+    }
 }
+
+delete_result_fields!({
+    /// Response to a delete. Only the [`DeleteResult`] of a cancellation has more.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    pub struct Deleted
+});
+same_schema!(Deleted, DeleteResult);

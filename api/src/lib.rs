@@ -48,7 +48,7 @@ pub use compat::*;
 pub use event::EventInfo;
 pub use frame::{ByeReason, WatchFrame};
 pub use history::{History, HistoryEvent};
-pub use kv::{Deleted, Entry, KvHistory, KvPage, KvVersion, ListedEntry, Prefix, Put};
+pub use kv::{DeleteResult, Deleted, Entry, KvHistory, KvPage, KvVersion, ListedEntry, Prefix, Put};
 pub use limits::ServerLimits;
 pub use page::ResultPage;
 pub use problem::{InvalidField, PROBLEM_JSON, Problem};
@@ -80,8 +80,8 @@ pub use recipes::service::{
     ServiceSpec, Status, authority,
 };
 pub use recipes::topic::{
-    DeadLetter, Gap, PublishBatch, PublishItem, Published, Subscription, SubscriptionConfig,
-    SubscriptionMode, Topic, TopicBatch, TopicConfig, TopicDeleted, TopicDelivery, TopicDeliveryInfo,
+    DeadLetter, Gap, HeldBack, PublishBatch, PublishItem, Published, SubscriptionInfo, SubscriptionMode,
+    SubscriptionSpec, Topic, TopicBatch, TopicConfig, TopicDeleted, TopicDelivery, TopicDeliveryInfo,
     TopicFrame, TopicMessage, TopicMessages,
 };
 pub use session::{

@@ -74,6 +74,7 @@ const (
 	ErrSetByFlags            Code = "set_by_flags"
 	ErrShuttingDown          Code = "shutting_down"
 	ErrSubscriptionBusy      Code = "subscription_busy"
+	ErrSubscriptionForwards  Code = "subscription_forwards"
 	ErrSubscriptionNotFound  Code = "subscription_not_found"
 	ErrTokenNotFound         Code = "token_not_found"
 	ErrTooLarge              Code = "too_large"
@@ -104,7 +105,8 @@ var knownCodes = []Code{
 	ErrRateLimited, ErrRateNotFound, ErrReceiptStale, ErrReplyForgotten, ErrRevisionMismatch, ErrRoleNotFound,
 	ErrRouteNotFound, ErrScheduleNotFound, ErrSemaphoreNotFound, ErrSeqMismatch, ErrServiceNotFound,
 	ErrSessionExpired, ErrSessionNotFound, ErrSessionRequired, ErrSetByFlags, ErrShuttingDown,
-	ErrSubscriptionBusy, ErrSubscriptionNotFound, ErrTokenNotFound, ErrTooLarge, ErrTooManyInFlight,
-	ErrTooManyOps, ErrTooManyStreams, ErrTooManyWaiters, ErrTopicFull, ErrTopicNotFound, ErrUnauthenticated,
-	ErrUnknownParameter, ErrUnsupportedMediaType, ErrUserNotFound, ErrWouldDeadlock, ErrWouldLoseQuorum,
+	ErrSubscriptionBusy, ErrSubscriptionForwards, ErrSubscriptionNotFound, ErrTokenNotFound, ErrTooLarge,
+	ErrTooManyInFlight, ErrTooManyOps, ErrTooManyStreams, ErrTooManyWaiters, ErrTopicFull, ErrTopicNotFound,
+	ErrUnauthenticated, ErrUnknownParameter, ErrUnsupportedMediaType, ErrUserNotFound, ErrWouldDeadlock,
+	ErrWouldLoseQuorum,
 }

@@ -259,30 +259,61 @@ impl TypeAuthorizer<'_> {
             It::Configure(name, _) => self.require_with_read(Verb::Configure, name),
             It::Delete(name) => self.require_with_read(Verb::Purge, name),
             It::Subscribe { name, settings, .. } => {
-                // A client that subscribes at every start must not undo the configured settings.
-                let is_other = topic::subscription(self.authorizer.view, name)
-                    .is_some_and(|it| it.settings != *settings);
-                self.require_on_subscription(Verb::Configure, name).or_else(|denied| {
-                    if is_other { Err(denied) } else { self.require_on_subscription(Verb::Write, name) }
-                })?;
-
-                match &settings.dead_letter {
-                    Some(dead) => self.require(Verb::Write, dead),
-                    // The default dead-letter topic is named after the subscription, and the caller chooses that name.
-                    None if topic::is_pattern(&name.subject) => {
-                        self.require(Verb::Write, &topic::dead_letter(name))
-                    }
-                    None => Ok(()),
-                }
+                self.subscription_settings(name, topic::SettingsChange::replacing(settings.clone()))
             }
+            It::Declare { .. } if !self.authorizer.view.level().forwards_subscriptions() => {
+                Err(StoreRejection::Malformed)
+            }
+            It::Declare { name, change, .. } => self.subscription_settings(name, change.clone()),
             It::Receive(it) => {
                 self.require_on_subscription(Verb::Write, &it.from)?;
                 self.authorizer.check_attach(&it.attach)
             }
             It::Settle { name, .. } | It::Ack(name, _) => self.require_on_subscription(Verb::Write, name),
-            It::Seek(name, _) => self.require_on_subscription(Verb::Configure, name),
+            It::Seek(name, _) => {
+                self.require_on_subscription(Verb::Configure, name)?;
+                let stored = topic::subscription(self.authorizer.view, name);
+                stored.and_then(|it| it.settings.forward_to).map_or(Ok(()), |queue| self.require_send(&queue))
+            }
             It::Unsubscribe(name) => self.require_on_subscription(Verb::Purge, name),
         }
+    }
+
+    /// A subscription's automatic actions are authorized once, with the permissions of the principal that configures it.
+    fn subscription_settings(
+        self,
+        name: &topic::SubscriptionName,
+        change: topic::SettingsChange,
+    ) -> AuthResult {
+        let stored = topic::subscription(self.authorizer.view, name);
+        let has_deliveries = stored.as_ref().is_some_and(|it| it.in_flight > 0);
+        let stored = stored.map(|it| it.settings);
+        let names_dead_letters = change.resets || change.dead_letter.is_some();
+        let settings = change.apply_to(stored.clone().unwrap_or_default());
+
+        // A client that subscribes at every start must not undo the configured settings.
+        let is_other = stored.as_ref().is_some_and(|stored| *stored != settings);
+        self.require_on_subscription(Verb::Configure, name).or_else(|denied| {
+            if is_other { Err(denied) } else { self.require_on_subscription(Verb::Write, name) }
+        })?;
+
+        // Nor does it need the permissions for settings that it merely keeps.
+        if stored.is_some() && !is_other && (settings.forward_to.is_some() || !names_dead_letters) {
+            return Ok(());
+        }
+        settings.forward_to.iter().try_for_each(|queue| self.require_send(queue))?;
+
+        match &settings.dead_letter {
+            _ if settings.forward_to.is_some() && !has_deliveries => Ok(()),
+            Some(dead) => self.require(Verb::Write, dead),
+            // The default dead-letter topic is named after the subscription, and the caller chooses that name.
+            None if topic::is_pattern(&name.subject) => self.require(Verb::Write, &topic::dead_letter(name)),
+            None => Ok(()),
+        }
+    }
+
+    fn require_send(self, queue: &str) -> AuthResult {
+        self.authorizer.require(Verb::Write.on(object(queue::RESOURCE_TYPE, queue)))
     }
 
     fn require_on_subscription(self, verb: Verb, name: &topic::SubscriptionName) -> AuthResult {

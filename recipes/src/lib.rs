@@ -395,10 +395,11 @@ impl coracle_store::Program for Recipes {
 
     fn advance(&self, txn: &mut Txn<'_>) {
         shared::timer::fire_due(txn, timer_owner, on_timer);
+        topic::forwarding::advance(txn);
     }
 
     fn due(&self, view: View<'_>) -> Option<Timestamp> {
-        shared::timer::next(view)
+        shared::timer::next(view).into_iter().chain(topic::forwarding::due(view)).min()
     }
 
     fn has_ended(&self, view: View<'_>, key: &Key) -> bool {

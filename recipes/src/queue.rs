@@ -18,7 +18,7 @@
 //! | `p` ticket | the assigned messages | Until the receiver collects them |
 //! | `k` | | The active consumer of a `single_active` queue. Attached to its session |
 //! | `u` dedup ID | the message ID | A send within the deduplication window. A purge keeps it |
-//! | `v` dedup ID | the message ID | The latest message with that ID, until it is delivered |
+//! | `v` dedup ID, ID | whether it was delivered | Finds a message by its dedup ID (see `dedup_index`) |
 //! | `l` incarnation | the same keys again | The messages sent since the queue was deleted (see `delete`) |
 //!
 //! The entry that makes a message ready also assigns it (`QueueTxn::finish`). A receiver that waited must *collect* its
@@ -30,11 +30,13 @@ mod backlog;
 pub mod barrier;
 mod dead_letter;
 mod dedup;
+mod dedup_index;
 mod delete;
 mod delivery;
 mod dropped;
 mod events;
 mod flow;
+mod forwarded;
 mod groups;
 pub(crate) mod invariants;
 mod kept_position;
@@ -81,6 +83,8 @@ pub use barrier::{BarrierQueueConfig, Generation};
 pub(crate) use events::{describe, event_owner};
 pub use events::{is_message_event, sent_value, state_transition};
 pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};
+pub use forwarded::HeldBack;
+pub(crate) use forwarded::{ForwardTarget, check_forward_target};
 pub use groups::SCHEDULE_GROUP_PREFIX;
 pub use kept_position::{KeptPosition, kept_position};
 pub use keys::{MessageId, Ticket};
@@ -89,8 +93,8 @@ pub use operation::{
     Backoff, Config, Header, Kind, Message, Nack, Operation, Overflow, Receipt, Receipts, Receive, Send,
 };
 pub use outcome::{
-    DeadLetterOrigin, Delivered, Delivery, GenerationInfo, Outcome, Rejection, Sent, SkipReason,
-    SkippedMessage,
+    Canceled, DeadLetterOrigin, Delivered, Delivery, GenerationInfo, Outcome, Rejection, Sent, SkipReason,
+    SkippedMessage, TopicSource,
 };
 pub use overdue::overdue_delivery;
 pub use pagination::{MessageQuery, messages, position_before, positions};
@@ -202,7 +206,7 @@ pub(crate) fn apply(
             receive::collect(txn, &queue, ticket).inspect(|outcome| shorten_delivered(txn, &queue, outcome))
         }
         Operation::Cancel(..) if !txn.level().replaces_messages() => Err(StoreRejection::Malformed),
-        Operation::Cancel(queue, dedup_id) => dedup::cancel(txn, &queue, &dedup_id),
+        Operation::Cancel(queue, dedup_id) => dedup_index::cancel(txn, &queue, &dedup_id),
         Operation::Leave(queue, ticket) => Ok(receive::leave(txn, &queue, ticket)),
         Operation::Ack(receipts) => settle::ack(txn, &receipts),
         Operation::Nack(receipts, nack) => settle::nack(txn, &receipts, &nack),

@@ -1,7 +1,8 @@
 //! Stores the outcome of a receive for retries without the bodies of its messages, which the state has anyway.
 //!
 //! Otherwise a drained queue would keep a copy of every body for an hour. A retry gets the bodies from the state, and
-//! omits the messages that are gone. Messages that a queue deletes on delivery are stored whole.
+//! omits the messages that are gone. A queue has accounted for those, and the reply of a subscription names them.
+//! Messages that a queue deletes on delivery are stored whole.
 
 use coracle_store::{Txn, Value, View};
 use minicbor::{Decode, Encode};
@@ -57,12 +58,16 @@ pub(crate) fn complete(view: View<'_>, stored: &[u8]) -> Option<Outcome> {
             Outcome::Queue(queue::Outcome::Delivered(delivered))
         }
         StoredOutcome::Topic(mut received) => {
-            let complete = |delivery: topic::Delivery| {
-                let found = topic::message(view, &delivery.topic, delivery.receipt.position.seq)?;
-                let is_same = found.position == delivery.receipt.position;
-                is_same.then_some(topic::Delivery { message: found.message, ..delivery })
-            };
-            received.deliveries = received.deliveries.into_iter().filter_map(complete).collect();
+            for delivery in std::mem::take(&mut received.deliveries) {
+                let position = delivery.receipt.position;
+                match topic::message(view, &delivery.topic, position.seq).filter(|it| it.position == position)
+                {
+                    Some(found) => {
+                        received.deliveries.push(topic::Delivery { message: found.message, ..delivery })
+                    }
+                    None => received.missing.get_or_insert_default().push(delivery.receipt),
+                }
+            }
             Outcome::Topic(topic::Outcome::Received(received))
         }
     })

@@ -17,6 +17,8 @@
 //!   the cost of one key per publish rather than one per message.
 //! - `l` and `g`: the loss counters and the tombstones of deleted topics. They ensure that a loss is always reported
 //!   and a seq is never reused. See [`losses`].
+//! - `j`: the newest loss for each pattern and filter. See [`interests`].
+//! - `w` to `z`: the state of [`forwarding`].
 //! - `f` and `h`: from feature level 1. `h` is still used for deleted topics that have no tombstone.
 //!
 //! Readers follow keys, not the store's history, so compaction does not affect what a topic delivers. Messages that
@@ -25,6 +27,9 @@
 
 mod dead_letters;
 mod delivery;
+pub(crate) mod forwarding;
+mod gaps;
+mod interests;
 pub(crate) mod invariants;
 mod lag;
 mod legacy;
@@ -36,8 +41,10 @@ mod position;
 mod read;
 mod receive;
 mod retention;
+mod settings;
 mod skip;
 mod subject;
+mod subject_index;
 mod subscription;
 mod subscription_keys;
 mod suspects;
@@ -57,10 +64,11 @@ pub use delivery::{
     DeadLetterInfo, Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Nack, Receipt, Receive, Received, Settle,
     is_current, receipts, visibility_end,
 };
+pub use forwarding::{held_back, is_forwarded, is_forwarding_pending};
 pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG, PendingLag};
 use log::TopicHandle;
 pub use log::{MESSAGE_OVERHEAD, TopicState};
-pub use losses::{find_gap, latest_loss_number};
+pub use losses::{find_gap, latest_loss_number, merge_gaps};
 pub use operation::{Message, NewTopicMessage, Operation, Outcome, Publish, Rejection};
 pub use position::MessagePosition;
 pub use read::names;
@@ -72,12 +80,12 @@ pub use receive::is_idle;
 use retention::PublishSummary;
 pub(crate) use retention::timer_owner;
 pub use retention::{MAX_PER_KEY, Overflow, Retention};
+pub use settings::{MAX_DELIVERIES, Mode, Settings, SettingsChange, VISIBILITY_MS};
 pub use subject::{covers, is_pattern, is_subject, is_topic, literal_prefix};
 pub use subscription::names as subscriptions;
 pub use subscription::{
-    MAX_DELIVERIES, MAX_IN_FLIGHT, MAX_SUBSCRIPTIONS, Mode, PendingScan, Settings, Start, Subscription,
-    SubscriptionName, VISIBILITY_MS, consumer, dead_letter, in_flight_keys, pending, read as subscription,
-    wake_selection,
+    MAX_IN_FLIGHT, MAX_SUBSCRIPTIONS, PendingScan, Start, Subscription, SubscriptionName, consumer,
+    dead_letter, in_flight_keys, pending, read as subscription, wake_selection,
 };
 use subscription_keys::SubscriptionKeyKind;
 pub use wakeup::{is_cursor_stale, message_pattern, settings_selection};
@@ -118,7 +126,7 @@ fn headers_size<T: AsRef<str>>(headers: &[(T, T)]) -> usize {
 
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
-    _: &Principal,
+    principal: &Principal,
     operation: Operation,
 ) -> Result<Outcome, StoreRejection> {
     match operation {
@@ -126,7 +134,11 @@ pub(crate) fn apply(
         Operation::Configure(name, retention) => configure(txn, &name, retention),
         Operation::Delete(name) => delete(txn, &name),
         Operation::Subscribe { name, settings, start } => {
-            subscription::subscribe(txn, &name, settings, start)
+            subscription::subscribe(txn, principal, &name, SettingsChange::replacing(settings), start)
+        }
+        Operation::Declare { .. } if !txn.level().forwards_subscriptions() => Err(StoreRejection::Malformed),
+        Operation::Declare { name, change, start } => {
+            subscription::subscribe(txn, principal, &name, change, start)
         }
         Operation::Unsubscribe(name) if subscription::unsubscribe(txn, &name) => Ok(Outcome::Unsubscribed),
         Operation::Unsubscribe(_) => Err(Rejection::NoSubscription.into()),
@@ -179,7 +191,10 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
 
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
-        Operation::Publish(_) | Operation::Configure(..) | Operation::Subscribe { .. } => false,
+        Operation::Publish(_)
+        | Operation::Configure(..)
+        | Operation::Subscribe { .. }
+        | Operation::Declare { .. } => false,
         Operation::Receive(_)
         | Operation::Delete(_)
         | Operation::Unsubscribe(_)

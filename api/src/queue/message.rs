@@ -197,7 +197,7 @@ pub struct Message {
     pub ordinal: Option<u64>,
     /// The number of items in the released generation.
     pub size: Option<u64>,
-    /// For the role `batch`: the first items of the generation, in order.
+    /// For the role `batch`: all items of the generation, in order. A server before 0.1.6 sends only the first ones.
     pub items: Option<Vec<Message>>,
 }
 
@@ -218,21 +218,47 @@ pub struct MessageInfo {
     pub truncated: bool,
     /// Why the message has not been delivered. Only present when a waiting message is read.
     pub waiting_for: Option<WaitingFor>,
+    /// The deduplication ID with which the message was sent. Only present when a message is read.
+    pub dedup_id: Option<String>,
+    /// The topic to which the message was published, if a subscription has forwarded it.
+    pub topic: Option<String>,
+    /// The message's sequence number in that topic.
+    pub seq: Option<u64>,
 }
 
 impl From<Message> for MessageInfo {
     fn from(message: Message) -> Self {
-        Self { message, valid_for: None, owner: None, value_size: None, truncated: false, waiting_for: None }
+        Self {
+            message,
+            valid_for: None,
+            owner: None,
+            value_size: None,
+            truncated: false,
+            waiting_for: None,
+            dedup_id: None,
+            topic: None,
+            seq: None,
+        }
     }
 }
 
 impl From<MessageInfo> for MessageWire {
-    fn from(
-        MessageInfo { message, valid_for, owner, value_size, truncated, waiting_for }: MessageInfo,
-    ) -> Self {
+    fn from(info: MessageInfo) -> Self {
+        let MessageInfo {
+            message,
+            valid_for,
+            owner,
+            value_size,
+            truncated,
+            waiting_for,
+            dedup_id,
+            topic,
+            seq,
+        } = info;
+
         // The beginning of a value must not be mistaken for the whole text or JSON document.
         let wire = if truncated { ValueEncoding::Base64.scope(|| message.into()) } else { message.into() };
-        Self { waiting_for, value_size, truncated, valid_for, owner, ..wire }
+        Self { waiting_for, value_size, truncated, valid_for, owner, dedup_id, topic, seq, ..wire }
     }
 }
 
@@ -240,13 +266,16 @@ impl TryFrom<MessageWire> for MessageInfo {
     type Error = String;
 
     fn try_from(mut wire: MessageWire) -> Result<Self, String> {
-        let MessageWire { valid_for, value_size, truncated, waiting_for, .. } = wire;
+        let MessageWire { valid_for, value_size, truncated, waiting_for, seq, .. } = wire;
         Ok(Self {
             valid_for,
             owner: wire.owner.take(),
             value_size,
             truncated,
             waiting_for,
+            dedup_id: wire.dedup_id.take(),
+            topic: wire.topic.take(),
+            seq,
             message: wire.try_into()?,
         })
     }
@@ -323,6 +352,15 @@ struct MessageWire {
     /// Application-defined message headers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<String, String>,
+    /// The deduplication ID with which the message was sent. Only present when a message is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    dedup_id: Option<String>,
+    /// The topic to which the message was published, if a subscription has forwarded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    topic: Option<String>,
+    /// The message's sequence number in that topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    seq: Option<u64>,
     /// When the message expires and is no longer delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<Instant>,
@@ -364,7 +402,7 @@ struct MessageWire {
     /// The number of items in the released generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     size: Option<u64>,
-    /// For the role `batch`: the first items of the generation, in order.
+    /// For the role `batch`: all items of the generation, in order. A server before 0.1.6 sends only the first ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     items: Option<Vec<Message>>,
 }
@@ -398,6 +436,9 @@ impl From<Message> for MessageWire {
             priority,
             group,
             headers,
+            dedup_id: None,
+            topic: None,
+            seq: None,
             expires,
             until,
             valid_for: None,

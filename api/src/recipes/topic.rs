@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-pub use self::subscription::{Subscription, SubscriptionConfig, SubscriptionMode, TopicBatch};
+pub use self::subscription::{HeldBack, SubscriptionInfo, SubscriptionMode, SubscriptionSpec, TopicBatch};
 use crate::types::value::{exact_fields, optional_fields, response_fields};
 use crate::{ByeReason, Instant, Overflow, Problem, Span, Value};
 

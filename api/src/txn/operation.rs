@@ -125,7 +125,7 @@ pub(super) struct OperationWire {
     /// For `put`: delete the key at this time, which must be in the future.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Instant>,
-    /// For `put`: keep the key's current deadline or session.
+    /// For `put`: keep the key's current deadline or session. If it has neither, `expires_in` or `expires_at` applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     keep_expiry: Option<bool>,
     /// For `add`: the counter's name.

@@ -77,6 +77,7 @@ fn kv() {
         r#"{"key":"a","revision":43,"version":2,"session":"7587d8aa00000001","previous":{"key":"a","create_revision":1,"mod_revision":1,"version":1}}"#,
     );
     golden::<Deleted>(r#"{"deleted":1,"revision":44}"#);
+    golden::<DeleteResult>(r#"{"deleted":1,"revision":44,"remaining":0}"#);
     golden::<KvList>(
         r#"{"items":[{"key":"a","create_revision":1,"mod_revision":1,"version":1}],"prefixes":[{"prefix":"app/"},{"prefix_base64":"/y8="}],"count":7,"next_cursor":"c1","revision":44}"#,
     );
@@ -128,6 +129,10 @@ fn topics() {
     golden::<Receipts>(r#"{"receipts":["r1:x"]}"#);
     golden::<SubscriptionConfig>(
         r#"{"from":"first","mode":"exclusive","filter":"a.*","visibility":"30s","max_deliveries":5,"dead_letter":"lost"}"#,
+    );
+    golden::<SubscriptionSpec>(r#"{"filter":"a.*","forward_to":"mail"}"#);
+    golden::<SubscriptionInfo>(
+        r#"{"name":"mailer","topic":"orders.>","mode":"shared","visibility":"30s","max_deliveries":5,"dead_letter":"mailer.dead","after":41,"lag":2,"in_flight":0,"returned":0,"delivered":3,"acked":3,"dead":0,"gaps":0,"created":"2026-11-22T05:40:11Z","forward_to":"mail","held_back":"queue_full"}"#,
     );
     golden::<Subscription>(
         r#"{"name":"mailer","topic":"orders.>","mode":"shared","visibility":"30s","max_deliveries":5,"dead_letter":"mailer.dead","after":41,"lag":10000,"lag_is_more":true,"oldest":"2026-11-22T05:40:11Z","in_flight":1,"returned":0,"delivered":3,"acked":2,"dead":0,"gaps":0,"created":"2026-11-22T05:40:11Z","last_read":"2026-11-22T05:40:11Z"}"#,

@@ -1130,7 +1130,7 @@ type QueuesMessagesCancelParams struct {
 	IfHeld  []string `query:"if_held"`
 }
 
-// QueuesMessagesCancel sends DELETE /v1/queues/{name}/messages. Cancel a waiting message by its deduplication
+// QueuesMessagesCancel sends DELETE /v1/queues/{name}/messages. Cancel the waiting messages with a deduplication
 // ID.
 func (c *Client) QueuesMessagesCancel(ctx context.Context, name string, params *QueuesMessagesCancelParams) (*Deleted, error) {
 	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/queues/{name}/messages", name).Params(params))
@@ -1197,6 +1197,7 @@ type QueuesMessagesListParams struct {
 	MinRevision *int64    `query:"min_revision"`
 	Wait        *Duration `query:"wait"`
 	After       *int64    `query:"after"`
+	DedupID     string    `query:"dedup_id"`
 }
 
 // QueuesMessagesList sends GET /v1/queues/{name}/messages. List messages without receiving them. The result is

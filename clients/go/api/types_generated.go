@@ -290,6 +290,17 @@ const (
 	SeverityWarning  Severity = "warning"
 )
 
+// SubscriptionHeldBack is an enumeration. A newer server may add values.
+type SubscriptionHeldBack string
+
+// The known values of SubscriptionHeldBack.
+const (
+	SubscriptionHeldBackQueueFull         SubscriptionHeldBack = "queue_full"
+	SubscriptionHeldBackQueueKindMismatch SubscriptionHeldBack = "queue_kind_mismatch"
+	SubscriptionHeldBackLimitReached      SubscriptionHeldBack = "limit_reached"
+	SubscriptionHeldBackQuotaExceeded     SubscriptionHeldBack = "quota_exceeded"
+)
+
 // SubscriptionMode is an enumeration. A newer server may add values.
 type SubscriptionMode string
 
@@ -797,6 +808,9 @@ type Deleted struct {
 	Revision int64 `json:"revision"`
 	// The deleted entry. Only present when a single key is deleted with return=previous.
 	Previous *Entry `json:"previous,omitzero"`
+	// After a cancellation, the number of messages with the dedup_id that are left and may still run. They are in
+	// flight, or beyond the 1,000 that one request removes. Absent below feature level 11, and for other requests.
+	Remaining int64 `json:"remaining,omitzero"`
 }
 
 // ElectedOrWaiting: The fields of either Elected or Waiting.
@@ -2044,7 +2058,7 @@ type Operation struct {
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// For put: delete the key after this time, from a second to 100 years.
 	ExpiresIn *Duration `json:"expires_in,omitzero"`
-	// For put: keep the key's current deadline or session.
+	// For put: keep the key's current deadline or session. If it has neither, expires_in or expires_at applies.
 	KeepExpiry *bool `json:"keep_expiry,omitzero"`
 }
 
@@ -2748,7 +2762,7 @@ type QueueMessage struct {
 	Group string `json:"group,omitzero"`
 	// Application-defined message headers.
 	Headers map[string]string `json:"headers,omitzero"`
-	// For the role batch: the first items of the generation, in order.
+	// For the role batch: all items of the generation, in order. A server before 0.1.6 sends only the first ones.
 	Items []QueueMessage `json:"items,omitzero"`
 	// The ID that the producer gave to a barrier queue item.
 	Name string `json:"name,omitzero"`
@@ -2784,6 +2798,12 @@ type QueueMessage struct {
 	Value Value `json:"-"`
 	// The size of the whole value in bytes. Only present with preview.
 	ValueSize int64 `json:"value_size,omitzero"`
+	// The deduplication ID with which the message was sent. Only present when a message is read.
+	DedupID string `json:"dedup_id,omitzero"`
+	// The message's sequence number in that topic.
+	Seq int64 `json:"seq,omitzero"`
+	// The topic to which the message was published, if a subscription has forwarded it.
+	Topic string `json:"topic,omitzero"`
 	// Why the message has not been delivered. Only present when a waiting message is read.
 	WaitingFor QueueWaitingFor `json:"waiting_for,omitzero"`
 }
@@ -2853,7 +2873,8 @@ type QueueReceived struct {
 	Acks []Settled `json:"acks,omitzero"`
 	// The generation that the items belong to. Only present for a barrier queue with delivery=broadcast.
 	Generation int64 `json:"generation,omitzero"`
-	// True if the generation has more items. Read them from GET /v1/queues/{name}/messages?generation=N.
+	// True if the generation has more items, which happens only on a server before 0.1.6. Read them from GET
+	// /v1/queues/{name}/messages?generation=N.
 	More bool `json:"more,omitzero"`
 	// The session that the deliveries are attached to, if any.
 	Session string `json:"session,omitzero"`
@@ -3817,6 +3838,10 @@ type Subscription struct {
 	LastRead time.Time `json:"last_read,omitzero"`
 	// When the oldest undelivered message was published. Absent if there is none.
 	Oldest time.Time `json:"oldest,omitzero"`
+	// The queue into which the subscription forwards its messages, if any. They count as delivered and acknowledged.
+	ForwardTo string `json:"forward_to,omitzero"`
+	// Why that queue does not take the next message. Absent while forwarding works.
+	HeldBack SubscriptionHeldBack `json:"held_back,omitzero"`
 }
 
 // SubscriptionConfig: Body of PUT /v1/topics/{topic}/subscriptions/{name}. Absent fields take their defaults.
@@ -3835,6 +3860,10 @@ type SubscriptionConfig struct {
 	// How long a delivery may stay unacknowledged before it is redelivered: 1 second to 12 hours, default 30
 	// seconds.
 	Visibility *Duration `json:"visibility,omitzero"`
+	// The queue that gets each matching message exactly once and in order, with its key as the group. The
+	// subscription then has no receivers. If absent, the stored value stays, and an empty name stops the forwarding.
+	// Requires feature level 11.
+	ForwardTo string `json:"forward_to,omitzero"`
 }
 
 // SubscriptionPage: One page of a list, at one revision.

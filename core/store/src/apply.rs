@@ -22,7 +22,7 @@ use crate::limits::{
     CHANGE_BYTES, COMMENT_BYTES, IDEMPOTENCY_KEY_BYTES, KEY_OVERHEAD, OPERATIONS, TRANSACTION_KEYS,
     TRANSACTION_RESPONSE_BYTES,
 };
-use crate::mvcc::record::{Change, Record};
+use crate::mvcc::record::{Cause, Change, Record};
 use crate::program::Program;
 use crate::restore;
 use crate::session::claim::{self, ClaimId, ClaimStep};
@@ -73,6 +73,8 @@ impl Store {
             }
         }
 
+        expire_overdue_keys(state, &**program, &guards, &action);
+
         // An entry that raises the feature level is itself applied at the previous level.
         let level = state.level;
         let result =
@@ -109,6 +111,29 @@ fn begin_entry(state: &mut State, program: &dyn Program, time: Timestamp) {
             Ok(Outcome::None)
         });
     }
+}
+
+/// Deletes the keys of a command whose deadlines have passed. This is a separate revision, because time causes it.
+fn expire_overdue_keys(state: &mut State, program: &dyn Program, guards: &[Condition], action: &Action) {
+    let overdue = state.overdue_keys(guards, action);
+    if overdue.is_empty() {
+        return;
+    }
+
+    // These belong to the command's own revision.
+    let trace = state.trace.take();
+    let comment = state.comment.take();
+    let write_rates = std::mem::take(&mut state.write_rates);
+    let _ = apply_atomically(state, program, &Principal::cluster(), None, |entry| {
+        for key in &overdue {
+            entry.txn.delete(key, Cause::Expired);
+        }
+        Ok(Outcome::None)
+    });
+
+    state.trace = trace;
+    state.comment = comment;
+    state.write_rates = write_rates;
 }
 
 /// Returns the result for a retry of an earlier command, or `None` if the command is new and must run.

@@ -305,7 +305,8 @@ pub struct Put {
     /// Whether to return the replaced record.
     #[n(5)]
     pub return_previous: bool,
-    /// When the key expires. It requires [`Attach::None`] and feature level 10.
+    /// When the key expires. It requires [`Attach::None`] and feature level 10. From level 11, it can be combined with
+    /// [`Attach::Keep`], and then applies only to a key that would otherwise be permanent.
     #[n(6)]
     pub deadline: Option<Deadline>,
     /// If true, the key must exist, and keeps its value and content type. Requires feature level 10.

@@ -1,7 +1,10 @@
 //! Deletes plain keys when their deadlines pass (ADR 0064). Requires feature level 10.
 //!
 //! A deadline is part of its key's record, so it is replicated, hashed and backed up with the key. The index by time is
-//! derived from the records, and only [`crate::Action::Advance`] deletes a key for its deadline.
+//! derived from the records. [`crate::Action::Advance`] deletes a key for its deadline, unless an entry that uses the
+//! key comes first (see [`overdue`]).
+
+mod overdue;
 
 use std::fmt;
 use std::ops::Bound;
@@ -28,6 +31,13 @@ pub enum Deadline {
     /// At this calendar time, which must be in the future. It is converted to log time once, by the write.
     #[n(1)]
     At(#[n(0)] Timestamp),
+}
+
+impl Record {
+    /// Returns whether the key's deadline has passed at the log time `now`.
+    pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
+        self.deadline().is_some_and(|at| at <= now)
+    }
 }
 
 /// The keys that have a deadline, the earliest first.

@@ -43,8 +43,11 @@ impl FeatureLevel {
     /// Level 10: sessions run out across leader changes, and keys can have deadlines. `CHANGELOG.md` marks
     /// its changes with (10).
     pub const SESSION_COUNTDOWN: Self = Self(10);
+    /// Level 11 (unreleased): subscriptions can forward into queues, and no write uses a key after its deadline.
+    /// `CHANGELOG.md` marks its changes with (11).
+    pub const FORWARDING: Self = Self(11);
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::SESSION_COUNTDOWN;
+    pub const NEWEST: Self = Self::FORWARDING;
 
     /// Whether this build knows the rules of this level.
     #[must_use]
@@ -318,5 +321,41 @@ rules! {
         replies_omit_bodies,
         /// A double barrier remembers the generations in which a party was removed instead of leaving. Below, it does not.
         records_removed_parties,
+    }
+    FORWARDING {
+        // Store
+
+        /// An entry first expires the overdue keys that it uses. Below, it treats them as alive until an `Advance` entry
+        /// deletes them.
+        expires_keys_on_use,
+        /// A put can both keep a key's lifetime and name a deadline for a key that has none. Below, it is rejected as
+        /// malformed.
+        default_deadlines,
+        /// A change of roles, users and tokens can require that others are unchanged. Below, it is rejected as malformed.
+        auth_preconditions,
+
+        // Barriers and queues
+
+        /// A double barrier stays incomplete when a restore renumbers it. Below, it forgets that a party was removed.
+        restores_removed_parties,
+        /// An item that names its generation stays out of all others after a break, a restore or a redrive. Below, these
+        /// move it to the generation that is filling.
+        binds_named_items,
+        /// A batch that has lost an item since its release is dead-lettered. Below, the rest is delivered.
+        delivers_whole_batches,
+        /// A dedup ID names all of its messages for as long as they exist. Below, it names the latest one, until that is
+        /// delivered.
+        indexes_all_dedup_ids,
+
+        // Topics
+
+        /// A subscription can forward into a queue, and its settings can be changed in part. Below, the operation that
+        /// does so is rejected as malformed.
+        forwards_subscriptions,
+        /// A subscription to a pattern skips dead letters, unless the pattern ends in `.dead`. Below, it receives them.
+        hides_dead_letters,
+        /// Losses are recorded for each pattern and filter that a subscription has. Below, a topic remembers a limited
+        /// number of lost keys, and any other loss may be reported as a gap.
+        records_losses_by_interest,
     }
 }

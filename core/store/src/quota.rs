@@ -5,12 +5,14 @@
 
 use minicbor::{Decode, Encode};
 
+use crate::command::Principal;
 use crate::command::reply::Rejection;
 use crate::ids::ResourceType;
 use crate::limits::{SMALL_WRITE_BYTES, reserve_bytes};
 use crate::store::{State, Store};
 use crate::testing::injected_bug::InjectedBug;
 use crate::txn::Txn;
+use crate::view::View;
 
 /// What space is needed for. A later purpose may fill more of the reserve, so that no earlier one can exhaust it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -235,6 +237,27 @@ impl State {
             }
         };
         used <= share && without_messages <= most && !InjectedBug::BacklogStopsCoordination.is_on()
+    }
+}
+
+impl View<'_> {
+    /// Returns whether the quota has this much space, without its reserve.
+    #[must_use]
+    pub fn has_space_for(self, bytes: u64) -> bool {
+        self.state.keys.live_bytes.saturating_add(bytes) <= self.state.settings.quota_bytes
+    }
+
+    /// Returns whether the state exceeds the quota by less than the share of [`Purpose::Messaging`].
+    #[must_use]
+    pub fn has_reserve_for_messaging(self) -> bool {
+        let quota = self.state.settings.quota_bytes;
+        self.state.keys.live_bytes < quota.saturating_add(Purpose::Messaging.share(reserve_bytes(quota)))
+    }
+
+    /// Returns whether the byte limits of a principal's roles have this much space.
+    #[must_use]
+    pub fn has_role_space_for(self, principal: &Principal, bytes: u64) -> bool {
+        self.state.policy.check_byte_limit(principal, bytes).is_ok()
     }
 }
 

@@ -21,7 +21,7 @@ use crate::testing::work_counter::step;
 /// A consistent read-only view of the state, at the current revision or a past one.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
-    state: &'a State,
+    pub(crate) state: &'a State,
     /// A past revision, or `None` for the current one.
     at: Option<Revision>,
     /// Supplies what the tail no longer has.
@@ -86,7 +86,9 @@ impl<'a> View<'a> {
     pub fn predates(self, number: Revision, epoch: Epoch) -> bool {
         self.state.predates(number, epoch)
     }
-    pub(crate) fn level(self) -> FeatureLevel {
+    /// The current feature level, also in a view of the past.
+    #[must_use]
+    pub fn level(self) -> FeatureLevel {
         self.state.level
     }
     /// Returns whether a principal currently has a permission.

@@ -358,9 +358,14 @@ impl BarrierHandle {
             timer::clear(txn, due, RESOURCE_TYPE, &self.timer_payload(state.generation));
             timer::set(txn, due, RESOURCE_TYPE, &self.timer_payload(now));
         }
+
+        let is_incomplete = state.incomplete.as_ref().is_some_and(|all| all.contains(&state.generation));
         state.generation = now;
         state.first = now;
         state.broken = Vec::new();
+        if txn.level().restores_removed_parties() {
+            state.incomplete = is_incomplete.then(|| vec![now]);
+        }
         self.write_state(txn, &state);
     }
 

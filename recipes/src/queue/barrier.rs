@@ -18,10 +18,12 @@
 //! | `i` | the finalizer's content | Only if a finalizer is configured |
 //! | `x` slot, block | a bitmap | The holes among 1,024 arrivals |
 
+mod breaking;
 pub(crate) mod control;
 mod drain;
 pub(crate) mod generation;
 pub(crate) mod progress;
+pub(super) mod rerun;
 mod resend;
 
 use coracle_store::{ContentType, Millis, Revision, Timestamp, Value, View};
@@ -120,7 +122,7 @@ pub struct Finalizer {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum OnBreak {
-    /// The items move to the next generation.
+    /// The items move to the next generation. Those that named their generation are dead-lettered instead.
     #[default]
     #[n(0)]
     CarryOver,
@@ -207,6 +209,9 @@ pub struct Generation {
     /// Set once a send has named this generation. Its item IDs are then remembered after the items are settled.
     #[n(14)]
     pub remembers_items: Option<bool>,
+    /// Set if the generation consists of [redriven items](rerun).
+    #[n(15)]
+    pub is_rerun: Option<bool>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -232,6 +237,9 @@ pub enum SweepReason {
     Dead(#[n(0)] Box<str>),
     #[n(2)]
     Dropped,
+    /// Those that named the generation are dead-lettered with this reason, and the others move to the filling one.
+    #[n(3)]
+    CarriedOver(#[n(0)] Box<str>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -33,6 +33,8 @@ impl QueueTxn<'_, '_> {
             return self.on_batch_ended(number, SweepReason::Dead(reason));
         }
 
+        // This reads the generation, which can end with the message.
+        let origin = self.origin_of(id, &body, history, &reason);
         let dead = read::dead_letter(&self.config, &self.keys.name());
         let cause = if dead.is_some() { EventCause::DeadLettered } else { EventCause::Deleted };
         self.delete_body(id, &body, cause, &reason);
@@ -40,21 +42,18 @@ impl QueueTxn<'_, '_> {
         let Some(dead) = dead else { return self.count_dropped() };
         self.count(|totals| &mut totals.dead);
 
-        let origin = self.origin_of(id, &body, history, &reason);
-        let draft = NewMessage {
-            value: body.value,
-            content_type: record.content_type.clone(),
-            priority: 0,
-            group: None,
-            expires: None,
-            headers: body.headers,
-            death: Some(origin),
-            dedup_id: None,
-            schedule: None,
-        };
+        let draft = NewMessage { death: Some(origin), ..NewMessage::copy_of(body, record) };
         let mut queue_txn = QueueTxn::open(self.txn, &dead);
         queue_txn.add_unchecked(draft, None, EventCause::DeadLettered, &reason);
         queue_txn.finish();
+    }
+
+    /// Moves a message that is not in flight and has no group to the dead-letter queue.
+    pub fn dead_letter_waiting(&mut self, id: MessageId, reason: &str) {
+        let Some(record) = self.record(id) else { return };
+        let body: MessageBody<'_> = decoded(&record.value);
+        self.remove_state(id, &body, true);
+        self.move_to_dead_letters(id, &record, &DeliveryHistory::default(), reason);
     }
 
     /// Returns what a dead letter records about the message that it was in this queue.
@@ -74,6 +73,8 @@ impl QueueTxn<'_, '_> {
             priority: None,
             group: None,
             item: None,
+            dedup_id: body.dedup_id.filter(|_| self.txn.level().indexes_all_dedup_ids()).map(Into::into),
+            binding: body.item.as_ref().and_then(|arrival| self.binding_of(arrival)).map(Box::new),
         };
 
         if self.txn.level().lossless_redrive() {

@@ -1,17 +1,15 @@
 //! Deduplicates sends. A `dedup_id` is remembered for the queue's window, even after its message is settled.
 //! Alternatively it lasts only until its message is first delivered, so that a send is never absorbed by work that has
-//! already started. In both cases the ID names its latest message until that delivery, to replace or cancel it.
+//! already started. In both cases the ID [finds its messages](super::dedup_index), to replace or cancel them.
 
-use coracle_store::{Cause, Rejection as StoreRejection, Timestamp, Txn};
+use coracle_store::{Cause, Timestamp, Txn};
 use minicbor::{Decode, Encode};
 
-use super::barrier::ItemOutcome;
 use super::keys::MessageId;
 use super::state::MessageBody;
 use super::txn::QueueTxn;
-use super::{Kind, Outcome, Rejection, check_queue, decoded, encoded, timers};
+use super::{decoded, encoded, timers};
 use crate::shared::names;
-use crate::{EventCause, check_bounds};
 
 /// A reserved dedup ID that no send can use. Its record invalidates all dedup IDs from earlier revisions.
 const ALL: &str = "";
@@ -29,7 +27,7 @@ impl QueueTxn<'_, '_> {
     /// Returns the message that a send with this dedup ID duplicates, if any.
     pub fn duplicate_of(&self, dedup_id: &str) -> Option<MessageId> {
         if self.config.flow().dedup_while_waiting {
-            return self.waiting_message(dedup_id).filter(|id| !self.has_expired(*id));
+            return self.undelivered_message(dedup_id).filter(|id| !self.has_expired(*id));
         }
         self.sent_within_window(dedup_id)
     }
@@ -44,23 +42,11 @@ impl QueueTxn<'_, '_> {
 
     pub fn record_dedup_id(&mut self, dedup_id: &str, id: MessageId) {
         if self.indexes_waiting_messages() {
-            self.put(self.keys.waiting_dedup(dedup_id), encoded(id));
+            self.index_dedup_id(dedup_id, id);
         }
         if !self.config.flow().dedup_while_waiting {
             self.start_window(dedup_id, id);
         }
-    }
-
-    /// Returns whether a new message can be found by its dedup ID until it is delivered.
-    pub fn indexes_waiting_messages(&self) -> bool {
-        self.config.flow().dedup_while_waiting
-            || (self.txn.level().replaces_messages() && self.config.kind != Kind::Barrier)
-    }
-
-    /// Removes the undelivered message with this dedup ID. Returns whether there was one.
-    pub fn remove_waiting(&mut self, dedup_id: &str) -> bool {
-        self.waiting_message(dedup_id)
-            .is_some_and(|id| self.remove(id, ItemOutcome::Dropped, EventCause::Deleted))
     }
 
     /// Ends the window of a dedup ID early, so that the next send with it is a new message.
@@ -71,33 +57,12 @@ impl QueueTxn<'_, '_> {
         }
     }
 
-    /// Frees the dedup ID of a message that no longer waits.
-    pub fn release_dedup_id(&mut self, id: MessageId, body: &MessageBody<'_>) {
-        if let Some(dedup_id) = body.dedup_id.filter(|dedup_id| self.waiting_message(dedup_id) == Some(id)) {
-            self.delete(&self.keys.waiting_dedup(dedup_id));
-        }
-    }
-
-    /// Lets the dedup ID name a requeued message again, because no delivery of it counts. A newer message keeps the ID.
-    pub fn restore_dedup_id(&mut self, id: MessageId, body: &MessageBody<'_>) {
-        if self.txn.level().replaces_messages()
-            && let Some(dedup_id) = body.dedup_id
-            && self.waiting_message(dedup_id).is_none_or(|other| other < id)
-        {
-            self.put(self.keys.waiting_dedup(dedup_id), encoded(id));
-        }
-    }
-
     /// Returns whether a message is past its TTL or the retention, although its timer has not fired yet.
     fn has_expired(&self, id: MessageId) -> bool {
         self.record(id).is_none_or(|record| {
             let MessageBody { sent, expires, .. } = decoded(&record.value);
             expires.into_iter().chain([sent.after(self.config.retention)]).any(|at| at <= self.txn.now())
         })
-    }
-
-    fn waiting_message(&self, dedup_id: &str) -> Option<MessageId> {
-        self.txn.get(&self.keys.waiting_dedup(dedup_id)).map(|record| decoded(&record.value))
     }
 
     pub fn start_window(&mut self, dedup_id: &str, id: MessageId) {
@@ -116,22 +81,6 @@ impl QueueTxn<'_, '_> {
     fn dedup_record(&self, dedup_id: &str) -> Option<DedupRecord> {
         self.txn.get(&self.keys.dedup(dedup_id)).map(|record| decoded(&record.value))
     }
-}
-
-/// Removes the undelivered message with a dedup ID, and frees the ID. The ID of a delivered message keeps its window.
-pub(super) fn cancel(txn: &mut Txn<'_>, queue: &str, dedup_id: &str) -> Result<Outcome, StoreRejection> {
-    check_queue(queue)?;
-    check_bounds("dedup_id", dedup_id.len(), 1, coracle_store::limits::NAME_BYTES)?;
-    let mut queue_txn = QueueTxn::open(txn, queue);
-    if queue_txn.config.kind == Kind::Barrier {
-        return Err(Rejection::WrongKind(Kind::Barrier, "canceling by dedup_id".into()).into());
-    }
-    if !queue_txn.remove_waiting(dedup_id) {
-        return Ok(Outcome::Moved { count: 0, has_more: false });
-    }
-    queue_txn.forget_dedup_id(dedup_id);
-    queue_txn.finish();
-    Ok(Outcome::Moved { count: 1, has_more: false })
 }
 
 /// Deletes a dedup record if its window has ended.

@@ -1,9 +1,11 @@
 //! Delivers messages to consumers, and handles deliveries that fail.
 
+use std::sync::Arc;
+
 use coracle_store::limits::HOLDS;
 use coracle_store::{Cause, ContentType, Key, Millis, Record, SessionId, Value};
 
-use super::barrier::generation::UNORDERED_SLOT;
+use super::barrier::rerun::first_unordered_slot;
 use super::barrier::{BarrierQueueConfig, DeliveryMode, ItemOutcome};
 use super::keys::{MessageId, ReadyPosition, Ticket};
 use super::state::{
@@ -41,35 +43,32 @@ impl QueueTxn<'_, '_> {
         if flow::throttle(&self.config, &self.head, self.txn.now()).is_some() {
             return None;
         }
-        let view = self.txn.view();
-        let first = |part: Key| view.forward_from_prefix(part).next();
         let found = match &self.config.barrier {
             None => self.next_in_turn(),
-            Some(barrier) => self.next_ready_of_barrier(barrier, first),
+            Some(barrier) => self.next_ready_of_barrier(barrier),
         };
         let (key, record) = found?;
         Some((ReadyPosition::from_key(key)?, decoded(&record.value)))
     }
 
     /// Returns the first message of a barrier queue that can be delivered to a receiver.
-    fn next_ready_of_barrier<T>(
-        &self,
-        barrier: &BarrierQueueConfig,
-        first: impl Fn(Key) -> Option<T>,
-    ) -> Option<T> {
+    fn next_ready_of_barrier(&self, barrier: &BarrierQueueConfig) -> Option<(&Key, &Arc<Record>)> {
+        let view = self.txn.view();
         let slot = self.head.front;
+        let first = |part: Key| view.forward_from_prefix(part).next();
         let of = |role: BarrierMessageRole| first(self.keys.order(slot, role.order()));
-        let aside = || first(self.keys.slot(UNORDERED_SLOT));
-        if slot == self.head.filling {
-            return aside();
-        }
+        let aside = || {
+            let start = self.keys.slot(first_unordered_slot(barrier.delivery));
+            view.span(&start, Key::after_prefix(self.keys.all_ready().as_bytes()).as_ref()).next()
+        };
 
         match barrier.delivery {
             DeliveryMode::Work if barrier.strict && self.head.in_flight + self.head.delayed > 0 => None,
-            DeliveryMode::Work => first(self.keys.slot(slot)),
-            DeliveryMode::Batch => {
-                of(BarrierMessageRole::Batch).or_else(|| of(BarrierMessageRole::Finalizer))
-            }
+            _ if slot == self.head.filling => aside(),
+            DeliveryMode::Work => aside().or_else(|| first(self.keys.slot(slot))),
+            DeliveryMode::Batch => aside()
+                .or_else(|| of(BarrierMessageRole::Batch))
+                .or_else(|| of(BarrierMessageRole::Finalizer)),
             DeliveryMode::Own | DeliveryMode::Broadcast => of(BarrierMessageRole::Finalizer).or_else(aside),
         }
     }
@@ -123,7 +122,8 @@ impl QueueTxn<'_, '_> {
         messages
     }
 
-    /// Takes the next ready message and passes it to `then`. Expired messages ahead of it are dropped.
+    /// Takes the next ready message and passes it to `then`. Expired messages ahead of it are dropped, and
+    /// incomplete batches are dead-lettered.
     fn with_next_message<T>(
         &mut self,
         session: Option<SessionId>,
@@ -136,12 +136,17 @@ impl QueueTxn<'_, '_> {
             let record = self.record(position.id).expect("a ready message must have a body");
             let body: MessageBody<'_> = decoded(&record.value);
 
-            if body.expiry(&history).is_some_and(|at| at <= self.txn.now()) {
+            let is_expired = body.expiry(&history).is_some_and(|at| at <= self.txn.now());
+            if is_expired || self.is_incomplete_batch(&body) {
                 if self.is_over_budget() {
                     self.schedule_continuation();
                     return None;
                 }
-                self.drop_counted(position.id, EventCause::Expired);
+                if is_expired {
+                    self.drop_counted(position.id, EventCause::Expired);
+                } else {
+                    self.dead_letter_waiting(position.id, "incomplete_batch");
+                }
                 continue;
             }
 
@@ -153,7 +158,7 @@ impl QueueTxn<'_, '_> {
                 continue;
             }
 
-            self.release_dedup_id(position.id, &body);
+            self.release_legacy_dedup_id(position.id, &body);
             self.take_token();
             history.deliveries = history.deliveries.saturating_add(1);
             let delivery = self.txn.revision();
@@ -245,6 +250,9 @@ impl QueueTxn<'_, '_> {
         if in_flight.ticket.is_none() {
             self.record_attempt_end(id, &body, &mut history, failure);
         }
+        if in_flight.ticket.is_none() || !self.is_indexed(id, &body) {
+            self.record_dedup_id_as_delivered(id, &body);
+        }
 
         let most = body.max_deliveries.unwrap_or(self.config.max_deliveries);
         // A dead-letter queue normally has no dead-letter queue of its own.
@@ -263,7 +271,7 @@ impl QueueTxn<'_, '_> {
             self.leave_group(id, &body);
         } else {
             if history.deliveries == 0 {
-                self.restore_dedup_id(id, &body);
+                self.restore_legacy_dedup_id(id, &body);
             }
             let mut delay = self.retry_delay(&history, failure);
             if mortal
@@ -343,6 +351,7 @@ impl QueueTxn<'_, '_> {
                 .as_ref()
                 .and_then(|arrival| read::generation_info(self.txn.view(), &self.keys, arrival)),
             death: body.death,
+            source: body.source,
         }
     }
 }

@@ -22,9 +22,8 @@ fn check_counts(queue: &Object<'_>, keys: &QueueKeys, head: &QueueHead) -> Check
     let is_barrier = read::configured(view, keys).is_some_and(|config| config.kind == Kind::Barrier);
     let positions = view.with_prefix(keys.all_ready()).filter_map(|(key, _)| ReadyPosition::from_key(key));
     let items = positions.filter(|it| is_barrier && it.order == BarrierMessageRole::Item.order());
-    let (front, others): (Vec<_>, Vec<_>) =
-        items.partition(|it| it.slot == head.front && head.front < head.filling);
-    // The items of the front generation are either all ready, or all held behind a batch message.
+    let (front, others): (Vec<_>, Vec<_>) = items.partition(|it| head.is_draining(it.slot));
+    // The items of the generations that are being delivered are either all ready, or all held behind a batch message.
     if head.held != (front.len() + others.len()) as u64 {
         queue.check_count("held", head.held, others.iter())?;
     }

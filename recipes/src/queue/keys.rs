@@ -249,6 +249,10 @@ impl QueueKeys {
     pub fn waiting_dedup(&self, id: &str) -> Key {
         self.key(WAITING_DEDUP, &names::encode(id), &[])
     }
+    /// The key by which a message is found from its dedup ID. It starts with [`Self::waiting_dedup`].
+    pub fn dedup_index(&self, dedup_id: &str, id: MessageId) -> Key {
+        self.key(WAITING_DEDUP, &names::encode(dedup_id), &id.bytes())
+    }
     pub fn dedups(&self) -> Key {
         self.key(DEDUP, &[], &[])
     }

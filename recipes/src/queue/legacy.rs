@@ -45,17 +45,7 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
     for (target, record) in &letters {
         let body: MessageBody<'_> = decoded(&record.value);
         txn.check_quota(Purpose::Send, 1)?;
-        let draft = NewMessage {
-            value: body.value,
-            content_type: record.content_type.clone(),
-            priority: 0,
-            group: None,
-            expires: None,
-            headers: body.headers,
-            death: None,
-            dedup_id: None,
-            schedule: None,
-        };
+        let draft = NewMessage::copy_of(body, &record);
         let mut queue_txn = QueueTxn::open(txn, target);
         queue_txn.add_unchecked(draft, None, EventCause::Redriven, "");
         queue_txn.finish();

@@ -105,7 +105,7 @@ pub enum Operation {
     /// Like [`Self::ConfigureFlow`], but ignores `paused`, so that a paused queue stays paused.
     #[n(18)]
     Reconfigure(#[n(0)] Box<str>, #[n(1)] Box<Config>, #[n(2)] FlowChange),
-    /// Removes the message with this dedup ID, if it has not been delivered yet. Requires feature level 10.
+    /// Removes the waiting messages with this dedup ID. Requires feature level 10.
     #[n(19)]
     Cancel(#[n(0)] Box<str>, #[n(1)] Box<str>),
 }
@@ -123,7 +123,7 @@ pub struct Send {
     /// For a barrier queue, the only generation that the items may enter. Requires feature level 10.
     #[n(3)]
     pub generation: Option<u64>,
-    /// If true, a message is never a duplicate, and replaces the undelivered one with its dedup ID. Requires feature
+    /// If true, a message is never a duplicate, and replaces the waiting ones with its dedup ID. Requires feature
     /// level 10.
     #[n(4)]
     pub replaces: Option<bool>,

@@ -3,6 +3,7 @@
 use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
 use minicbor::{Decode, Encode};
 
+use super::barrier::rerun::ItemBinding;
 use super::{BarrierMessageRole, Header, Kind, MessageId, Receipt, Ticket};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -63,6 +64,18 @@ pub enum Outcome {
     /// these cover only the first IDs of the request, and the others need another entry.
     #[n(9)]
     RedrivenIds(#[n(0)] u64, #[n(1)] Vec<SkippedMessage>),
+    #[n(10)]
+    Canceled(#[n(0)] Canceled),
+}
+
+/// What a cancellation did to the messages with a dedup ID.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Canceled {
+    #[n(0)]
+    pub removed: u64,
+    /// The messages that are in flight, or beyond what one entry removes. At most 10,000 are counted.
+    #[n(1)]
+    pub remaining: u64,
 }
 
 /// A message that a redrive named but did not move.
@@ -80,10 +93,11 @@ pub enum SkipReason {
     /// The dead-letter queue has no message with this ID.
     #[n(0)]
     NotFound,
-    /// The message is in flight, delayed or blocked in the dead-letter queue.
+    /// The message is in flight, delayed or blocked in the dead-letter queue, or its batch is still being dead-lettered.
     #[n(1)]
     NotReady,
-    /// The message was sent directly to the dead-letter queue, and the redrive names no destination.
+    /// The redrive names no destination, and the message was sent directly to the dead-letter queue, or belongs to a
+    /// generation that cannot be delivered again.
     #[n(2)]
     NoOrigin,
 }
@@ -150,6 +164,18 @@ pub struct Delivery {
     /// When the message went in flight. `None` if it was already deleted (at most once).
     #[n(12)]
     pub since: Option<Timestamp>,
+    /// Set if a subscription has forwarded the message.
+    #[n(13)]
+    pub source: Option<TopicSource>,
+}
+
+/// The topic message that a subscription has forwarded.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct TopicSource {
+    #[n(0)]
+    pub topic: Box<str>,
+    #[n(1)]
+    pub seq: u64,
 }
 
 /// The role and place of a delivered message within its barrier queue generation.
@@ -168,6 +194,9 @@ pub struct GenerationInfo {
     /// The item ID that the producer gave it.
     #[n(4)]
     pub id: Option<Box<str>>,
+    /// The slot of a generation that was redriven. Its number may not be unique any more.
+    #[n(5)]
+    pub rerun_slot: Option<u64>,
 }
 
 /// Where a dead letter came from, and why it was dead-lettered.
@@ -193,6 +222,12 @@ pub struct DeadLetterOrigin {
     /// The item ID that the producer gave it.
     #[n(7)]
     pub item: Option<Box<str>>,
+    /// A redrive lets the sender cancel the message by this ID again.
+    #[n(8)]
+    pub dedup_id: Option<Box<str>>,
+    /// Set for an item that must not count in another generation.
+    #[n(9)]
+    pub binding: Option<Box<ItemBinding>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -3,7 +3,7 @@
 use coracle_store::{Key, Revision, View};
 
 use super::barrier::DeliveryMode;
-use super::barrier::generation::UNORDERED_SLOT;
+use super::barrier::rerun::first_unordered_slot;
 use super::keys::{MessageId, QueueKeys, ReadyPosition};
 use super::read;
 use super::read::{MessageDetails, MessageHandle, MessageStateKind, head, message_handle};
@@ -24,8 +24,15 @@ pub struct MessageQuery {
 struct KeyStretch {
     /// The first key of the range.
     from: Key,
-    /// The prefix of all keys in the range.
-    prefix: Key,
+    /// The key after the range.
+    end: Option<Key>,
+}
+
+impl KeyStretch {
+    /// The range from `from` to the last key with this prefix.
+    fn within(prefix: &Key, from: Key) -> Self {
+        Self { from, end: Key::after_prefix(prefix.as_bytes()) }
+    }
 }
 
 /// Returns a page of messages. The cost is proportional to the size of the page.
@@ -53,11 +60,9 @@ pub fn positions(view: View<'_>, queue: &str, request: &MessageQuery) -> Vec<Vec
     };
 
     let behind = request.after.as_ref().map(|after| part.extended(&[after, &[0]]));
-    let found = stretches.into_iter().flat_map(|KeyStretch { from, prefix }| {
+    let found = stretches.into_iter().flat_map(|KeyStretch { from, end }| {
         let from = behind.clone().map_or(from.clone(), |behind| behind.max(from));
-        view.seek(&from)
-            .map(|(key, _)| key)
-            .take_while(move |key| key.as_bytes().starts_with(prefix.as_bytes()))
+        view.seek(&from).map(|(key, _)| key).take_while(move |key| end.as_ref().is_none_or(|end| *key < end))
     });
 
     // Batch and finalizer messages are not items, and are never held.
@@ -81,33 +86,38 @@ pub fn position_before(id: MessageId) -> Vec<u8> {
 }
 
 fn full_range(part: Key) -> (Key, Vec<KeyStretch>) {
-    (part.clone(), vec![KeyStretch { from: part.clone(), prefix: part }])
+    let all = KeyStretch::within(&part, part.clone());
+    (part, vec![all])
 }
 
-/// Returns the ranges of deliverable messages. For a barrier queue, these are the front generation and the finalizers
-/// of generations that are not drained in order.
+/// Returns the ranges of deliverable messages. For a barrier queue, these are the front generation, reruns, and the
+/// finalizers of generations that are not drained in order.
 fn ready(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
     let head = head(view, keys).unwrap_or_default();
-    let mut parts = match read::config(view, keys, queue).barrier {
-        None => return full_range(keys.all_ready()).1,
-        Some(_) if head.front == head.filling => Vec::new(),
-        Some(barrier) if barrier.delivery == DeliveryMode::Work => vec![keys.slot(head.front)],
-        Some(_) => {
-            let order = |role: BarrierMessageRole| keys.order(head.front, role.order());
-            vec![order(BarrierMessageRole::Batch), order(BarrierMessageRole::Finalizer)]
-        }
+    let Some(barrier) = read::config(view, keys, queue).barrier else {
+        return full_range(keys.all_ready()).1;
     };
-    parts.push(keys.slot(UNORDERED_SLOT));
-    parts.into_iter().map(|prefix| KeyStretch { from: prefix.clone(), prefix }).collect()
+
+    let front = if head.front == head.filling {
+        Vec::new()
+    } else if barrier.delivery == DeliveryMode::Work {
+        vec![keys.slot(head.front)]
+    } else {
+        let order = |role: BarrierMessageRole| keys.order(head.front, role.order());
+        vec![order(BarrierMessageRole::Batch), order(BarrierMessageRole::Finalizer)]
+    };
+
+    let unordered = KeyStretch::within(&keys.all_ready(), keys.slot(first_unordered_slot(barrier.delivery)));
+    front.iter().map(|prefix| KeyStretch::within(prefix, prefix.clone())).chain([unordered]).collect()
 }
 
-/// Returns the range of the items of all generations except the one being delivered.
+/// Returns the range of the items of all generations except those being delivered.
 fn held(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
     let head = head(view, keys).unwrap_or_default();
     let Some(barrier) = read::config(view, keys, queue).barrier else { return Vec::new() };
     let works = barrier.delivery == DeliveryMode::Work && head.front < head.filling;
     let from = if works { keys.slot(head.front + 1) } else { keys.all_ready() };
-    vec![KeyStretch { from, prefix: keys.all_ready() }]
+    vec![KeyStretch { from, end: Some(keys.slot(first_unordered_slot(barrier.delivery))) }]
 }
 
 /// Returns the remaining items of a released generation, in order.

@@ -11,8 +11,8 @@ use super::state::{
     QueueReceiveOptions, ReceiverRecord,
 };
 use super::{
-    Config, DEAD_LETTER_SUFFIX, DeadLetterOrigin, GenerationInfo, Header, Throttle, Ticket, Totals,
-    WaitingFor, decoded, flow, groups, overdue, waiting_for,
+    Config, DEAD_LETTER_SUFFIX, DeadLetterOrigin, GenerationInfo, Header, Throttle, Ticket, TopicSource,
+    Totals, WaitingFor, decoded, flow, groups, overdue, waiting_for,
 };
 
 /// The state of a receiver that had to wait.
@@ -135,6 +135,10 @@ pub struct MessageDetails {
     pub generation_info: Option<GenerationInfo>,
     /// The item ID that the producer gave it.
     pub name: Option<Box<str>>,
+    /// The dedup ID with which the message, or the original of a dead letter, was sent.
+    pub dedup_id: Option<Box<str>>,
+    /// Set if a subscription has forwarded the message.
+    pub source: Option<TopicSource>,
     /// The pagination cursor that continues after this message.
     pub position: Vec<u8>,
 }
@@ -371,6 +375,12 @@ pub(super) fn message_handle(
 }
 
 impl MessageHandle {
+    /// Returns the size of the stored message in bytes, without decoding it.
+    #[must_use]
+    pub fn stored_size(&self) -> usize {
+        self.record.value.len()
+    }
+
     #[must_use]
     pub fn read(&self) -> MessageDetails {
         self.preview(usize::MAX)
@@ -395,6 +405,8 @@ impl MessageHandle {
             value_size: body.value.len(),
             owner: self.owner.clone(),
             content_type: self.record.content_type.clone(),
+            dedup_id: body.dedup_id.or_else(|| body.death.as_ref()?.dedup_id.as_deref()).map(Into::into),
+            source: body.source,
             death: body.death,
             generation_info: self.generation_info.clone(),
             name: body.item.and_then(|arrival| arrival.id).map(Into::into),
@@ -441,6 +453,7 @@ pub(super) fn generation_info(
         ordinal,
         size,
         id: arrival.id.map(Into::into),
+        rerun_slot: generation.is_rerun.map(|_| slot),
     })
 }
 
@@ -449,6 +462,5 @@ fn is_held(view: View<'_>, keys: &QueueKeys, arrival: &ItemArrival<'_>) -> bool 
     let head = head(view, keys).unwrap_or_default();
     let barrier = view.get(&keys.config()).and_then(|record| decoded::<Config>(&record.value).barrier);
     let works = barrier.is_some_and(|barrier| barrier.delivery == barrier::DeliveryMode::Work);
-    let front = arrival.slot == head.front && head.front < head.filling;
-    arrival.role == BarrierMessageRole::Item && !(works && front)
+    arrival.role == BarrierMessageRole::Item && !(works && head.is_draining(arrival.slot))
 }

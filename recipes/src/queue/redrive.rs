@@ -6,6 +6,7 @@ use coracle_store::auth::{Denial, NameSet, Verb};
 use coracle_store::{Key, Principal, Purpose, Record, Rejection as StoreRejection, Txn, View};
 
 use super::barrier::ItemOutcome;
+use super::barrier::rerun::ItemBinding;
 use super::keys::MessageId;
 use super::state::MessageBody;
 use super::txn::{NewMessage, QueueTxn};
@@ -38,6 +39,8 @@ struct RedrivenMessage {
     id: MessageId,
     target: String,
     death: Option<DeadLetterOrigin>,
+    /// Set if the message returns to the generation that it named.
+    rerun_of: Option<Box<ItemBinding>>,
     record: Arc<Record>,
 }
 
@@ -218,7 +221,15 @@ impl RedrivenMessage {
                 &body,
             )))
             .ok_or(SkipReason::NotReady)?;
-        Ok(Self { id, target, death, record: record.clone() })
+
+        // With an explicit destination, an item is a new message there.
+        let mut rerun_of = death.as_ref().and_then(|origin| origin.binding.clone()).filter(|_| to.is_none());
+        if let Some(binding) = &rerun_of
+            && !binding.needs_rerun(queue_txn.txn.view(), &target)?
+        {
+            rerun_of = None;
+        }
+        Ok(Self { id, target, death, rerun_of, record: record.clone() })
     }
 
     /// Adds the message to its destination, with those original attributes that the destination's kind supports.
@@ -229,22 +240,21 @@ impl RedrivenMessage {
         let was = self.death.as_ref();
 
         let draft = NewMessage {
-            value: body.value,
-            content_type: self.record.content_type.clone(),
             priority: was.and_then(|was| was.priority).filter(|_| kind == Kind::Priority).unwrap_or(0),
             group: was.and_then(|was| was.group.as_deref()).filter(|_| kind != Kind::Barrier),
-            expires: None,
-            headers: body.headers,
-            death: None,
-            dedup_id: None,
-            schedule: None,
+            dedup_id: was.and_then(|was| was.dedup_id.as_deref()).filter(|_| kind != Kind::Barrier),
+            ..NewMessage::copy_of(body, &self.record)
         };
+        let name = was.and_then(|was| was.item.as_deref());
 
-        let slot = queue_txn.head.filling;
-        let taken = |name: &&str| queue_txn.txn.get(&queue_txn.keys.named_item(slot, name)).is_some();
-        let name = was.and_then(|was| was.item.as_deref()).filter(|name| !taken(name));
-
-        queue_txn.add_unchecked(draft, name, EventCause::Redriven, "");
+        if let Some(binding) = &self.rerun_of {
+            queue_txn.add_to_rerun(draft, name, binding);
+        } else {
+            let slot = queue_txn.head.filling;
+            let is_free = |name: &&str| queue_txn.txn.get(&queue_txn.keys.named_item(slot, name)).is_none();
+            let name = name.filter(is_free);
+            queue_txn.add_unchecked(draft, name, EventCause::Redriven, "");
+        }
         queue_txn.finish();
     }
 }

@@ -72,7 +72,8 @@ pub(crate) fn send_scheduled(
         item: None,
     };
 
-    let sent = send::send_one(&mut queue_txn, &message, None, Some(sender))?;
+    let sender = send::Sender { session: None, names_generation: false, schedule: Some(sender) };
+    let sent = send::send_one(&mut queue_txn, &message, sender)?;
     queue_txn.finish();
     Ok(sent.id)
 }

@@ -11,6 +11,15 @@ use super::{
 };
 use crate::check_bounds;
 
+/// What all messages of a send have in common.
+#[derive(Clone, Copy)]
+pub(super) struct Sender<'s> {
+    /// The session whose end withdraws the items of a barrier queue.
+    pub session: Option<SessionId>,
+    pub names_generation: bool,
+    pub schedule: Option<SendingSchedule<'s>>,
+}
+
 pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRejection> {
     let Send { queue, mut messages, attach, generation, replaces } = request;
     let generation = generation.filter(|_| txn.level().sends_name_generations());
@@ -31,6 +40,7 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
 
     let attach = resolve_ttl(queue_txn.config.kind, attach, &mut messages)?;
     let session = queue_txn.txn.attach(&attach, None)?;
+    let sender = Sender { session, names_generation: generation.is_some(), schedule: None };
 
     let mut sent = Vec::with_capacity(messages.len());
     let generations = generation.map(|requested| (requested, queue_txn.filling_number()));
@@ -42,10 +52,9 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
             continue;
         }
         if let Some(dedup_id) = message.dedup_id.as_ref().filter(|_| replaces) {
-            queue_txn.remove_waiting(dedup_id);
-            queue_txn.forget_dedup_id(dedup_id);
+            queue_txn.remove_for_replacement(dedup_id)?;
         }
-        sent.push(send_one(&mut queue_txn, message, session, None)?);
+        sent.push(send_one(&mut queue_txn, message, sender)?);
     }
 
     queue_txn.finish();
@@ -75,8 +84,7 @@ fn resolve_ttl(kind: Kind, attach: Attach, messages: &mut [Message]) -> Result<A
 pub(super) fn send_one(
     queue_txn: &mut QueueTxn<'_, '_>,
     message: &Message,
-    session: Option<SessionId>,
-    schedule: Option<SendingSchedule<'_>>,
+    Sender { session, names_generation, schedule }: Sender<'_>,
 ) -> Result<Sent, StoreRejection> {
     if let Some(dedup_id) = &message.dedup_id
         && let Some(id) = queue_txn.duplicate_of(dedup_id)
@@ -93,15 +101,13 @@ pub(super) fn send_one(
 
     let now = queue_txn.txn.now();
     let draft = NewMessage {
-        value: &message.value,
-        content_type: message.content_type.clone(),
         priority: message.priority,
         group: message.group.as_deref(),
         expires: message.ttl.map(|ttl| now.after(ttl)),
-        headers: message.headers.clone(),
-        death: None,
         dedup_id: message.dedup_id.as_deref().filter(|_| queue_txn.indexes_waiting_messages()),
         schedule,
+        names_generation,
+        ..NewMessage::plain(&message.value, message.content_type.clone(), message.headers.clone())
     };
 
     let sent = if queue_txn.config.kind == Kind::Barrier {

@@ -7,7 +7,7 @@ use super::dropped::DroppedCount;
 use super::keys::{MessageId, ReadyPosition};
 use super::suspects::Suspect;
 use super::turns::Turns;
-use super::{DeadLetterOrigin, Header, Totals};
+use super::{DeadLetterOrigin, Header, TopicSource, Totals};
 use crate::shared::token_bucket::Bucket;
 
 /// The counts of a queue. The record exists while the queue has messages or waiters. A configured queue keeps it for its
@@ -112,6 +112,9 @@ pub(super) struct MessageBody<'b> {
     /// Replaces the queue's `max_deliveries`.
     #[n(10)]
     pub max_deliveries: Option<u32>,
+    /// Set if a subscription has forwarded the message.
+    #[n(11)]
+    pub source: Option<TopicSource>,
 }
 
 impl MessageBody<'_> {
@@ -135,6 +138,9 @@ pub(super) struct ItemArrival<'b> {
     pub id: Option<&'b str>,
     #[n(3)]
     pub role: BarrierMessageRole,
+    /// Set if the item was sent without naming its generation, so that it may count in another. Only from feature level 11.
+    #[n(4)]
+    pub is_portable: Option<bool>,
 }
 
 /// The role of a message in a barrier queue.

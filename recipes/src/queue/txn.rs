@@ -8,7 +8,8 @@ use super::barrier::ItemOutcome;
 use super::keys::{MessageId, QueueKeys, ReadyPosition};
 use super::state::{Delayed, DeliveryHistory, InFlightMessage, ItemArrival, MessageBody, QueueHead};
 use super::{
-    Config, DeadLetterOrigin, Header, Kind, SendingSchedule, decoded, encoded, groups, read, timers,
+    Config, DeadLetterOrigin, Header, Kind, SendingSchedule, TopicSource, decoded, encoded, groups, read,
+    timers,
 };
 use crate::EventCause;
 use crate::event_detail::explain;
@@ -35,6 +36,33 @@ pub(super) struct NewMessage<'d> {
     pub death: Option<DeadLetterOrigin>,
     pub dedup_id: Option<&'d str>,
     pub schedule: Option<SendingSchedule<'d>>,
+    pub source: Option<TopicSource>,
+    /// Whether an item of a barrier queue was sent for one generation.
+    pub names_generation: bool,
+}
+
+impl<'d> NewMessage<'d> {
+    /// Creates a message without any options.
+    pub fn plain(value: &'d [u8], content_type: ContentType, headers: Vec<Header>) -> Self {
+        Self {
+            value,
+            content_type,
+            priority: 0,
+            group: None,
+            expires: None,
+            headers,
+            death: None,
+            dedup_id: None,
+            schedule: None,
+            source: None,
+            names_generation: false,
+        }
+    }
+
+    /// Creates a message with the content of a stored one, for another queue or generation.
+    pub fn copy_of(body: MessageBody<'d>, record: &Record) -> Self {
+        Self { source: body.source, ..Self::plain(body.value, record.content_type.clone(), body.headers) }
+    }
 }
 
 impl<'t, 'a> QueueTxn<'t, 'a> {
@@ -138,6 +166,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             dedup_id: draft.dedup_id,
             schedule: draft.schedule.map(|it| it.name),
             max_deliveries: draft.schedule.and_then(|it| it.max_attempts),
+            source: draft.source,
         };
 
         if let Some(at) = body.expires {
@@ -302,7 +331,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         if cause == EventCause::Acked {
             self.count_message(body, |totals| &mut totals.acked);
         }
-        self.release_dedup_id(id, body);
+        self.unindex_dedup_id(id, body);
         self.record_run_end(id, body, cause);
         if let Some(at) = body.expires {
             timers::clear_expiry(self.txn, &self.keys, id, at);
@@ -325,6 +354,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             sent.id
         } else {
             let (id, body) = self.write_body(draft, None);
+            self.record_dedup_id_as_delivered(id, &body);
             self.make_ready(id, &body, &DeliveryHistory::default());
             id
         };

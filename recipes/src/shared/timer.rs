@@ -17,7 +17,7 @@ pub(crate) const RESOURCE_TYPE: ResourceType = ResourceType(b't');
 /// Maximum number of timers that fire in one entry.
 const MAX_FIRED_PER_ENTRY: usize = 256;
 /// Once an entry's cost reaches this value (a few milliseconds), it leaves further work to the next entry.
-const ENTRY_COST_BUDGET: usize = 2_000;
+pub(crate) const ENTRY_COST_BUDGET: usize = 2_000;
 
 /// Returns the bytes of a recipe's timer payload that name its object. All timers whose payloads start with the bytes
 /// up to the end of that range must have the same object.

@@ -13,9 +13,10 @@ use minicbor::{Decode, Encode};
 use super::dead_letters::{DeadLetters, move_to_dead_letters};
 use super::log::{decoded, put};
 use super::position::MessagePosition;
-use super::subscription::{Subscription, SubscriptionName, VISIBILITY_MS};
+use super::settings::VISIBILITY_MS;
+use super::subscription::{Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, Returned, SubscriptionKeyKind, SubscriptionKeys};
-use super::{Message, Outcome, RESOURCE_TYPE, Rejection, suspects};
+use super::{Message, Outcome, RESOURCE_TYPE, Rejection, forwarding, suspects};
 use crate::shared::suspects::MAX_WAIT;
 use crate::shared::timer;
 use crate::{check_bounds, encode_value, encoded};
@@ -84,6 +85,9 @@ pub struct Received {
     pub gap: Option<(u64, u64)>,
     #[n(4)]
     pub session: Option<SessionId>,
+    /// In the reply to a retry, the deliveries that are left out because their messages have been removed since.
+    #[n(5)]
+    pub missing: Option<Vec<Receipt>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -398,6 +402,9 @@ fn requeue_or_dead_letter(
     let InFlight { topic, deliveries, .. } = delivery;
     put(txn, keys.returned(position), &Returned { topic, deliveries });
     subscription.returned += 1;
+    if subscription.settings.forward_to.is_some() {
+        forwarding::wake(txn, &keys.subscription_name());
+    }
 }
 
 fn is_out_of_attempts(subscription: &Subscription, deliveries: u64) -> bool {

@@ -159,10 +159,11 @@ impl LagCounter {
             whole_revisions: false,
         };
 
+        let hides_dead_letters = subject::hides_dead_letters(view, &self.subject);
         let mut heads = Vec::new();
         let walked = read::scan(view, &self.subject, from, limits, |_, place, _, head| {
             // Messages published after the starting revision are not counted.
-            if place.revision <= self.revision {
+            if place.revision <= self.revision && !(hides_dead_letters && head.dead.is_some()) {
                 let key = head.key.map(Into::into);
                 let dead = head.dead.clone();
                 heads.push(LagEntry { position: position(&self.subject, place), time: head.time, key, dead });

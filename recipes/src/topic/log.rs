@@ -7,7 +7,9 @@ use minicbor::{Decode, Encode};
 use super::lost_keys::UnknownKeyLoss;
 use super::position::{MessagePosition, PublishId};
 use super::retention::{self, TopicTimer};
-use super::{Message, NewTopicMessage, RESOURCE_TYPE, Retention, legacy, losses, lost_keys};
+use super::{
+    DeadLetterInfo, Message, NewTopicMessage, RESOURCE_TYPE, Retention, interests, legacy, losses, lost_keys,
+};
 use crate::encode_value;
 use crate::shared::{names, timer};
 
@@ -106,6 +108,15 @@ struct MessageFootprint<'b> {
     headers: Vec<(&'b str, &'b str)>,
     #[b(5)]
     body: &'b ByteSlice,
+    #[n(6)]
+    dead: Option<DeadLetterInfo>,
+}
+
+/// What is known about a message after its removal.
+pub(super) struct RemovedMessage {
+    pub position: MessagePosition,
+    pub key: Option<Box<str>>,
+    pub is_dead_letter: bool,
 }
 
 impl MessageFootprint<'_> {
@@ -284,13 +295,8 @@ impl<'n> TopicHandle<'n> {
         }
     }
 
-    /// Removes a message. Returns its position and key, or `None` if it does not exist.
-    pub fn remove(
-        &self,
-        txn: &mut Txn<'_>,
-        log: &mut TopicState,
-        seq: u64,
-    ) -> Option<(MessagePosition, Option<Box<str>>)> {
+    /// Removes a message. Returns `None` if it does not exist.
+    pub fn remove(&self, txn: &mut Txn<'_>, log: &mut TopicState, seq: u64) -> Option<RemovedMessage> {
         let key = self.key(MESSAGE, &seq.to_be_bytes());
         let record = txn.get(&key)?.clone();
         let message: MessageFootprint<'_> = decoded(&record.value);
@@ -313,19 +319,23 @@ impl<'n> TopicHandle<'n> {
             txn.delete(&publish_id.key(), Cause::Command);
         }
 
-        Some((
-            MessagePosition { revision: publish_id.revision, number: publish_id.number, seq },
-            message.key.map(Into::into),
-        ))
+        Some(RemovedMessage {
+            position: MessagePosition { revision: publish_id.revision, number: publish_id.number, seq },
+            key: message.key.map(Into::into),
+            is_dead_letter: message.dead.is_some(),
+        })
     }
 
     /// Removes the oldest message for retention and records the loss. Returns false if there is no message.
     pub fn drop_oldest(&self, txn: &mut Txn<'_>, log: &mut TopicState) -> bool {
         let oldest = self.messages_from(txn.view(), log.floor + 1).next().map(|(seq, _)| seq);
         let Some(seq) = oldest else { return false };
-        let Some((place, key)) = self.remove(txn, log, seq) else { return false };
+        let Some(lost) = self.remove(txn, log, seq) else { return false };
+
+        let place = lost.position;
+        interests::record_loss(txn, self.name, &lost);
         if txn.level().numbers_losses() {
-            lost_keys::record_loss(txn, self, log, key.as_deref(), place);
+            lost_keys::record_loss(txn, self, log, lost.key.as_deref(), place);
             log.spare(seq);
             log.floor_number = Some(place.number);
             log.lost = Some(0);

@@ -70,6 +70,11 @@ pub fn latest_loss_number(view: View<'_>) -> u64 {
     losses(view).count
 }
 
+/// Returns the position of the newest message that retention has removed from any topic.
+pub(super) fn newest_lost_position(view: View<'_>) -> MessagePosition {
+    losses(view).newest
+}
+
 /// Assigns the next loss number to a topic, if retention has just removed some of its messages.
 pub(super) fn assign_loss_number(txn: &mut Txn<'_>, log: &mut TopicState) {
     if log.lost != Some(0) {
@@ -173,7 +178,8 @@ pub fn find_gap(
 }
 
 /// Merges two gaps into one that covers both.
-pub(super) fn merge_gaps(one: Option<(u64, u64)>, other: Option<(u64, u64)>) -> Option<(u64, u64)> {
+#[must_use]
+pub fn merge_gaps(one: Option<(u64, u64)>, other: Option<(u64, u64)>) -> Option<(u64, u64)> {
     let first = one.or(other)?;
     let second = other.or(one)?;
     Some((first.0.min(second.0), first.1.max(second.1)))

@@ -1,6 +1,7 @@
 //! Records the keys of a topic's lost messages, so that a subscription with a filter is only told about relevant gaps.
 //!
-//! Nothing is recorded until some subscription has a filter. A topic remembers its [`BUCKETS`] × [`KEYS_PER_BUCKET`]
+//! From feature level 11, [interests](super::interests) take its place, and only clusters that had a filter before still
+//! record keys. Nothing is recorded until some subscription has a filter. A topic remembers its [`BUCKETS`] × [`KEYS_PER_BUCKET`]
 //! most recently lost keys. For all others, only the newest position is kept, and it is assumed to match any filter. A
 //! deleted topic keeps a single row with fewer keys, for as long as it has a tombstone.
 

@@ -4,8 +4,8 @@ use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
 use minicbor::{Decode, Encode};
 
 use super::{
-    DeadLetterInfo, Receipt, Receive, Received, Retention, Settings, Settle, Start, Subscription,
-    SubscriptionName,
+    DeadLetterInfo, Receipt, Receive, Received, Retention, Settings, SettingsChange, Settle, Start,
+    Subscription, SubscriptionName,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -18,7 +18,7 @@ pub enum Operation {
     /// Deletes one batch of a topic's messages and subscriptions. Repeat it while the outcome reports more.
     #[n(2)]
     Delete(#[n(0)] Box<str>),
-    /// Creates a durable subscription, or changes the settings of an existing one.
+    /// Creates a durable subscription, or replaces the settings of an existing one, except for `forward_to`.
     #[n(3)]
     Subscribe {
         #[n(0)]
@@ -46,6 +46,16 @@ pub enum Operation {
     /// Acknowledges one delivery, and rejects a stale receipt. For transactions. Requires feature level 4.
     #[n(8)]
     Ack(#[n(0)] SubscriptionName, #[n(1)] Receipt),
+    /// Like [`Self::Subscribe`], but changes only some settings, and can set `forward_to`. Requires feature level 11.
+    #[n(9)]
+    Declare {
+        #[n(0)]
+        name: SubscriptionName,
+        #[n(1)]
+        change: SettingsChange,
+        #[n(2)]
+        start: Start,
+    },
 }
 
 /// Messages for one topic, which are appended atomically and consecutively.
@@ -189,4 +199,7 @@ pub enum Rejection {
     /// The receipt does not refer to a current delivery.
     #[n(10)]
     Stale,
+    /// The subscription has no receivers, because it forwards into this queue.
+    #[n(11)]
+    Forwards(#[n(0)] Box<str>),
 }

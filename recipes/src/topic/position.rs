@@ -3,6 +3,8 @@
 use coracle_store::{Key, Revision};
 use minicbor::{Decode, Encode};
 
+use super::subject;
+
 /// The position of a publish in the order over all topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PublishId {
@@ -34,6 +36,18 @@ impl MessagePosition {
     #[must_use]
     pub fn after_seq(seq: u64) -> Self {
         Self { seq, ..Self::default() }
+    }
+
+    /// Returns the number by which a reader of `subject` knows this position: a seq, or for a pattern a revision.
+    pub(super) fn number_in(self, subject: &str) -> u64 {
+        if subject::is_pattern(subject) { self.revision.0 } else { self.seq }
+    }
+
+    /// Returns the gap that tells a reader of `subject` about the loss of the message at this position.
+    #[must_use]
+    pub fn as_gap_in(self, subject: &str) -> (u64, u64) {
+        let number = self.number_in(subject);
+        (number.saturating_sub(1), number)
     }
 
     pub(super) fn publish_id(self) -> PublishId {

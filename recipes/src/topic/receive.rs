@@ -10,10 +10,11 @@ use super::delivery::{
     Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Receipt, Receive, Received, acknowledge, check_visibility,
 };
 use super::read::{self, LocatedMessage, ScanLimits, TopicScan};
-use super::subscription::{MAX_IN_FLIGHT, Mode, Subscription, SubscriptionName, pending};
+use super::settings::Mode;
+use super::subscription::{MAX_IN_FLIGHT, Subscription, SubscriptionName, pending};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::wakeup::is_cursor_stale;
-use super::{Outcome, RESOURCE_TYPE, Rejection, legacy, losses, skip, subject, suspects};
+use super::{Outcome, RESOURCE_TYPE, Rejection, gaps, interests, losses, skip, suspects};
 use crate::shared::timer;
 use crate::{check_bounds, encode_value};
 
@@ -35,6 +36,9 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     let Some(mut subscription) = keys.load(txn.view()) else {
         return Err(Rejection::NoSubscription.into());
     };
+    if let Some(queue) = subscription.settings.forward_to {
+        return Err(Rejection::Forwards(queue).into());
+    }
     let before = subscription.clone();
 
     let mut acked = Vec::new();
@@ -53,7 +57,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
 
     let max = max.min(receiving.session_capacity(txn));
     let mut deliveries = receiving.redeliver(txn, &mut subscription, max)?;
-    let gap = report_gap(txn, from, &mut subscription);
+    let gap = gaps::report(txn, from, &mut subscription);
 
     let left = max - deliveries.len();
     let unsettled = subscription.in_flight + subscription.returned;
@@ -74,7 +78,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
 
     suspects::advance(txn, &receiving.subscriber, &mut subscription);
     save_subscription(txn, &receiving.subscriber, &before, subscription);
-    let received = Received { deliveries, acks: acked, more, gap, session: receiving.session };
+    let received = Received { deliveries, acks: acked, more, gap, session: receiving.session, missing: None };
     crate::stored_outcome::shorten_received(txn, &received);
     Ok(Outcome::Received(received))
 }
@@ -114,6 +118,7 @@ pub fn is_idle(view: View<'_>, wanted: &Receive, now: Timestamp) -> bool {
     let ahead = pending(view, from, &subscription, subscription.cursor, MAX_SCANNED);
 
     may_receive
+        && subscription.settings.forward_to.is_none()
         && acks.is_empty()
         && visibility.is_none_or(|visibility| check_visibility(visibility).is_ok())
         // Before losses were numbered, only the receive itself could find a gap.
@@ -144,6 +149,8 @@ fn save_subscription(
         // This receive has just checked for losses after the cursor.
         now.last_loss_seen = Some(losses::latest_loss_number(txn.view()));
         now.last_read = Some(txn.now());
+        // The subscription may date from a lower feature level.
+        interests::register(txn, &keys.subscription_name(), &mut now);
     }
     if now != *before {
         keys.store(txn, &now);
@@ -278,30 +285,4 @@ impl ReceiveContext<'_> {
         let until = self.until;
         Ok(Delivery { receipt, topic, deliveries, content_type, message, until })
     }
-}
-
-/// Returns the gap to report, if any, and marks it so that it is reported only once.
-fn report_gap(txn: &Txn<'_>, name: &SubscriptionName, subscription: &mut Subscription) -> Option<(u64, u64)> {
-    if !txn.level().numbers_losses() {
-        return legacy::report_gap(txn, name, subscription);
-    }
-
-    let last_loss_seen = subscription.last_loss_seen;
-    let filter = subscription.settings.filter.as_deref();
-    let after = subscription.cursor;
-    let known = last_loss_seen.unwrap_or_default();
-    let ahead = losses::find_gap(txn.view(), &name.subject, filter, after, known);
-    // A subscription that was notified before losses were numbered has only a position.
-    let ahead = ahead.filter(|(_, to)| last_loss_seen.is_some() || *to > subscription.gap_reported_upto);
-    let reported_upto = if subject::is_pattern(&name.subject) { 0 } else { subscription.gap_reported_upto };
-    let ahead = ahead.map(|(from, to)| (from.max(reported_upto), to));
-
-    if let Some((_, to)) = ahead {
-        subscription.last_loss_seen = Some(losses::latest_loss_number(txn.view()));
-        subscription.gap_reported_upto = to;
-    }
-
-    let gap = losses::merge_gaps(subscription.missed.take(), ahead);
-    subscription.gaps += u64::from(gap.is_some());
-    gap
 }

@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 use super::log::{MESSAGE_OVERHEAD, TopicHandle, TopicState, decoded};
 use super::position::MessagePosition;
 use super::subscription_keys::SubscriptionKeys;
-use super::{Message, NewTopicMessage, RESOURCE_TYPE, Rejection, dead_letters, delivery};
+use super::{Message, NewTopicMessage, RESOURCE_TYPE, Rejection, dead_letters, delivery, forwarding};
 use crate::encoded;
 use crate::shared::timer;
 
@@ -74,7 +74,7 @@ pub(super) enum TopicTimer {
     /// Continues to enforce `max_per_key`, after this cursor in the key index.
     #[n(2)]
     Sweep(#[n(0)] Box<str>, #[n(1)] ByteVec),
-    /// Continues to enforce count and size limits that were lowered.
+    /// Continues to enforce the limits, after they were lowered or had to wait for forwarding.
     #[n(3)]
     Shrink(#[n(0)] Box<str>),
     /// The visibility timeout or delay of a delivery to the subscription `name` has ended.
@@ -177,7 +177,9 @@ pub(super) fn enforce(
         if retention.overflow == Overflow::Reject {
             return Err(Rejection::Full { messages: log.count, bytes: log.bytes }.into());
         }
-        topic.drop_oldest(txn, log);
+        if !trim_oldest(txn, topic, log) {
+            break;
+        }
     }
     Ok(())
 }
@@ -226,6 +228,7 @@ pub(super) fn rearm(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicS
         }
     } else if log.age_timer.is_none()
         && let Some(at) = oldest_expiry(txn, topic, log, retention)
+        && (at > txn.now() || !is_oldest_spared(txn, topic, log))
     {
         let at = at.max(next_entry_time(txn));
         timer::set(txn, at, RESOURCE_TYPE, &what);
@@ -264,7 +267,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
             log.age_timer = None;
             for _ in 0..MAX_REMOVED_PER_TIMER {
                 let oldest = oldest_expiry(txn, &topic, &log, &retention);
-                if oldest.is_none_or(|at| at > txn.now()) || !topic.drop_oldest(txn, &mut log) {
+                if oldest.is_none_or(|at| at > txn.now()) || !trim_oldest(txn, &topic, &mut log) {
                     break;
                 }
             }
@@ -298,9 +301,19 @@ fn oldest_expiry(
     Some(decoded::<Message>(&oldest.value).time.after(max_age))
 }
 
+/// Removes the oldest message, unless it has yet to be forwarded. Returns whether it did.
+fn trim_oldest(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState) -> bool {
+    !is_oldest_spared(txn, topic, log) && topic.drop_oldest(txn, log)
+}
+
+fn is_oldest_spared(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &TopicState) -> bool {
+    let oldest = topic.messages_from(txn.view(), log.floor + 1).next().map(|(_, record)| record.mod_revision);
+    oldest.is_some_and(|published| forwarding::spares(txn, topic.name, published))
+}
+
 fn shrink(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState, retention: &Retention) {
     for _ in 0..MAX_REMOVED_PER_TIMER {
-        if !retention.exceeded(log) || !topic.drop_oldest(txn, log) {
+        if !retention.exceeded(log) || !trim_oldest(txn, topic, log) {
             return;
         }
     }

@@ -29,7 +29,11 @@ pub(super) fn matching(
     after: MessagePosition,
     limits: ScanLimits,
 ) -> TopicScan {
-    let wanted = |head: &MessageMetadata<'_>| subscription.accepts(name, head.key, head.dead.as_ref());
+    let hides_dead_letters = subject::hides_dead_letters(view, &name.subject);
+    let wanted = |head: &MessageMetadata<'_>| {
+        !(hides_dead_letters && head.dead.is_some())
+            && subscription.accepts(name, head.key, head.dead.as_ref())
+    };
     let mut search = Search { view, filter: subscription.settings.filter.as_deref(), lookups: MAX_LOOKUPS };
     let mut all = TopicScan { found: Vec::new(), upto: after, scanned: 0, end: false };
     let mut left = limits;

@@ -3,6 +3,8 @@
 //! In a pattern, `*` matches one token and a final `>` matches one or more. A topic name contains no wildcard and no
 //! empty token.
 
+use coracle_store::View;
+
 /// Returns whether this is a valid topic name, to which messages can be published.
 #[must_use]
 pub fn is_topic(name: &str) -> bool {
@@ -45,6 +47,12 @@ pub fn covers(subject: &str, topic: &str) -> bool {
             _ => return false,
         }
     }
+}
+
+/// Returns whether the subscriptions to a subject skip all dead letters. These belong to the subscription that gave up on
+/// them, so others get them only by asking for them.
+pub(super) fn hides_dead_letters(view: View<'_>, subject: &str) -> bool {
+    view.level().hides_dead_letters() && is_pattern(subject) && subject.rsplit('.').next() != Some("dead")
 }
 
 /// Returns the part of a pattern before its first wildcard. All matching names start with it.

@@ -6,7 +6,7 @@
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, Key, Millis, Purpose, Rejection as StoreRejection, Revision, Selection, Timestamp, Txn, View,
+    Cause, Key, Principal, Purpose, Rejection as StoreRejection, Revision, Selection, Timestamp, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -14,10 +14,11 @@ use super::delivery::DeadLetterInfo;
 use super::log::{self, TopicHandle, decoded};
 use super::position::MessagePosition;
 use super::read::{self, ScanLimits, TopicScan};
+use super::settings::{Mode, Settings, SettingsChange, check_settings};
 use super::subscription_keys::{SUBSCRIPTION, SubscriptionKeys};
-use super::{Outcome, Rejection, losses, lost_keys, subject};
-use crate::check_bounds;
+use super::{Outcome, Rejection, forwarding, interests, lost_keys, subject};
 use crate::shared::names;
+use crate::{check_bounds, queue};
 
 /// The tag of the key that counts the subscriptions of a topic or pattern.
 const COUNT: u8 = b'n';
@@ -25,14 +26,10 @@ const COUNT: u8 = b'n';
 pub const MAX_IN_FLIGHT: u64 = 10_000;
 /// Maximum number of subscriptions of one subject.
 pub const MAX_SUBSCRIPTIONS: usize = 1_000;
-/// The allowed range of a visibility timeout, in milliseconds.
-pub const VISIBILITY_MS: std::ops::RangeInclusive<u64> = 1_000..=43_200_000;
 /// A message that this many earlier subscriptions have dead-lettered in sequence is no longer delivered.
 const MAX_DEAD_LETTER_HOPS: usize = 16;
 /// Maximum number of publishes that are scanned to find the newest message.
 const MAX_SCANNED: usize = 1_024;
-/// The maximum value of `max_deliveries`.
-pub const MAX_DELIVERIES: u64 = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Subscription {
@@ -77,52 +74,15 @@ pub struct Subscription {
     /// The messages that get their last delivery in turn, the current one first. Never an empty list.
     #[n(14)]
     pub(super) suspects: Option<Vec<MessagePosition>>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Settings {
-    #[n(0)]
-    pub mode: Mode,
-    /// How long a delivery may stay unacknowledged.
-    #[n(1)]
-    pub visibility: Millis,
-    /// The number of deliveries after which a message is dead-lettered. 0 means unlimited.
-    #[n(2)]
-    pub max_deliveries: u64,
-    /// The dead-letter topic. `None` means the default, [`dead_letter`].
-    #[n(3)]
-    pub dead_letter: Option<Box<str>>,
-    /// If set, only messages whose key matches are delivered. Wildcards work as in subjects.
-    #[n(4)]
-    pub filter: Option<Box<str>>,
-}
-
-/// Whether several clients or only one receive from a subscription.
-///
-/// This differs from the mode of a [lock](crate::lock::Mode), which describes one claim and has the opposite numbers in
-/// the log.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
-#[cbor(index_only)]
-pub enum Mode {
-    /// Messages are distributed among all receivers.
-    #[default]
-    #[n(0)]
-    Shared,
-    /// Only one session receives. When it ends, the next session to receive takes over.
-    #[n(1)]
-    Exclusive,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            mode: Mode::Shared,
-            visibility: Millis(30_000),
-            max_deliveries: 5,
-            dead_letter: None,
-            filter: None,
-        }
-    }
+    /// Set if the subscription counts towards its [interest](super::interests).
+    #[n(15)]
+    pub(super) has_interest: Option<bool>,
+    /// The principal that set `forward_to`.
+    #[n(16)]
+    pub(super) forwarder: Option<Principal>,
+    /// Set if messages were lost before they were forwarded. No consumer gets that gap, so it stays until a seek.
+    #[n(17)]
+    pub has_unforwarded_losses: Option<bool>,
 }
 
 /// Identifies a subscription.
@@ -266,46 +226,6 @@ pub struct PendingScan {
 }
 
 impl Subscription {
-    /// Whether retention has removed unconsumed messages, and the next receive will report that.
-    #[must_use]
-    pub fn has_unreported_gap(&self, view: View<'_>, name: &SubscriptionName) -> bool {
-        let filter = self.settings.filter.as_deref();
-        let last_loss_seen = self.last_loss_seen.unwrap_or_default();
-        let ahead = losses::find_gap(view, &name.subject, filter, self.cursor, last_loss_seen);
-        self.missed.is_some()
-            || ahead.is_some_and(|(_, to)| self.last_loss_seen.is_some() || to > self.gap_reported_upto)
-    }
-
-    /// Resets gap tracking for a new start position. With an explicit position, losses after it are reported. With
-    /// `First`, `Last` or `New`, earlier losses are not.
-    fn reset_gap_tracking(&mut self, txn: &Txn<'_>, name: &SubscriptionName, start: Start) {
-        self.missed = None;
-        if txn.level().numbers_losses() {
-            let known = matches!(start, Start::After(_));
-            self.last_loss_seen = Some(if known { 0 } else { losses::latest_loss_number(txn.view()) });
-            self.gap_reported_upto = 0;
-        } else {
-            let floor = log::floor(txn.view()).0;
-            let first = start == Start::First && subject::is_pattern(&name.subject);
-            self.gap_reported_upto = if first { floor } else { 0 };
-        }
-    }
-
-    /// Records that a delivered but unsettled message no longer exists. It is reported as a gap if it counts as lost.
-    pub(super) fn record_missed(
-        &mut self,
-        view: View<'_>,
-        subject: &str,
-        topic: &str,
-        place: MessagePosition,
-    ) {
-        let topic = TopicHandle::new(topic);
-        if topic.log(view).unwrap_or_else(|| topic.initial_state(view)).has_lost(place.seq) {
-            let position = if subject::is_pattern(subject) { place.revision.0 } else { place.seq };
-            self.missed = losses::merge_gaps(self.missed, Some((position - 1, position)));
-        }
-    }
-
     /// Returns whether this subscription should deliver a message. It never gets a message that it dead-lettered
     /// itself, even after others have done so too. A pattern also skips messages that were dead-lettered twice, because
     /// two such subscriptions would otherwise pass them back and forth forever.
@@ -329,72 +249,102 @@ impl Subscription {
 /// Creates a subscription, or changes the settings of an existing one without moving its cursor.
 pub(super) fn subscribe(
     txn: &mut Txn<'_>,
+    principal: &Principal,
     name: &SubscriptionName,
-    settings: Settings,
+    change: SettingsChange,
     start: Start,
 ) -> Result<Outcome, StoreRejection> {
     check(name)?;
+    let mut keys = name.keys();
+    let before = keys.load(txn.view());
+    let settings = change.apply_to(before.as_ref().map(|it| it.settings.clone()).unwrap_or_default());
     check_settings(name, &settings)?;
 
-    if settings.filter.is_some() && txn.level().numbers_losses() {
+    let level = txn.level();
+    if settings.filter.is_some() && level.numbers_losses() && !level.records_losses_by_interest() {
         lost_keys::enable(txn);
     }
 
-    let mut keys = name.keys();
-    if let Some(mut subscription) = keys.load(txn.view()) {
-        if subscription.settings != settings {
-            if txn.level().releases_exclusive_consumer() && settings.mode == Mode::Shared {
-                // The subscription is no longer exclusive. Deleting the key also wakes the other receivers.
-                txn.delete(&keys.consumer(), Cause::Command);
-            }
-            subscription.settings = settings;
-            keys.store(txn, &subscription);
-        }
-        return Ok(Outcome::Subscribed { is_new: false, subscription });
+    let mut subscription = match before.clone() {
+        Some(subscription) => subscription,
+        None => create(txn, name, start)?,
+    };
+    if subscription.settings.forward_to != settings.forward_to {
+        redirect(txn, principal, name, &mut subscription, settings.forward_to.as_deref())?;
+    }
+    if before.is_some() && subscription.settings != settings {
+        prepare_for_settings(txn, name, &mut subscription, &settings);
     }
 
-    let others = count(txn.view(), &name.subject);
-    if others >= MAX_SUBSCRIPTIONS as u64 {
+    subscription.settings = settings;
+    interests::register(txn, name, &mut subscription);
+    if before.as_ref() != Some(&subscription) {
+        keys.store(txn, &subscription);
+    }
+    if before.is_none() {
+        count_new(txn, &name.subject);
+    }
+    Ok(Outcome::Subscribed { is_new: before.is_none(), subscription })
+}
+
+/// Returns a new subscription with the default settings, if there is space for it.
+fn create(txn: &mut Txn<'_>, name: &SubscriptionName, start: Start) -> Result<Subscription, StoreRejection> {
+    if count(txn.view(), &name.subject) >= MAX_SUBSCRIPTIONS as u64 {
         return Err(Rejection::TooManySubscriptions(MAX_SUBSCRIPTIONS as u64).into());
     }
     txn.check_quota(Purpose::Messaging, KEY_OVERHEAD + 128 + name.subject.len() + name.name.len())?;
-
-    let subscription = new_subscription(txn, name, settings, start);
-    keys.store(txn, &subscription);
-    recount(txn, &name.subject, others + 1);
-    Ok(Outcome::Subscribed { is_new: true, subscription })
+    Ok(new_subscription(txn, name, start))
 }
 
-fn check_settings(name: &SubscriptionName, settings: &Settings) -> Result<(), StoreRejection> {
-    let Settings { visibility, max_deliveries, dead_letter: dead, filter, .. } = settings;
-    let visible = usize::try_from(visibility.0).unwrap_or(usize::MAX);
-    let ms = |bound: &u64| usize::try_from(*bound).unwrap_or(usize::MAX);
-    check_bounds("visibility", visible, ms(VISIBILITY_MS.start()), ms(VISIBILITY_MS.end()))?;
-    check_bounds("max_deliveries", ms(max_deliveries), 0, ms(&MAX_DELIVERIES))?;
+/// Counts a subscription that has just been stored.
+fn count_new(txn: &mut Txn<'_>, subject: &str) {
+    let stored = log::number(txn.view(), &TopicHandle::new(subject).key(COUNT, &[]));
+    // Without a stored count, the subscriptions are listed, and that includes the new one.
+    let all = if stored > 0 { stored + 1 } else { count(txn.view(), subject) };
+    recount(txn, subject, all);
+}
 
-    let dead = dead.as_deref().map_or_else(|| dead_letter(name), str::to_owned);
-    check_bounds("dead_letter", dead.len(), 1, NAME_BYTES)?;
-    if !subject::is_topic(&dead) {
-        return Err(Rejection::NoSubject(dead.into()).into());
-    }
+/// Starts or stops the forwarding of a subscription, or changes its queue.
+fn redirect(
+    txn: &mut Txn<'_>,
+    principal: &Principal,
+    name: &SubscriptionName,
+    subscription: &mut Subscription,
+    queue: Option<&str>,
+) -> Result<(), StoreRejection> {
+    subscription.forwarder = queue.map(|_| principal.clone());
+    let Some(queue) = queue else {
+        forwarding::stop(txn, name);
+        return Ok(());
+    };
 
-    if let Some(filter) = filter {
-        check_bounds("filter", filter.len(), 1, NAME_BYTES)?;
-        if !subject::is_subject(filter) {
-            return Err(Rejection::NoSubject(filter.clone()).into());
-        }
-    }
+    queue::check_forward_target(txn.view(), queue)?;
+    forwarding::start(txn, name);
     Ok(())
 }
 
-fn new_subscription(
-    txn: &Txn<'_>,
+/// Updates what depends on the old settings of a subscription, before they are replaced.
+fn prepare_for_settings(
+    txn: &mut Txn<'_>,
     name: &SubscriptionName,
-    settings: Settings,
-    start: Start,
-) -> Subscription {
+    subscription: &mut Subscription,
+    settings: &Settings,
+) {
+    let is_shared = txn.level().releases_exclusive_consumer() && settings.mode == Mode::Shared;
+    if is_shared || settings.forward_to.is_some() {
+        // There is no exclusive consumer any more. Deleting the key also wakes the other receivers.
+        txn.delete(&name.keys().consumer(), Cause::Command);
+    }
+
+    if txn.level().records_losses_by_interest() && subscription.settings.filter != settings.filter {
+        subscription.settle_losses(txn.view(), name);
+        interests::deregister(txn, name, subscription);
+    }
+}
+
+fn new_subscription(txn: &Txn<'_>, name: &SubscriptionName, start: Start) -> Subscription {
     let mut subscription = Subscription {
-        settings,
+        settings: Settings::default(),
         cursor: start_position(txn.view(), name, start),
         in_flight: 0,
         returned: 0,
@@ -409,6 +359,9 @@ fn new_subscription(
         incarnation: None,
         missed: None,
         suspects: None,
+        has_interest: None,
+        forwarder: None,
+        has_unforwarded_losses: None,
     };
 
     subscription.reset_gap_tracking(txn, name, start);
@@ -438,6 +391,9 @@ pub(super) fn seek(
     subscription.in_flight = 0;
     subscription.returned = 0;
     subscription.suspects = None;
+    if subscription.settings.forward_to.is_some() {
+        forwarding::start(txn, name);
+    }
 
     keys.store(txn, &subscription);
     Ok(Outcome::Subscribed { is_new: false, subscription })
@@ -446,14 +402,16 @@ pub(super) fn seek(
 /// Deletes a subscription. Returns whether it existed.
 pub(super) fn unsubscribe(txn: &mut Txn<'_>, name: &SubscriptionName) -> bool {
     let mut keys = name.keys();
-    if keys.load(txn.view()).is_none() {
-        return false;
-    }
+    let Some(mut subscription) = keys.load(txn.view()) else { return false };
+
     let others = count(txn.view(), &name.subject) - 1;
     txn.delete(&keys.record(), Cause::Command);
     recount(txn, &name.subject, others);
     keys.delete_deliveries(txn);
     txn.delete(&keys.consumer(), Cause::Command);
+
+    interests::deregister(txn, name, &mut subscription);
+    forwarding::stop(txn, name);
     true
 }
 

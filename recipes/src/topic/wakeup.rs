@@ -40,7 +40,7 @@ fn push_subject(pattern: &mut KeyPattern, subject: &str) {
     pattern.push_literal(&TERMINATOR);
 }
 
-/// Selects the key that changes with a subscription's filter and cursor.
+/// Selects the key that changes with a subscription's settings and cursor.
 #[must_use]
 pub fn settings_selection(name: &SubscriptionName) -> Selection {
     Selection::Key(name.keys().record())

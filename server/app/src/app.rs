@@ -27,6 +27,7 @@ use crate::etcd_v2::V2Counters;
 use crate::metrics::capacity::CapacityRejections;
 use crate::request::body_budget::BodyBudget;
 use crate::request::legacy_aliases::LegacyAliases;
+use crate::resources::queue::KeptPositions;
 use crate::wait::local_queue::LocalWaitQueues;
 use crate::wait::renewals::RenewalTracker;
 use crate::wait::wakeup::EvictionReason;
@@ -51,6 +52,7 @@ pub struct AppState {
     pub assignments: AssignmentCache,
     /// Receivers that wait on this node, by subscription.
     pub receivers: LocalWaitQueues,
+    pub(crate) kept_positions: KeptPositions,
     pub requests: ConcurrencyLimit,
     /// Requests in [`App::admit_queued`], and the signal that a request slot has become free.
     queued: ConcurrencyLimit,
@@ -98,6 +100,7 @@ impl App {
             service_lists: ServiceListCache::default(),
             assignments: AssignmentCache::default(),
             receivers: LocalWaitQueues::default(),
+            kept_positions: KeptPositions::default(),
             requests: ConcurrencyLimit::new(config.max_requests),
             queued: ConcurrencyLimit::new(usize::MAX),
             freed: Notify::new(),

@@ -4,13 +4,13 @@
 pub(crate) mod backoff;
 pub mod body_budget;
 pub(crate) mod caller;
-mod delete_prefix;
 pub(crate) mod delivery;
 mod feature_level;
 pub mod legacy_aliases;
 pub(crate) mod lookback;
 mod name_resolution;
 pub mod objects;
+mod parts;
 pub mod read;
 pub mod scan;
 pub mod text_filter;

@@ -518,7 +518,7 @@ export class Api extends ApiBase {
     return this.call('GET /v1/queues?format=json', params, options);
   }
 
-  /** Cancel a waiting message by its deduplication ID. */
+  /** Cancel the waiting messages with a deduplication ID. */
   queuesMessagesCancel(params: { name: string; dedup_id: string }, options?: WriteOptions): Promise<api.Deleted> {
     return this.call('DELETE /v1/queues/{name}/messages', params, options);
   }
@@ -544,7 +544,7 @@ export class Api extends ApiBase {
   }
 
   /** List messages without receiving them. */
-  queuesMessagesList(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; generation?: number; id?: string; group?: string; contains?: string; preview?: number; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.QueueMessagePage | undefined> {
+  queuesMessagesList(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; generation?: number; id?: string; group?: string; contains?: string; preview?: number; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number; dedup_id?: string }, options?: CallOptions): Promise<api.QueueMessagePage | undefined> {
     return this.call('GET /v1/queues/{name}/messages?format=json', params, options);
   }
 

@@ -33,6 +33,7 @@ export type ScheduleOverlap = 'skip' | 'queue' | 'allow';
 export type ScheduleRunState = 'active' | 'succeeded' | 'failed' | 'cancelled' | 'published' | 'skipped' | 'missed' | 'other';
 export type SessionState = 'active' | 'expired' | 'unknown' | 'suspect' | 'stalled';
 export type Severity = 'critical' | 'warning';
+export type SubscriptionHeldBack = 'queue_full' | 'queue_kind_mismatch' | 'limit_reached' | 'quota_exceeded';
 export type SubscriptionMode = 'shared' | 'exclusive';
 
 /** Body of `POST /v1/locks`, which acquires several locks atomically: all or none. */
@@ -546,6 +547,11 @@ export interface Deleted {
   revision: number;
   /** The deleted entry. Only present when a single key is deleted with `return=previous`. */
   previous?: Entry;
+  /**
+   * After a cancellation, the number of messages with the `dedup_id` that are left and may still run. They are in
+   * flight, or beyond the 1,000 that one request removes. Absent below feature level 11, and for other requests.
+   */
+  remaining?: number;
 }
 
 /** The fields of either Elected or Waiting. */
@@ -1678,7 +1684,7 @@ export interface Operation {
   expires_at?: string | undefined;
   /** For `put`: delete the key after this time, from a second to 100 years. */
   expires_in?: Duration | undefined;
-  /** For `put`: keep the key's current deadline or session. */
+  /** For `put`: keep the key's current deadline or session. If it has neither, `expires_in` or `expires_at` applies. */
   keep_expiry?: boolean | undefined;
 }
 
@@ -2290,7 +2296,7 @@ export interface QueueMessage {
   group?: string;
   /** Application-defined message headers. */
   headers?: Record<string, string>;
-  /** For the role `batch`: the first items of the generation, in order. */
+  /** For the role `batch`: all items of the generation, in order. A server before 0.1.6 sends only the first ones. */
   items?: QueueMessage[];
   /** The ID that the producer gave to a barrier queue item. */
   name?: string;
@@ -2330,6 +2336,12 @@ export interface QueueMessage {
   value?: Value;
   /** The size of the whole value in bytes. Only present with `preview`. */
   value_size?: number;
+  /** The deduplication ID with which the message was sent. Only present when a message is read. */
+  dedup_id?: string;
+  /** The message's sequence number in that topic. */
+  seq?: number;
+  /** The topic to which the message was published, if a subscription has forwarded it. */
+  topic?: string;
   /** Why the message has not been delivered. Only present when a waiting message is read. */
   waiting_for?: Open<QueueWaitingFor>;
 }
@@ -2378,7 +2390,10 @@ export interface QueueReceived {
   acks?: Settled[];
   /** The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`. */
   generation?: number;
-  /** True if the generation has more items. Read them from `GET /v1/queues/{name}/messages?generation=N`. */
+  /**
+   * True if the generation has more items, which happens only on a server before 0.1.6. Read them from `GET
+   * /v1/queues/{name}/messages?generation=N`.
+   */
   more?: boolean;
   /** The session that the deliveries are attached to, if any. */
   session?: string;
@@ -3371,6 +3386,10 @@ export interface Subscription {
   last_read?: string;
   /** When the oldest undelivered message was published. Absent if there is none. */
   oldest?: string;
+  /** The queue into which the subscription forwards its messages, if any. They count as delivered and acknowledged. */
+  forward_to?: string;
+  /** Why that queue does not take the next message. Absent while forwarding works. */
+  held_back?: Open<SubscriptionHeldBack>;
 }
 
 /** Body of `PUT /v1/topics/{topic}/subscriptions/{name}`. Absent fields take their defaults. */
@@ -3390,6 +3409,12 @@ export interface SubscriptionConfig {
   mode?: SubscriptionMode | undefined;
   /** How long a delivery may stay unacknowledged before it is redelivered: 1 second to 12 hours, default 30 seconds. */
   visibility?: Duration | undefined;
+  /**
+   * The queue that gets each matching message exactly once and in order, with its key as the group. The
+   * subscription then has no receivers. If absent, the stored value stays, and an empty name stops the forwarding.
+   * Requires feature level 11.
+   */
+  forward_to?: string | undefined;
 }
 
 /** One page of a list, at one revision. */

@@ -70,6 +70,10 @@ impl EntryContext<'_> {
         let kept = current.as_ref().map(|current| current.lifetime).unwrap_or_default();
         let lifetime = match (deadline, &attach) {
             (Some(deadline), Attach::None) => KeyLifetime::Deadline(self.txn.resolve_deadline(deadline)?),
+            (Some(deadline), Attach::Keep) if self.txn.level().default_deadlines() => match kept {
+                KeyLifetime::Permanent => KeyLifetime::Deadline(self.txn.resolve_deadline(deadline)?),
+                kept => kept,
+            },
             (Some(_), _) => return Err(Rejection::Malformed),
             (None, Attach::Keep) => kept,
             (None, _) => self.txn.attach(&attach, kept.session())?.into(),
@@ -132,10 +136,13 @@ impl EntryContext<'_> {
         }
 
         keys.truncate(max);
+        let mut deleted = 0;
         for key in &keys {
-            self.txn.delete(key, Cause::Command);
+            let is_overdue =
+                self.txn.take(key, Cause::Command).is_some_and(|it| it.is_overdue(self.txn.now()));
+            deleted += u64::from(!is_overdue || !self.txn.level().expires_keys_on_use());
         }
-        Ok(Outcome::Deleted(DeleteOutcome { deleted: keys.len() as u64, more, previous: None }))
+        Ok(Outcome::Deleted(DeleteOutcome { deleted, more, previous: None }))
     }
 
     /// Applies a logged renewal. It ignores the quota, because it is small and a session that cannot renew would

@@ -111,6 +111,16 @@ pub enum AuthChange {
     /// Revoke the token with this label that the calling user created for itself.
     #[n(11)]
     RevokeOwn(#[n(0)] Box<str>),
+    /// Changes nothing, but is rejected unless the role, user or token meets the precondition.
+    #[n(12)]
+    Require {
+        #[n(0)]
+        kind: AuthKeyKind,
+        #[n(1)]
+        name: Box<str>,
+        #[n(2)]
+        precondition: Precondition,
+    },
 }
 
 impl AuthChange {
@@ -139,6 +149,7 @@ impl AuthChange {
         let is_privilege = |rule: &super::Rule| rule.names.first().resource_type() == ResourceType::AUTH;
         match self {
             Self::Rotate { .. } | Self::IssueOwn { .. } | Self::RevokeOwn(_) => FeatureLevel::WAITER_EVICTION,
+            Self::Require { .. } => FeatureLevel::FORWARDING,
             Self::Role { role, .. } if role.limits.write_rate.is_some() => FeatureLevel::HISTORY_ARCHIVE,
             Self::Role { role, .. } if role.rules.iter().any(is_privilege) => FeatureLevel::WAITER_EVICTION,
             _ => FeatureLevel::ACCESS_CONTROL,
@@ -201,6 +212,9 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
             put_token(txn, name, token, ttl, precondition)?;
         }
         AuthChange::Remove(kind, name) => remove(txn, kind, &name)?,
+        AuthChange::Require { kind, name, precondition } => {
+            checked_key(txn, kind, &name, precondition)?;
+        }
         AuthChange::Rotate { current, new, overlap } => {
             self_service::rotate(txn, principal, current, new, overlap)?;
         }

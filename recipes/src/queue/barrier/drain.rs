@@ -74,7 +74,13 @@ impl QueueTxn<'_, '_> {
     }
 
     /// Adds a batch or finalizer message to `slot`, for the generation in the slot `of`.
-    fn add_system_message(&mut self, slot: u64, of: u64, role: BarrierMessageRole, generation: &Generation) {
+    pub fn add_system_message(
+        &mut self,
+        slot: u64,
+        of: u64,
+        role: BarrierMessageRole,
+        generation: &Generation,
+    ) {
         let stored = self.txn.get(&self.keys.finalizer()).map(|record| decoded::<Finalizer>(&record.value));
         let (headers, json) = counts(generation);
         let (value, content_type) = match (role, stored) {
@@ -84,18 +90,9 @@ impl QueueTxn<'_, '_> {
             _ => (Value::from(json.as_bytes()), ContentType::Json),
         };
 
-        let draft = NewMessage {
-            value: &value,
-            content_type,
-            priority: 0,
-            group: None,
-            expires: None,
-            headers: headers.to_vec(),
-            death: None,
-            dedup_id: None,
-            schedule: None,
-        };
-        let (id, body) = self.write_body(draft, Some(ItemArrival { slot, number: of, id: None, role }));
+        let draft = NewMessage::plain(&value, content_type, headers.to_vec());
+        let arrival = ItemArrival { slot, number: of, id: None, role, is_portable: None };
+        let (id, body) = self.write_body(draft, Some(arrival));
         self.make_ready(id, &body, &DeliveryHistory::default());
     }
 
@@ -109,15 +106,21 @@ impl QueueTxn<'_, '_> {
 
     /// Sends the generation's finalizer. Returns false if there is none to send.
     pub fn finalize(&mut self, slot: u64, mut generation: Generation) -> bool {
-        if generation.finalizing || self.txn.get(&self.keys.finalizer()).is_none() {
+        // The counts of a rerun describe the generation only if its whole batch was delivered again.
+        let is_partial_rerun = generation.is_rerun.is_some()
+            && !(self.barrier().delivery == DeliveryMode::Batch && generation.is_whole_rerun());
+        if generation.finalizing || is_partial_rerun || self.txn.get(&self.keys.finalizer()).is_none() {
             return false;
         }
+
         generation.finalizing = true;
         if let Some(mut kept) = self.stored_generation(slot) {
             kept.finalizing = true;
             self.save_generation(slot, &kept);
         }
-        let position = if Self::drains_in_order(&self.barrier()) { slot } else { UNORDERED_SLOT };
+
+        let is_in_order = Self::drains_in_order(&self.barrier()) && generation.is_rerun.is_none();
+        let position = if is_in_order { slot } else { UNORDERED_SLOT };
         self.add_system_message(position, slot, BarrierMessageRole::Finalizer, &generation);
         true
     }
@@ -158,7 +161,7 @@ impl QueueTxn<'_, '_> {
 
     /// Stops counting a released generation that is finished or being swept.
     pub fn uncount_queued_generation(&mut self, generation: &Generation) {
-        if generation.stage == GenerationStage::Released {
+        if generation.stage == GenerationStage::Released && generation.is_rerun.is_none() {
             self.head.queued_generations = self.head.queued_generations.map(|count| count.saturating_sub(1));
         }
     }

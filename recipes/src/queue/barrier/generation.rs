@@ -1,14 +1,14 @@
-//! The lifecycle of a barrier queue's generation: items arrive or are withdrawn, and it is released or broken.
+//! The lifecycle of a barrier queue's generation: items arrive or are withdrawn, and it is released and ends.
 
 use coracle_store::command::Attach;
 use coracle_store::{ContentType, Millis, Record, Rejection as StoreRejection, SessionId, Value};
 
 use super::{
     BarrierQueueConfig, DeliveryMode, Generation, GenerationRelease, GenerationStage, ItemOutcome, MAX_ITEMS,
-    OnBreak, SweepReason,
+    SweepReason, progress,
 };
 use crate::EventCause;
-use crate::event_detail::explain;
+
 use crate::queue::keys::{MessageId, ReadyPosition};
 use crate::queue::state::{BarrierMessageRole, DeliveryHistory, ItemArrival, MessageBody};
 use crate::queue::txn::{NewMessage, QueueTxn};
@@ -43,14 +43,6 @@ impl QueueTxn<'_, '_> {
         self.put(self.keys.generation(slot), encoded(generation));
     }
 
-    /// Renumbers the filling generation after a restore, because the old cluster may already have released it.
-    pub fn renumber_generation(&mut self) {
-        if let Some(filling) = self.stored_generation(self.head.filling) {
-            let number = self.head.next_generation(self.txn.view().epoch_start());
-            self.save_generation(self.head.filling, &Generation { number, ..filling });
-        }
-    }
-
     pub fn barrier(&self) -> BarrierQueueConfig {
         self.config.barrier.clone().unwrap_or_default()
     }
@@ -72,8 +64,7 @@ impl QueueTxn<'_, '_> {
     /// Returns the counter, `held` or `ready`, that includes a message at this position.
     pub fn counter_for(&mut self, position: ReadyPosition) -> &mut u64 {
         let item = position.order == BarrierMessageRole::Item.order() && self.config.kind == Kind::Barrier;
-        let out =
-            self.delivers_items() && position.slot == self.head.front && self.head.front < self.head.filling;
+        let out = self.delivers_items() && self.head.is_draining(position.slot);
         if item && !out { &mut self.head.held } else { &mut self.head.ready }
     }
 
@@ -127,8 +118,9 @@ impl QueueTxn<'_, '_> {
         let mut generation = self.generation(slot);
         self.check_holds(session)?;
 
-        let arrival =
-            ItemArrival { slot, number: generation.arrivals, id: item, role: BarrierMessageRole::Item };
+        let is_portable = (self.txn.level().binds_named_items() && !draft.names_generation).then_some(true);
+        let role = BarrierMessageRole::Item;
+        let arrival = ItemArrival { slot, number: generation.arrivals, id: item, role, is_portable };
         let (id, _) = self.write_body(draft, Some(arrival));
         let position = ReadyPosition { slot, order: BarrierMessageRole::Item.order(), id };
         self.txn.put(
@@ -171,7 +163,7 @@ impl QueueTxn<'_, '_> {
         }
     }
 
-    fn stop_deadline(&mut self, slot: u64, generation: &mut Generation) {
+    pub fn stop_deadline(&mut self, slot: u64, generation: &mut Generation) {
         if let Some(at) = generation.deadline.take() {
             timers::clear_deadline(self.txn, &self.keys, slot, at);
         }
@@ -203,9 +195,8 @@ impl QueueTxn<'_, '_> {
 
         self.head.front = self.head.filling;
         if barrier.delivery == DeliveryMode::Broadcast
-            && let Some(before) = slot.checked_sub(1)
-            && let Some(old) =
-                self.stored_generation(before).filter(|old| old.stage == GenerationStage::Released)
+            && let Some((old, before)) = progress::released_before(self.txn.view(), &self.keys, slot)
+            && (before + 1 == slot || self.txn.level().binds_named_items())
         {
             self.start_sweep(before, old, SweepReason::Dropped);
         }
@@ -267,8 +258,8 @@ impl QueueTxn<'_, '_> {
             ItemOutcome::Dropped => generation.dropped += 1,
         }
 
-        let all = generation.live == 0 && !self.is_batch_pending(slot);
-        if all && (slot == self.head.front || !Self::drains_in_order(&self.barrier())) {
+        let all = generation.live == 0 && !self.is_batch_pending(slot, &generation);
+        if all && (self.head.is_draining(slot) || !Self::drains_in_order(&self.barrier())) {
             self.complete(slot, generation);
         } else if all
             && self.txn.level().ends_empty_generations()
@@ -283,8 +274,18 @@ impl QueueTxn<'_, '_> {
         }
     }
 
-    fn is_batch_pending(&self, slot: u64) -> bool {
-        self.barrier().delivery == DeliveryMode::Batch && slot == self.head.front
+    fn is_batch_pending(&self, slot: u64, generation: &Generation) -> bool {
+        self.barrier().delivery == DeliveryMode::Batch
+            && (slot == self.head.front || generation.is_whole_rerun())
+    }
+
+    /// Returns whether a message is a batch whose generation has lost items since its release.
+    pub fn is_incomplete_batch(&self, body: &MessageBody<'_>) -> bool {
+        let Some(ItemArrival { role: BarrierMessageRole::Batch, number: slot, .. }) = body.item else {
+            return false;
+        };
+        let has_lost_items = |it: Generation| it.released.is_some_and(|released| it.live < released.size);
+        self.txn.level().delivers_whole_batches() && self.stored_generation(slot).is_some_and(has_lost_items)
     }
 
     /// Handles the end of the batch message that represents a whole generation.
@@ -293,7 +294,7 @@ impl QueueTxn<'_, '_> {
         let live = generation.live;
         match sweep {
             SweepReason::Acked => generation.acked += live,
-            SweepReason::Dead(_) => generation.dead += live,
+            SweepReason::Dead(_) | SweepReason::CarriedOver(_) => generation.dead += live,
             SweepReason::Dropped => generation.dropped += live,
         }
         if live == 0 {
@@ -305,36 +306,8 @@ impl QueueTxn<'_, '_> {
         }
     }
 
-    /// Ends the filling generation without releasing it.
-    pub fn break_generation(&mut self, slot: u64, mut generation: Generation, reason: &str, how: OnBreak) {
-        explain(self.txn, &self.keys.generation(slot), EventCause::Broken, reason);
-        self.stop_deadline(slot, &mut generation);
-
-        let sweep = match how {
-            OnBreak::CarryOver => {
-                generation.number += 1;
-                generation.signals.clear();
-                generation.broken = Some(reason.into());
-                generation.since = (generation.live > 0).then(|| self.txn.now());
-                self.start_deadline(slot, &mut generation);
-                return self.save_generation(slot, &generation);
-            }
-            OnBreak::DeadLetter => {
-                SweepReason::Dead(if reason.is_empty() { "broken".into() } else { reason.into() })
-            }
-            OnBreak::Drop => SweepReason::Dropped,
-        };
-
-        self.save_generation(slot, &generation);
-        self.head.filling += 1;
-        self.start_sweep(slot, generation, sweep);
-        if self.head.front == slot {
-            self.head.front += 1;
-        }
-    }
-
     /// Schedules the removal of all items in a slot.
-    fn start_sweep(&mut self, slot: u64, mut generation: Generation, sweep: SweepReason) {
+    pub fn start_sweep(&mut self, slot: u64, mut generation: Generation, sweep: SweepReason) {
         self.uncount_queued_generation(&generation);
         self.clear_holes(slot);
         if generation.live == 0 {
@@ -362,7 +335,8 @@ impl QueueTxn<'_, '_> {
             }
             swept += 1;
             match sweep {
-                SweepReason::Dead(reason) => self.dead_letter_item(*id, reason),
+                SweepReason::Dead(reason) => self.dead_letter_waiting(*id, reason),
+                SweepReason::CarriedOver(reason) => self.carry_over(*id, reason),
                 SweepReason::Acked => {
                     self.remove(*id, ItemOutcome::Dropped, EventCause::Acked);
                 }
@@ -381,13 +355,6 @@ impl QueueTxn<'_, '_> {
     pub fn end_generation(&mut self, slot: u64) {
         self.delete(&self.keys.generation(slot));
         self.delete(&self.keys.released(slot));
-    }
-
-    fn dead_letter_item(&mut self, id: MessageId, reason: &str) {
-        let Some(record) = self.record(id) else { return };
-        let body: MessageBody<'_> = decoded(&record.value);
-        self.remove_state(id, &body, true);
-        self.move_to_dead_letters(id, &record, &DeliveryHistory::default(), reason);
     }
 
     /// Releases or breaks the filling generation if its deadline has passed.
@@ -438,7 +405,7 @@ impl QueueTxn<'_, '_> {
         });
 
         current
-            && super::progress::may_proceed(
+            && progress::may_proceed(
                 self.txn.view(),
                 &self.keys,
                 &self.config,

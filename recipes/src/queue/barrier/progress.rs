@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use coracle_store::{Key, Revision, Selection, View};
 
+use super::rerun::FIRST_RERUN_SLOT;
 use super::{DeliveryMode, Generation, GenerationStage};
 use crate::queue::keys::{MessageId, QueueKeys, ReadyPosition};
 use crate::queue::read;
@@ -179,17 +180,35 @@ pub fn release_selections(view: View<'_>, queue: &str) -> [Selection; 2] {
 #[must_use]
 pub fn broadcast(view: View<'_>, queue: &str, after: u64) -> Option<(Generation, u64)> {
     let keys = QueueKeys::current(view, queue);
-    let slot = head(view, &keys).filling.checked_sub(1)?;
-    let found = generation(view, &keys, slot)?;
-    (found.stage == GenerationStage::Released && found.number > after).then_some((found, slot))
+    released_before(view, &keys, head(view, &keys).filling).filter(|(found, _)| found.number > after)
 }
 
-/// Finds a generation's slot by binary search. Slots and numbers increase together, and the number is the greater.
+/// Returns the newest released generation before a slot, with its own slot. It skips those that were broken since.
+pub(super) fn released_before(view: View<'_>, keys: &QueueKeys, slot: u64) -> Option<(Generation, u64)> {
+    let newest_first = view.span(&keys.generations(), Some(&keys.generation(slot))).rev();
+    let mut generations = newest_first.map(|(key, record)| (decoded::<Generation>(&record.value), key));
+    let (found, key) = generations.find(|(generation, _)| generation.released.is_some())?;
+    (found.stage == GenerationStage::Released).then_some((found, QueueKeys::slot_of(key)?))
+}
+
+/// Finds the slot that has a generation's items. That is its rerun once the original has none left.
 #[must_use]
 pub fn slot_of(view: View<'_>, queue: &str, number: u64) -> Option<u64> {
     let keys = QueueKeys::current(view, queue);
+    let original = original_slot(view, &keys, number);
+    if original.and_then(|slot| generation(view, &keys, slot)).is_some_and(|it| it.live > 0) {
+        return original;
+    }
+
+    let mut reruns = view.span(&keys.generation(FIRST_RERUN_SLOT), Some(&keys.generation(u64::MAX)));
+    let rerun = reruns.find(|(_, record)| decoded::<Generation>(&record.value).number == number);
+    rerun.and_then(|(key, _)| QueueKeys::slot_of(key)).or(original)
+}
+
+/// Finds a generation's slot by binary search. Slots and numbers increase together, and the number is the greater.
+pub(super) fn original_slot(view: View<'_>, keys: &QueueKeys, number: u64) -> Option<u64> {
     let mut from = 0;
-    let mut end = number;
+    let mut end = number.min(FIRST_RERUN_SLOT);
 
     while from < end {
         let middle = from + (end - from) / 2;

@@ -54,7 +54,7 @@ impl QueueTxn<'_, '_> {
 
     fn released_item(&self, number: u64, message: &Message) -> Option<MessageId> {
         let item = message.item.as_deref()?;
-        let slot = progress::slot_of(self.txn.view(), &self.keys.name(), number);
+        let slot = progress::original_slot(self.txn.view(), &self.keys, number);
         let slot = slot.filter(|slot| self.stored_generation(*slot).is_some_and(|it| it.released.is_some()));
         let unsettled = slot.and_then(|slot| self.txn.get(&self.keys.named_item(slot, item)));
         unsettled

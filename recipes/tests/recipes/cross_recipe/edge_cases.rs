@@ -159,6 +159,7 @@ fn subscribe_to_news(driver: &mut Driver) -> topic::SubscriptionName {
         max_deliveries: 5,
         dead_letter: None,
         filter: None,
+        forward_to: None,
     };
     let subscribe = topic::Operation::Subscribe { name: news.clone(), settings, start: Start::New };
     driver.run(&Operation::Topic(subscribe)).unwrap();

@@ -181,6 +181,7 @@ impl GoldenCommands for Commands {
             queue::Outcome::Moved { count, has_more } => {
                 format!("moved {count}{}", if *has_more { " and there may be more" } else { "" })
             }
+            queue::Outcome::Canceled(it) => format!("canceled {}, {} remaining", it.removed, it.remaining),
             queue::Outcome::RedrivenIds(count, skipped) => {
                 let skipped = skipped.iter().map(|it| format!(", skipped {} {:?}", it.id, it.reason));
                 format!("redriven {count}{}", skipped.collect::<String>())

@@ -117,6 +117,7 @@ impl GoldenCommands for Commands {
                     max_deliveries: words.number("max_deliveries").unwrap_or(default.max_deliveries),
                     dead_letter: words.maybe("dead_letter").map(Into::into),
                     filter: words.maybe("filter").map(|filter| wild(&filter).into()),
+                    forward_to: None,
                 };
                 let start = place(script, words);
                 topic::Operation::Subscribe { name: name(words), settings, start }
@@ -238,7 +239,7 @@ fn line(text: &mut String, found: &LocatedMessage) {
 }
 
 fn got(script: &Script, received: &Received) -> String {
-    let Received { deliveries, acks, more, gap, session } = received;
+    let Received { deliveries, acks, more, gap, session, .. } = received;
     let mut text = String::new();
     for current in acks {
         text.push_str(if *current { "acked\n" } else { "stale\n" });

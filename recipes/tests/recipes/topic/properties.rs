@@ -250,7 +250,7 @@ impl Run {
                 let mode = if *exclusive { topic::Mode::Exclusive } else { topic::Mode::Shared };
                 let visibility = Millis(VISIBILITY * 1_000);
                 let filter = filter.map(Into::into);
-                let settings = Settings { mode, visibility, max_deliveries, dead_letter: None, filter };
+                let settings = Settings { mode, visibility, max_deliveries, filter, ..Settings::default() };
                 let start = if *first { Start::First } else { Start::New };
                 let view = self.store.view();
                 let cursor = if *first { topic::oldest(view, subject) } else { topic::newest(view, subject) };

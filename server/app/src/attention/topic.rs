@@ -31,6 +31,7 @@ pub(crate) async fn assess(
 
     let mut subscriptions = Vec::<PendingLag>::new();
     let mut dead = None;
+    let mut lost = None;
     loop {
         let after = subscriptions.last().map(|it| &*it.name.name);
         let read_batch = |view: View<'_>| {
@@ -41,12 +42,14 @@ pub(crate) async fn assess(
             let batch: Vec<_> =
                 topic::subscriptions(view, name, after, BATCH_SIZE).into_iter().filter_map(read).collect();
             let dead = batch.iter().find_map(|it| dead_letters(view, subject, &it.name, &it.subscription));
-            (batch, dead)
+            let lost = batch.iter().find_map(|it| unforwarded(view, subject, &it.name, &it.subscription));
+            (batch, dead, lost)
         };
 
-        let (batch, dead_in_batch) = reader.read(read_batch).await?;
+        let (batch, dead_in_batch, lost_in_batch) = reader.read(read_batch).await?;
         let is_last = batch.len() < BATCH_SIZE;
         dead = dead.or(dead_in_batch);
+        lost = lost.or(lost_in_batch);
         subscriptions.extend(batch);
         if is_last {
             break;
@@ -61,7 +64,7 @@ pub(crate) async fn assess(
     let lagging = lags.finish().filter_map(|(name, it, lag)| Some((lag.oldest?, name, it)));
     let oldest = lagging.min_by_key(|(since, _, it)| (*since, it.in_flight));
     let lag = oldest.and_then(|(since, name, it)| lag(rules, subject, &name, &it, since));
-    Ok(Assessment { problems: [full, large, lag, dead].into_iter().flatten().collect(), is_notable })
+    Ok(Assessment { problems: [full, large, lag, lost, dead].into_iter().flatten().collect(), is_notable })
 }
 
 /// Counts the lags of a topic's subscriptions, until the oldest message that one of them lacks is found.
@@ -105,7 +108,9 @@ fn lag(
     since: Timestamp,
 ) -> Option<AttentionItem> {
     let is_consumed = subscription.in_flight > 0 || subscription.last_read > Some(rules.stalled.time);
-    let (kind, cutoff, state) = if is_consumed {
+    let (kind, cutoff, state) = if subscription.settings.forward_to.is_some() {
+        (Kind::Backlog, rules.stalled, "whose queue takes no more messages. Make room in that queue")
+    } else if is_consumed {
         (
             Kind::Backlog,
             rules.backlog,
@@ -125,6 +130,27 @@ fn lag(
         subject.command("subscription ls")
     );
     (since <= cutoff.time).then(|| subject.problem(kind, Some(since), &text))
+}
+
+/// A forwarding subscription has no consumer that a gap could be reported to.
+fn unforwarded(
+    view: View<'_>,
+    subject: Subject<'_>,
+    name: &SubscriptionName,
+    subscription: &Subscription,
+) -> Option<AttentionItem> {
+    subscription.settings.forward_to.as_ref()?;
+    let has_lost =
+        subscription.has_unforwarded_losses.is_some() || subscription.has_unreported_gap(view, name);
+    has_lost.then(|| {
+        let text = format!(
+            "has a subscription, `{}`, that has lost messages before it could forward them. Make room in its queue, \
+             and recover them from their source. Then seek it to its current position, which {} shows.",
+            name.name,
+            subject.command("subscription ls")
+        );
+        subject.problem(Kind::DroppedMessages, None, &text)
+    })
 }
 
 /// A subscription's count of dead letters never decreases, so they count only until their topic is empty or deleted.
@@ -152,7 +178,8 @@ fn dead_letters(
     }
 
     let text = format!(
-        "has a subscription, `{}`, with dead letters. Read them with {}, fix the cause, and delete that topic.",
+        "has a subscription, `{}`, with dead letters. Read them with {}, and fix the cause. They stay in the topic \
+         `{holder}` until they expire. To retry failed messages, let the subscription forward into a queue.",
         name.name,
         Subject::new(topic::NAME, &holder).command("sub --from first")
     );

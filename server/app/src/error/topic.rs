@@ -37,6 +37,10 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
                 .with("session", session.to_string())
                 .with("since", since.0)
         }
+        Rejection::Forwards(queue) => {
+            let detail = format!("the subscription forwards its messages into a queue; receive from that queue instead queue={queue}");
+            ApiError::new(ErrorCode::SubscriptionForwards, detail).with("queue", queue)
+        }
         Rejection::NeedsSession => ApiError::new(
             ErrorCode::SessionRequired,
             "an exclusive subscription identifies its consumer by session; give session or ttl",

@@ -114,6 +114,12 @@ pub async fn read(
     is_local: bool,
 ) -> Result<(EtcdTxnResult, Revision), ApiError> {
     prepare_read(app, caller, &Selection::Prefix(vec![ResourceType::KV.0]), is_local).await?;
+
+    // Only a log entry can expire a key, and no comparison may treat one as alive after its deadline.
+    let now = app.node.log_time();
+    if !is_local && app.node.read(|store| store.compares_overdue_keys(transaction, now)) {
+        return Box::pin(propose_transaction(app, caller.clone(), transaction.clone())).await;
+    }
     Box::pin(read_txn::read(app, transaction, caller.deadline)).await
 }
 

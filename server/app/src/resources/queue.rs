@@ -26,12 +26,13 @@ pub use admin::{
     GenerationControlled, QueueConfigured, change_flow, configure, control, delete, pause, purge, transfer,
 };
 pub use consume::{ConsumeRequest, QueueConsumer, consume};
-pub use generation::{ReleasedGeneration, is_broadcast, not_broadcast_error, read_generation};
+pub use generation::{Batches, ReleasedGeneration, is_broadcast, not_broadcast_error, read_generation};
 pub use item::{
     AwaitedItem, HeldItem, HoldItemResult, ReleasedItem, SentMessage, hold_item, is_barrier, send_and_wait,
     send_one,
 };
 pub use messages::{MessageRead, MessageSelector, dead_letters, read_message};
+pub(crate) use receive::KeptPositions;
 pub use receive::{QueueReceived, ReceiveRequest, receive};
 pub use redrive::{RedriveRequest, Redriven, redrive, redrive_ids};
 pub use search::{MessageFilter, SearchEnd};
@@ -177,7 +178,7 @@ pub async fn remove(
     Ok(moved(done)?.map(|(removed, _)| removed))
 }
 
-/// Removes the message with a dedup ID if it has not been delivered yet. Returns the number of removed messages.
+/// Removes the waiting messages with a dedup ID.
 ///
 /// # Errors
 /// The queue is a barrier queue, or the write fails.
@@ -186,9 +187,20 @@ pub async fn cancel(
     caller: Caller,
     queue: &str,
     dedup_id: &str,
-) -> Result<AppReply<u64>, ApiError> {
+) -> Result<AppReply<Cancellation>, ApiError> {
     let done = app.run_recipe(caller, Operation::Cancel(queue.into(), dedup_id.into())).await?;
-    Ok(moved(done)?.map(|(removed, _)| removed))
+    done.and_then(|outcome| match outcome {
+        Outcome::Canceled(it) => Ok(Cancellation { removed: it.removed, remaining: Some(it.remaining) }),
+        Outcome::Moved { count, .. } => Ok(Cancellation { removed: count, remaining: None }),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    })
+}
+
+/// The result of [`cancel`].
+pub struct Cancellation {
+    pub removed: u64,
+    /// The number of messages with the ID that may still run. It is unknown below feature level 11.
+    pub remaining: Option<u64>,
 }
 
 /// How many messages were moved or removed, and whether there may be more.

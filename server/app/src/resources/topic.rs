@@ -1,6 +1,7 @@
 //! Topics: logs of messages that every reader can follow, and their durable subscriptions.
 
 mod consume;
+mod forwarding;
 mod messages;
 mod receive;
 mod receiver_scan;
@@ -98,10 +99,11 @@ pub async fn configure(
 /// # Errors
 /// There is no such topic.
 pub async fn delete(app: &App, caller: &Caller, name: &str) -> Result<AppReply<TopicDeletion>, ApiError> {
+    forwarding::finish(app, caller, |view| topic::is_forwarded(view, name)).await?;
+
     let mut deleted = AppReply { revision: Revision(0), replayed: false, outcome: TopicDeletion::default() };
     for part in 0..DELETE_ENTRIES {
-        let caller = caller.part(part).with_deadline(app.deadline());
-        let done = match app.run_recipe(caller, Operation::Delete(name.into())).await {
+        let done = match app.run_part(caller, part, Operation::Delete(name.into())).await {
             // A concurrent request deleted the rest.
             Err(error) if part > 0 && error.code == ErrorCode::TopicNotFound => break,
             done => done?,

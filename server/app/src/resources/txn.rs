@@ -18,10 +18,12 @@ pub async fn run(
     caller: Caller,
     transaction: Transaction,
 ) -> Result<AppReply<TransactionOutcome>, ApiError> {
-    let mut operations = transaction.then.iter().chain(&transaction.otherwise);
-    if operations.any(|it| matches!(it, Operation::Put(put) if put.deadline.is_some())) {
-        app.require_rule(FeatureLevel::key_deadlines, caller.deadline).await?;
+    for operation in transaction.then.iter().chain(&transaction.otherwise) {
+        if let Operation::Put(put) = operation {
+            super::kv::require_rules_of(app, &caller, put).await?;
+        }
     }
+
     let reply = app.propose(caller, Action::Transaction(transaction)).await?;
     if matches!(reply.result, Err(Rejection::ResponseTooLarge(_))) {
         return Err(response_too_large().at_revision(reply.revision));

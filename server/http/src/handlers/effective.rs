@@ -71,6 +71,57 @@ pub fn topic(wanted: &api::TopicConfig) -> Result<api::TopicConfig, String> {
     Ok(topics::body::config(&retention))
 }
 
+/// The subject and the name of a subscription.
+pub fn subscription_name(subject: &str, name: &str) -> Result<(String, String), String> {
+    let normalize = |what: &str, given: &str| {
+        names::object_in(None, recipes::topic::NAME, given).map_err(|why| format!("the {what} {why}"))
+    };
+    let subject = normalize("topic", subject)?;
+    if !recipes::topic::is_subject(&subject) {
+        return Err(
+            "the topic must be dot-separated parts, where * and > are wildcards for whole parts".to_owned()
+        );
+    }
+
+    let name = normalize("name", name)?;
+    if !recipes::topic::is_topic(&name) {
+        return Err("the name must be dot-separated parts, without * and >".to_owned());
+    }
+    Ok((subject, name))
+}
+
+/// The result has no `from`, which applies only when the subscription is created.
+pub fn subscription(
+    subject: &str,
+    name: &str,
+    mut wanted: api::SubscriptionSpec,
+) -> Result<api::SubscriptionSpec, String> {
+    if let Some(from) = wanted.from.take() {
+        topics::messages::parse_position("from", &from, subject)?;
+    }
+    let normalize = |setting: &str, resource_type: &str, given: String| {
+        names::object_in(None, resource_type, &given).map_err(|why| format!("{setting}: {why}"))
+    };
+    wanted.dead_letter =
+        wanted.dead_letter.map(|it| normalize("dead_letter", recipes::topic::NAME, it)).transpose()?;
+    let forward_to = wanted.forward_to.take().filter(|queue| !queue.is_empty());
+    wanted.forward_to = forward_to.map(|it| normalize("forward_to", recipes::queue::NAME, it)).transpose()?;
+
+    let change = topics::subscriptions::settings_change(wanted).map_err(detail)?;
+    let settings = change.apply_to(recipes::topic::Settings::default());
+    let name = recipes::topic::SubscriptionName { subject: subject.into(), name: name.into() };
+
+    let mut config = api::SubscriptionSpec::default();
+    config.mode = Some(topics::body::subscription_mode(settings.mode));
+    config.filter = settings.filter.map(Into::into);
+    config.visibility = Some(wire::span(settings.visibility));
+    config.max_deliveries = Some(settings.max_deliveries);
+    config.dead_letter =
+        Some(settings.dead_letter.map_or_else(|| recipes::topic::dead_letter(&name), Into::into));
+    config.forward_to = settings.forward_to.map(Into::into);
+    Ok(config)
+}
+
 /// A timing that the `stored` schedule has stays valid, whatever its next times are.
 pub fn schedule(
     name: &str,

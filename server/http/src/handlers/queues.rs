@@ -3,8 +3,9 @@
 pub mod body;
 pub mod bounds;
 pub mod config;
+pub mod delivered;
 pub mod flow;
-pub mod messages;
+mod messages;
 pub mod receipt;
 pub mod receive;
 pub mod redrive;

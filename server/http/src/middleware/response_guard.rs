@@ -20,6 +20,8 @@ use crate::response::frame::FrameBuffer;
 use crate::response::problem::{HttpError, PendingProblem};
 use crate::response::respond::{self, REVISION};
 
+const JSON: &str = "application/json";
+
 /// Returns the response to send: `response` once it has been checked and audited, or the error that replaces it.
 pub fn finish(mut guard: ResponseGuard<HttpEndpoint>, mut response: Response) -> Response {
     let route = guard.request.endpoint.route;
@@ -36,7 +38,9 @@ pub fn finish(mut guard: ResponseGuard<HttpEndpoint>, mut response: Response) ->
     let GuardedRequest { app, auth, .. } = &guard.request;
     let checked =
         guard.recheck(response.extensions().get().map(|PendingProblem(problem)| problem.error_code()));
-    let counted = || if is_stream { auth.count_usage(app, UsageKind::Stream) } else { Ok(()) };
+    // A large JSON document is sent in chunks, but does not stay open.
+    let is_counted = is_stream && response.headers().get(header::CONTENT_TYPE).is_none_or(|it| it != JSON);
+    let counted = || if is_counted { auth.count_usage(app, UsageKind::Stream) } else { Ok(()) };
     if let Err(error) = checked.and_then(|()| counted()) {
         return audited(&mut guard, interrupted(route, error).into_response());
     }
@@ -80,8 +84,10 @@ fn guarded_body(
     body: Body,
     content_type: Option<&HeaderValue>,
 ) -> Body {
-    // Whether the frames are server-sent events. `None` for a file download, which has no frames.
-    let sse = content_type.filter(|it| *it != coracle_api::OCTET_STREAM).map(|it| it == EVENT_STREAM);
+    // Whether the frames are server-sent events. `None` for a file download or a JSON document, which have no frames.
+    let sse = content_type
+        .filter(|it| *it != coracle_api::OCTET_STREAM && *it != JSON)
+        .map(|it| it == EVENT_STREAM);
     let route = request.endpoint.route;
     let mut is_mid_frame = false;
     Body::from_stream(request.stream(body.into_data_stream()).map(move |item| match item {

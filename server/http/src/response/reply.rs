@@ -3,10 +3,13 @@
 //! Only `response` can turn an arbitrary `Response` into either, so a handler cannot send JSON of a type other than the
 //! one that it declares.
 
+use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use axum::body::Body;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use coracle_api::Deleted;
 use coracle_app::AppReply;
 use coracle_app::request::body_budget::Packed;
@@ -67,6 +70,12 @@ impl<T> Reply<T> {
     /// Like [`Self::hand_written`], for JSON whose escapes may be large.
     pub fn hand_packed(revision: Revision, json: Packed) -> Self {
         Self::new(respond::json_packed(revision, json))
+    }
+
+    /// Like [`Self::hand_written`], for JSON that is produced in chunks while the client reads it.
+    pub fn hand_chunked(revision: Revision, chunks: impl Iterator<Item = Bytes> + Send + 'static) -> Self {
+        let chunks = futures::stream::iter(chunks.map(Ok::<_, Infallible>));
+        Self::new(respond::json_body(revision, Body::from_stream(chunks)))
     }
 
     /// Like [`Self::hand_written`], for a stand-in that serializes as a `T` without holding all its items in memory.

@@ -346,6 +346,7 @@ SubscriptionConfig = TypedDict("SubscriptionConfig", {
     "max_deliveries": 'int',
     "mode": 'str',
     "visibility": 'Duration',
+    "forward_to": 'str',
 }, total=False)
 
 

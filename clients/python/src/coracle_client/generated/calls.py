@@ -1045,7 +1045,7 @@ class AsyncApi(PlainCalls):
     async def queues_messages_cancel(
         self, name: str, *, dedup_id: str, if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
-        """Cancel a waiting message by its deduplication ID."""
+        """Cancel the waiting messages with a deduplication ID."""
         return await self._call(
             "DELETE", f"/v1/queues/{segment(name, 'name')}/messages", models.Deleted, {"dedup_id": dedup_id,
             "if_held": if_held}, needs_key=True,
@@ -1105,7 +1105,7 @@ class AsyncApi(PlainCalls):
         group: str | None = None, contains: str | None = None, preview: int | None = None, limit: int | None = None,
         cursor: str | None = None, revision: int | None = None, consistency: str | None = None,
         max_stale: Duration | None = None, min_revision: int | None = None, wait: Duration | None = None,
-        after: int | None = None,
+        after: int | None = None, dedup_id: str | None = None,
     ) -> models.QueueMessagePage | None:
         """List messages without receiving them."""
         return await self._call_optional(
@@ -1113,7 +1113,7 @@ class AsyncApi(PlainCalls):
             "generation": generation, "id": id, "group": group, "contains": contains, "preview": preview,
             "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
             "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
-            "after": after, "format": "json"},
+            "after": after, "dedup_id": dedup_id, "format": "json"},
         )
 
     async def queues_nack(

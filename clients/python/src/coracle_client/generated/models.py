@@ -273,6 +273,7 @@ class Deleted(Model):
     deleted: int
     revision: int
     previous: Entry | None
+    remaining: int | None
 
 
 class ElectedOrWaiting(Model):
@@ -1110,6 +1111,9 @@ class QueueMessage(Model):
     valid_for: timedelta | None
     value: Value
     value_size: int | None
+    dedup_id: str | None
+    seq: int | None
+    topic: str | None
     waiting_for: str | None
 
 
@@ -1575,6 +1579,8 @@ class Subscription(Model):
     lag_is_more: bool | None
     last_read: datetime | None
     oldest: datetime | None
+    forward_to: str | None
+    held_back: str | None
 
 
 class SubscriptionPage(Model):

@@ -195,7 +195,7 @@ async fn purge_in_batches(
 
     for part in first.. {
         let purge = Operation::Purge { queue: name.into(), until, in_flight };
-        let done = moved(app.run_recipe(caller.part(part).with_deadline(app.deadline()), purge).await?)?;
+        let done = moved(app.run_part(caller, part, purge).await?)?;
         let (count, more) = done.outcome;
         all.outcome += count;
         all.revision = done.revision;

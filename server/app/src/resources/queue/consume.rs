@@ -7,11 +7,12 @@
 use coracle_api::{ErrorCode, Span};
 use coracle_recipes::RecipeOperation;
 use coracle_recipes::queue::{
-    self, ActiveConsumer, Delivered, Operation, Outcome, QueueReceiveOptions, Receive, ReceiverState, Ticket,
+    self, ActiveConsumer, Operation, Outcome, QueueReceiveOptions, Receive, ReceiverState, Ticket,
 };
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Revision, Selection, SessionId, View};
 
+use super::generation::read_batches;
 use super::receive::{check_owner_supported, requeue_uncounted, undo_receive, with_this_node};
 use super::{QueueReceived, watch_stable};
 use crate::claim::WaitPosition;
@@ -128,8 +129,8 @@ impl HoldTarget for QueueConsumer {
         }
 
         self.report_status(holding);
-        if let Some(delivered) = got.filter(|delivered| !delivered.messages.is_empty()) {
-            holding.send(HoldStreamFrame::Resource(QueueReceived::new(&self.app, &self.queue, delivered)));
+        if let Some(received) = got.filter(|received| !received.delivered.messages.is_empty()) {
+            holding.send(HoldStreamFrame::Resource(received));
         }
         Ok(())
     }
@@ -174,7 +175,7 @@ impl QueueConsumer {
         &mut self,
         holding: &HoldState<QueueReceived>,
         operation: Operation,
-    ) -> Result<Option<Delivered>, ApiError> {
+    ) -> Result<Option<QueueReceived>, ApiError> {
         let queue = self.queue.clone();
         let caller = holding.caller.clone().with_deadline(self.app.deadline());
         let DeliveryReply { done, mut undo_guard, .. } =
@@ -186,8 +187,10 @@ impl QueueConsumer {
         }
         match Operation::outcome(done.outcome) {
             Some(Outcome::Delivered(delivered)) => {
+                let batches =
+                    Box::pin(read_batches(&self.app, &self.queue, &delivered, done.revision)).await?;
                 undo_guard.disarm();
-                Ok(Some(delivered))
+                Ok(Some(QueueReceived::new(&self.app, delivered, batches)))
             }
             Some(Outcome::Waiting { ticket, .. }) => {
                 self.ticket = Some(ticket);

@@ -1,9 +1,18 @@
-//! Reads the generations of a barrier queue with broadcast delivery, where every reader gets all items.
+//! Reads the released generations of a barrier queue, for batch and broadcast delivery.
+//!
+//! A consumer gets all items of a generation or an error, and never a part. Only handles are collected here, so the
+//! values are not copied until the response is written.
 
-use coracle_api::Span;
+use std::collections::BTreeMap;
+
+use coracle_api::{ErrorCode, Span};
+use coracle_raft::node::PinnedReader;
 use coracle_recipes::queue::barrier::DeliveryMode;
-use coracle_recipes::queue::{self, MAX_RECEIVE_BYTES, MessageDetails, MessageHandle, Rejection};
-use coracle_store::{Revision, View};
+use coracle_recipes::queue::{
+    self, BarrierMessageRole, Delivered, Delivery, Generation, GenerationInfo, MessageHandle, MessageId,
+    Rejection,
+};
+use coracle_store::{HistoryError, Revision, Store, View};
 use tokio::time::Instant;
 
 use super::item::has_delivery_mode;
@@ -13,17 +22,17 @@ use crate::wait::deferred::Deferred;
 use crate::wait::wakeup::WakeReason;
 use crate::{ApiError, App, Caller};
 
-/// The maximum number of a generation's items in one response.
-const MAX_ITEMS: usize = 1_000;
+/// The number of items that are read per acquisition of the state lock.
+const ITEMS_PER_READ: usize = 500;
 
 /// A released generation.
 pub struct ReleasedGeneration {
     pub number: u64,
-    /// The first of its items.
-    pub items: Vec<MessageDetails>,
-    /// The generation has more items.
-    pub more: bool,
+    pub items: Vec<MessageHandle>,
 }
+
+/// The items of the batch messages in a delivery, by the ID of the batch message.
+pub type Batches = BTreeMap<MessageId, Vec<MessageHandle>>;
 
 /// Whether the queue has broadcast delivery. This node's state may be stale, so it catches up before it returns true,
 /// and before it returns false if `decisive` is set. Otherwise the state machine makes the final check.
@@ -49,7 +58,7 @@ pub fn not_broadcast_error(app: &App, queue: &str) -> ApiError {
 /// read.
 ///
 /// # Errors
-/// The leader cannot be reached in time, or this node has too many waiters.
+/// The generation has lost items, the leader cannot be reached in time, or this node has too many waiters.
 pub async fn read_generation(
     app: &App,
     caller: &Caller,
@@ -58,7 +67,7 @@ pub async fn read_generation(
     wait: Span,
 ) -> Result<Deferred<(Option<ReleasedGeneration>, Revision)>, ApiError> {
     app.read_barrier(caller.deadline).await?;
-    let found = find(app, &queue, after);
+    let found = find(app, &queue, after).await?;
     if found.0.is_some() || wait.is_zero() {
         return Ok(Deferred::Ready(found));
     }
@@ -70,7 +79,7 @@ pub async fn read_generation(
         let _place = slot;
         loop {
             let watches = watch_stable(&app, |view| queue::release_selections(view, &queue).into());
-            let found = find(&app, &queue, after);
+            let found = Box::pin(find(&app, &queue, after)).await?;
             if found.0.is_some() || Instant::now() >= end {
                 return Ok(found);
             }
@@ -81,37 +90,95 @@ pub async fn read_generation(
     })))
 }
 
-fn find(app: &App, queue: &str, after: u64) -> (Option<ReleasedGeneration>, Revision) {
-    let (found, revision) = app.node.read(|store| {
-        let found = queue::broadcast(store.view(), queue, after);
-        let found =
-            found.map(|(generation, slot)| (generation.number, first_items(store.view(), queue, slot)));
-        (found, store.revision())
-    });
-    let generation = found.map(|(number, found)| {
-        let (items, more) = decode_items(&found);
-        ReleasedGeneration { number, items, more }
-    });
-    (generation, revision)
+async fn find(
+    app: &App,
+    queue: &str,
+    after: u64,
+) -> Result<(Option<ReleasedGeneration>, Revision), ApiError> {
+    let mut reader = app.node.pinned_reader(None);
+    let (found, revision) =
+        reader.read(|view| (queue::broadcast(view, queue, after), view.revision())).await?;
+    let Some((Generation { number, released: Some(release), .. }, slot)) = found else {
+        return Ok((None, revision));
+    };
+
+    let items = read_items(&mut reader, queue, slot).await?;
+    check_whole(&items, number, release.size)?;
+    Ok((Some(ReleasedGeneration { number, items }), revision))
 }
 
-/// The first items of a generation, not yet decoded. It returns one more than fits in a response.
-pub(super) fn first_items(view: View<'_>, queue: &str, slot: u64) -> Vec<MessageHandle> {
-    queue::items(view, queue, slot, None, MAX_ITEMS + 1)
-}
+/// Reads the items of the batch messages that the entry at `revision` has delivered. This node must have applied it.
+///
+/// # Errors
+/// A batch has lost items since it was assigned. The queue dead-letters it once the delivery has ended.
+pub(super) async fn read_batches(
+    app: &App,
+    queue: &str,
+    delivered: &Delivered,
+    revision: Revision,
+) -> Result<Batches, ApiError> {
+    let mut batches = Batches::new();
+    for message in &delivered.messages {
+        let Some(info) = batch_of(message) else { continue };
 
-/// Decodes as many items as fit in one response, and returns whether there are more.
-pub(super) fn decode_items(found: &[MessageHandle]) -> (Vec<MessageDetails>, bool) {
-    let mut items = Vec::new();
-    let mut bytes = 0;
-    for item in found.iter().take(MAX_ITEMS) {
-        if bytes >= MAX_RECEIVE_BYTES {
-            break;
+        // If the batch was acknowledged on delivery, the current state may already lack its items.
+        let items = match read_batch(app.node.pinned_reader(Some(revision)), queue, info).await {
+            Err(_) => read_batch(app.node.pinned_reader(None), queue, info).await?,
+            Ok(items) => items,
+        };
+        // Below that level the queue would deliver the same incomplete batch forever.
+        if app.node.read(Store::level).delivers_whole_batches() {
+            check_whole(&items, info.generation, info.size)?;
         }
-        let item = item.read();
-        bytes += item.value.len();
-        items.push(item);
+        batches.insert(message.id, items);
     }
-    let more = items.len() < found.len();
-    (items, more)
+    Ok(batches)
+}
+
+/// Returns the generation that a message represents, if it represents one.
+pub(super) fn batch_of(message: &Delivery) -> Option<&GenerationInfo> {
+    message.generation_info.as_ref().filter(|info| info.role == BarrierMessageRole::Batch)
+}
+
+async fn read_batch(
+    mut reader: PinnedReader,
+    queue: &str,
+    info: &GenerationInfo,
+) -> Result<Vec<MessageHandle>, HistoryError> {
+    let find_slot = |view: View<'_>| info.rerun_slot.or_else(|| queue::slot_of(view, queue, info.generation));
+    match reader.read(find_slot).await? {
+        Some(slot) => read_items(&mut reader, queue, slot).await,
+        None => Ok(Vec::new()),
+    }
+}
+
+async fn read_items(
+    reader: &mut PinnedReader,
+    queue: &str,
+    slot: u64,
+) -> Result<Vec<MessageHandle>, HistoryError> {
+    let mut items = Vec::<MessageHandle>::new();
+    loop {
+        let after = items.last().and_then(|last| MessageId::from_end(&last.position));
+        let page = reader.read(|view| queue::items(view, queue, slot, after, ITEMS_PER_READ)).await?;
+        let is_last = page.len() < ITEMS_PER_READ;
+        items.extend(page);
+        if is_last {
+            return Ok(items);
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+fn check_whole(items: &[MessageHandle], generation: u64, size: u64) -> Result<(), ApiError> {
+    let left = items.len() as u64;
+    if left >= size {
+        return Ok(());
+    }
+
+    let detail = format!(
+        "items of the generation have expired or were deleted since its release; list the rest with \
+         messages?generation={generation} size={size} left={left}"
+    );
+    Err(ApiError::new(ErrorCode::MessageNotFound, detail).with("generation", generation).with("size", size))
 }

@@ -4,21 +4,20 @@
 //! with a separate log entry. So nothing is lost if it dies in between, and nothing is delivered twice if the request
 //! is retried with its idempotency key.
 
+mod kept_positions;
 mod receiver;
 mod waiter;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coracle_api::{Effect, Span};
 use coracle_recipes as recipes;
 use coracle_recipes::queue::{
-    self, BarrierMessageRole, Delivered, Delivery, MessageDetails, Nack, Operation, Outcome,
-    QueueReceiveOptions, Receipt, Receipts,
+    self, Delivered, Delivery, Nack, Operation, Outcome, QueueReceiveOptions, Receipt, Receipts,
 };
 use coracle_store::{Attach, FeatureLevel};
 
-use super::generation;
+use super::generation::Batches;
 use crate::claim::{WaitLoop, WaitOptions};
 use crate::request::delivery::DeliveryUndo;
 use crate::request::undo::Undo;
@@ -26,6 +25,7 @@ use crate::request::write::AppReply;
 use crate::resources::session::{self, TTL_DEFAULT};
 use crate::wait::deferred::Deferred;
 use crate::{ApiError, App, Caller};
+pub(crate) use kept_positions::KeptPositions;
 use receiver::{QueueReceiver, ReceiveStatus};
 use waiter::ReceiveWaiter;
 
@@ -49,8 +49,8 @@ pub struct QueueReceived {
     pub visibility_left: Vec<Option<Span>>,
     /// A lower bound on the time between the request's arrival and the start of the visibility timeout.
     pub waited: Duration,
-    /// For each message that represents a whole generation, the first items of that generation.
-    pub batches: BTreeMap<u64, Vec<MessageDetails>>,
+    /// For each message that represents a whole generation, the items of that generation.
+    pub batches: Batches,
 }
 
 /// Receives the available messages, or those that arrive during the wait. A client that waits without a session gets a
@@ -127,26 +127,9 @@ pub(super) async fn check_owner_supported(
     }
 }
 
-/// The generation that a message represents, if it represents one.
-fn batch_of(message: &Delivery) -> Option<u64> {
-    message
-        .generation_info
-        .as_ref()
-        .filter(|place| place.role == BarrierMessageRole::Batch)
-        .map(|place| place.generation)
-}
-
 impl QueueReceived {
-    /// Completes a delivery with the time left for each message, and with the items of batch messages.
-    pub(super) fn new(app: &App, queue: &str, delivered: Delivered) -> Self {
-        let first = |number| {
-            let found = app.node.read(|store| {
-                let slot = queue::slot_of(store.view(), queue, number)?;
-                Some(generation::first_items(store.view(), queue, slot))
-            });
-            (number, generation::decode_items(&found.unwrap_or_default()).0)
-        };
-        let batches = delivered.messages.iter().filter_map(batch_of).map(first).collect();
+    /// Completes a delivery with the time left for each message.
+    pub(super) fn new(app: &App, delivered: Delivered, batches: Batches) -> Self {
         let left = |message: &Delivery| {
             let until = message.until?;
             Some(app.visibility_left(until, message.since.map(|since| until.since(since))))

@@ -44,7 +44,7 @@ pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Resu
         let slice = slice.min(MAX_MESSAGES_PER_ENTRY as u64).min(most - all.outcome);
         let slice = u32::try_from(slice).unwrap_or(1);
         let redrive = Operation::Redrive { queue: queue.clone(), to: to.clone(), limit: slice, after };
-        let done = app.run_recipe(caller.part(part).with_deadline(app.deadline()), redrive).await?;
+        let done = app.run_part(&caller, part, redrive).await?;
 
         let (count, has_more) = match done.outcome {
             Outcome::Redriven(count, next) => {
@@ -89,9 +89,7 @@ pub async fn redrive_ids(
     for part in 0.. {
         let redrive =
             Operation::RedriveIds { queue: queue.into(), to: to.map(Into::into), ids: remaining.to_vec() };
-        let done = app.run_recipe(caller.part(part).with_deadline(app.deadline()), redrive).await;
-        // An earlier entry has already moved messages.
-        let done = done.map_err(|error| if part > 0 { error.with_unknown_effect() } else { error })?;
+        let done = app.run_part(&caller, part, redrive).await?;
         let Outcome::RedrivenIds(count, skipped) = done.outcome else {
             return Err(ApiError::unexpected_outcome(&done.outcome));
         };

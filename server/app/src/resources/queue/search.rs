@@ -1,4 +1,4 @@
-//! Searches a queue's messages by ID, group or text.
+//! Searches a queue's messages by ID, group, dedup ID or text.
 //!
 //! There is no index, so a search scans the messages in the order of their list. One request scans a bounded number of
 //! messages and bytes. The state is locked only to collect handles; the messages are compared after it is released.
@@ -24,6 +24,8 @@ pub struct MessageFilter {
     pub id: Option<MessageId>,
     /// The message's group, or the group that a dead letter had in its original queue.
     pub group: Option<String>,
+    /// The dedup ID with which the message, or the original of a dead letter, was sent.
+    pub dedup_id: Option<String>,
     /// Text in the value, an ID, the group, a header or the failure reason.
     pub contains: Option<TextFilter>,
 }
@@ -41,7 +43,7 @@ impl MessageFilter {
     /// Whether there are no conditions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.id.is_none() && self.group.is_none() && self.contains.is_none()
+        self.id.is_none() && self.group.is_none() && self.dedup_id.is_none() && self.contains.is_none()
     }
 
     fn matches(&self, message: &MessageDetails) -> bool {
@@ -55,13 +57,15 @@ impl MessageFilter {
         };
         (self.id.is_none() || ids.contains(&self.id))
             && (self.group.is_none() || groups.contains(&self.group.as_deref()))
+            && (self.dedup_id.is_none() || self.dedup_id.as_deref() == message.dedup_id.as_deref())
             && self.contains.as_ref().is_none_or(contains)
     }
 }
 
-/// Returns a message's group, item ID, failure reason and headers, including those of a dead letter's origin.
+/// Returns a message's group, item ID, dedup ID, topic, failure reason and headers, including those of a dead letter's origin.
 fn texts(message: &MessageDetails) -> impl Iterator<Item = &str> {
-    let own = [&message.group, &message.name, &message.reason].into_iter().flatten();
+    let own = [&message.group, &message.name, &message.dedup_id, &message.reason].into_iter().flatten();
+    let own = own.chain(message.source.as_ref().map(|source| &source.topic));
     let original = message.death.iter().flat_map(|it| it.group.iter().chain(&it.item).chain([&it.reason]));
     let headers = message.headers.iter().flat_map(|header| [&header.name, &header.value]);
     own.chain(original).chain(headers).map(AsRef::as_ref)

@@ -92,6 +92,8 @@ pub(super) struct SubscriptionReceiver {
     replayed: bool,
     /// An earlier request with this key continued past the last entry, or undid its delivery.
     is_behind: bool,
+    /// The messages that an earlier request with this key was delivered, and that have been removed since.
+    missed: Option<(u64, u64)>,
     waited: Duration,
     /// Undoes the last entry's delivery unless the client gets the response.
     undo_guard: Option<UndoGuard>,
@@ -139,6 +141,7 @@ impl SubscriptionReceiver {
             private,
             replayed: false,
             is_behind: false,
+            missed: None,
             waited: Duration::ZERO,
             undo_guard: None,
         }
@@ -198,14 +201,10 @@ impl SubscriptionReceiver {
         if done.replayed {
             self.replayed = true;
             self.is_behind = was_given_back || self.app.has_idempotency_key(&self.caller.part(self.part));
-            let Receive { from, ack, .. } = &self.receive;
-            self.app.node.read(|store| {
-                got.deliveries.retain(|it| *ack || topic::is_current(store.view(), from, it.receipt));
-                // The delivery may have been renewed since the first request.
-                for delivery in &mut got.deliveries {
-                    delivery.until = topic::visibility_end(store.view(), from, delivery.receipt);
-                }
-            });
+            Box::pin(self.update_replayed(&mut got)).await.map_err(ApiError::with_unknown_effect)?;
+        }
+        if !self.is_behind || got.gap.is_some() || !got.deliveries.is_empty() {
+            got.gap = topic::merge_gaps(got.gap, self.missed.take());
         }
 
         // Receipts are acknowledged once, in the first entry that is not rejected.
@@ -217,6 +216,37 @@ impl SubscriptionReceiver {
             self.adopt_session(session, done.revision, done.replayed).await?;
         }
         Ok(ReceiveAttempt::Received(done.revision, got))
+    }
+
+    /// Updates the reply to an earlier request with what has happened to its deliveries since.
+    ///
+    /// A message that has been removed becomes a gap. Nobody has its receipt, so the deliveries are requeued and received
+    /// again, which also lets the subscription record the loss.
+    async fn update_replayed(&mut self, got: &mut Received) -> Result<(), ApiError> {
+        let Receive { from, ack, .. } = &self.receive;
+        let mut missing = got.missing.take().unwrap_or_default();
+        self.app.node.read(|store| {
+            let is_open = |receipt: Receipt| *ack || topic::is_current(store.view(), from, receipt);
+            missing.retain(|receipt| is_open(*receipt));
+            got.deliveries.retain(|it| is_open(it.receipt));
+            // The delivery may have been renewed since the first request.
+            for delivery in &mut got.deliveries {
+                delivery.until = topic::visibility_end(store.view(), from, delivery.receipt);
+            }
+        });
+
+        let gaps = missing.iter().map(|receipt| Some(receipt.position.as_gap_in(&from.subject)));
+        self.missed = gaps.fold(self.missed, topic::merge_gaps);
+        if missing.is_empty() || *ack {
+            return Ok(());
+        }
+
+        missing.extend(got.deliveries.drain(..).map(|delivery| delivery.receipt));
+        let caller = self.caller.unconditional().with_deadline(self.app.deadline());
+        self.app.run_recipe(caller, requeue_uncounted(from.clone(), missing)).await?;
+        self.missed = topic::merge_gaps(self.missed, got.gap.take());
+        self.is_behind = true;
+        Ok(())
     }
 
     /// Returns, for each delivery, the time until its visibility timeout ends.

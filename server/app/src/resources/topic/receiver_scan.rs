@@ -22,7 +22,7 @@ pub(super) enum ReceiveReadiness {
     No,
     /// There is more to scan.
     More,
-    /// The subscription no longer exists. A proposal will return that error.
+    /// The subscription no longer exists, or now forwards its messages. A proposal will return that error.
     Gone,
 }
 
@@ -49,9 +49,7 @@ impl ReceiverScan {
     /// Starts to watch. Call [`Self::check`] before [`Self::changed`], because earlier changes were not observed.
     pub fn new(app: &App, name: &SubscriptionName) -> Self {
         let filter = app.node.read(|store| topic::subscription(store.view(), name)?.settings.filter);
-        let mut selections = vec![topic::wake_selection(name)];
-        // Another filter can match messages that this one does not.
-        selections.extend(filter.is_some().then(|| topic::settings_selection(name)));
+        let selections = vec![topic::wake_selection(name), topic::settings_selection(name)];
         let mut subscription_watches = WaiterWatches::default();
         subscription_watches.set(&app.node, selections);
 
@@ -75,7 +73,8 @@ impl ReceiverScan {
         let Self { app, name, filter, progress, .. } = self;
         let readiness = app.node.read(|store| {
             let view = store.view();
-            let Some(subscription) = topic::subscription(view, name) else {
+            let subscription = topic::subscription(view, name).filter(|it| it.settings.forward_to.is_none());
+            let Some(subscription) = subscription else {
                 return Some(ReceiveReadiness::Gone);
             };
             if subscription.settings.filter != *filter {

@@ -1,12 +1,14 @@
 //! Creates, reads, seeks and deletes durable subscriptions, and settles their deliveries.
 
 use coracle_api::Span;
+use coracle_recipes::queue::HeldBack;
 use coracle_recipes::topic::{
-    self, Lag, LagCounter, Operation, Outcome, PendingLag, Receipt, Settings, Settle, Start, Subscription,
-    SubscriptionName,
+    self, Lag, LagCounter, Operation, Outcome, PendingLag, Receipt, SettingsChange, Settle, Start,
+    Subscription, SubscriptionName,
 };
-use coracle_store::{HistoryError, Millis, Revision, SessionId, Store, View};
+use coracle_store::{FeatureLevel, HistoryError, Millis, Revision, SessionId, Store, View};
 
+use super::forwarding;
 use super::messages::TopicStart;
 use crate::request::objects::{ListNames, ObjectLister, ReadObject};
 use crate::request::visibility::Visibility;
@@ -17,7 +19,18 @@ use crate::{ApiError, App, Caller};
 #[derive(Debug)]
 pub struct ListedSubscription {
     subscription: PendingLag,
-    consumer: Option<SessionId>,
+    status: SubscriptionStatus,
+}
+
+/// What a subscription's record does not tell.
+#[derive(Debug)]
+pub struct SubscriptionStatus {
+    /// The consumer of an exclusive subscription.
+    pub consumer: Option<SessionId>,
+    /// Why the queue of a forwarding subscription does not take its next message.
+    pub held_back: Option<HeldBack>,
+    /// Whether a forwarding subscription has lost messages that its count of gaps does not include yet.
+    pub has_uncounted_gap: bool,
 }
 
 /// A subscription as clients see it.
@@ -26,8 +39,7 @@ pub struct SubscriptionSnapshot {
     pub name: SubscriptionName,
     pub subscription: Subscription,
     pub lag: Lag,
-    /// The consumer of an exclusive subscription.
-    pub consumer: Option<SessionId>,
+    pub status: SubscriptionStatus,
 }
 
 /// The result of [`subscribe`].
@@ -50,8 +62,14 @@ pub struct SubscriptionSettled {
 
 impl ListedSubscription {
     fn of(view: View<'_>, name: SubscriptionName) -> Option<Self> {
-        let consumer = topic::consumer(view, &name).map(|(session, ..)| session);
-        Some(Self { subscription: PendingLag::read(view, name)?, consumer })
+        let subscription = PendingLag::read(view, name)?;
+        let PendingLag { name, subscription: stored, .. } = &subscription;
+        let status = SubscriptionStatus {
+            consumer: topic::consumer(view, name).map(|(session, ..)| session),
+            held_back: topic::held_back(view, name),
+            has_uncounted_gap: stored.settings.forward_to.is_some() && stored.has_unreported_gap(view, name),
+        };
+        Some(Self { subscription, status })
     }
 }
 
@@ -78,8 +96,8 @@ pub async fn count_lag(
     past: Option<Revision>,
     listed: Vec<ListedSubscription>,
 ) -> Result<Vec<SubscriptionSnapshot>, HistoryError> {
-    let parts = |ListedSubscription { subscription, consumer }| (subscription, consumer);
-    let (subscriptions, consumers): (Vec<_>, Vec<_>) = listed.into_iter().map(parts).unzip();
+    let parts = |ListedSubscription { subscription, status }| (subscription, status);
+    let (subscriptions, statuses): (Vec<_>, Vec<_>) = listed.into_iter().map(parts).unzip();
     let mut lags = LagCounter::of(subject, revision, subscriptions);
     let mut reader = past.map(|past| app.node.pinned_reader(Some(past)));
 
@@ -94,9 +112,8 @@ pub async fn count_lag(
         tokio::task::yield_now().await;
     }
 
-    let read =
-        |((name, subscription, lag), consumer)| SubscriptionSnapshot { name, subscription, lag, consumer };
-    Ok(lags.finish().zip(consumers).map(read).collect())
+    let read = |((name, subscription, lag), status)| SubscriptionSnapshot { name, subscription, lag, status };
+    Ok(lags.finish().zip(statuses).map(read).collect())
 }
 
 /// Reads one subscription from this node's state. Also returns the revision that was read.
@@ -118,17 +135,41 @@ pub async fn subscribe(
     app: &App,
     caller: Caller,
     name: SubscriptionName,
-    settings: Settings,
+    change: SettingsChange,
     begin: TopicStart,
 ) -> Result<AppReply<Subscribed>, ApiError> {
     begin.check(app, &caller, &name.subject, "from").await?;
     let start = start(app, &caller, &name, begin).await?;
-    let done = app.run_recipe(caller, Operation::Subscribe { name: name.clone(), settings, start }).await?;
+    forwarding::finish_for(app, &caller, &name).await?;
+
+    let operation = subscribe_operation(app, &caller, name.clone(), change, start).await?;
+    let done = app.run_recipe(caller, operation).await?;
     let Outcome::Subscribed { is_new, .. } = done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
     let subscription = read_after(app, &name, done.revision).await?;
     Ok(done.map(|_| Subscribed { is_new, subscription }))
+}
+
+/// Returns the operation that applies a change. Below feature level 11, the state machine takes only whole settings.
+async fn subscribe_operation(
+    app: &App,
+    caller: &Caller,
+    name: SubscriptionName,
+    change: SettingsChange,
+    start: Start,
+) -> Result<Operation, ApiError> {
+    if change.forward_to.as_ref().is_some_and(|queue| !queue.is_empty()) {
+        app.require_rule(FeatureLevel::forwards_subscriptions, caller.deadline).await?;
+    }
+    // This also brings the node up to date if the level is lower.
+    if app.has_rule(FeatureLevel::forwards_subscriptions, caller.deadline).await? {
+        return Ok(Operation::Declare { name, change, start });
+    }
+
+    let stored = app.node.read(|store| topic::subscription(store.view(), &name));
+    let settings = change.apply_to(stored.map(|it| it.settings).unwrap_or_default());
+    Ok(Operation::Subscribe { name, settings, start })
 }
 
 /// Deletes a subscription.
@@ -140,6 +181,7 @@ pub async fn unsubscribe(
     caller: Caller,
     name: SubscriptionName,
 ) -> Result<AppReply<()>, ApiError> {
+    forwarding::finish_for(app, &caller, &name).await?;
     Ok(app.run_recipe(caller, Operation::Unsubscribe(name)).await?.map(|_| ()))
 }
 
@@ -155,6 +197,7 @@ pub async fn seek(
 ) -> Result<AppReply<SubscriptionSnapshot>, ApiError> {
     to.check(app, &caller, &name.subject, "to").await?;
     let start = start(app, &caller, &name, to).await?;
+    forwarding::finish_for(app, &caller, &name).await?;
     let done = app.run_recipe(caller, Operation::Seek(name.clone(), start)).await?;
     let subscription = read_after(app, &name, done.revision).await?;
     Ok(done.map(|_| subscription))

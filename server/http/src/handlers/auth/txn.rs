@@ -136,16 +136,22 @@ fn about(section: &str, name: &str, error: impl Into<HttpError>) -> HttpError {
     error
 }
 
-/// Returns a change for each object that differs from the current state. It is rejected if the object changes first.
+/// Returns a change for each object that differs from the current state, and a precondition for each of the others. The
+/// entry is rejected if any object changes first.
 async fn plan(call: &Context, wanted: &[(Box<str>, Wanted)]) -> HandlerResult<Vec<AuthChange>> {
     call.await_freshness(&Selection::All, Freshness::default()).await?;
-    let changes =
-        wanted.iter().map(|(name, it)| admin::read_policy(&call.state, |view, _| it.change(view, name)));
-    changes.filter_map(Result::transpose).collect()
+    admin::read_policy(&call.state, |view, _| {
+        let mut changes: Vec<_> =
+            wanted.iter().map(|(name, it)| it.change(view, name)).collect::<Result<_, _>>()?;
+        if !view.level().auth_preconditions() {
+            changes.retain(|change| !matches!(change, AuthChange::Require { .. }));
+        }
+        Ok(changes)
+    })
 }
 
 impl Wanted {
-    fn change(&self, view: View<'_>, name: &str) -> HandlerResult<Option<AuthChange>> {
+    fn change(&self, view: View<'_>, name: &str) -> HandlerResult<AuthChange> {
         match self {
             Self::Role(role) => change_of(view, "roles", name, |stored: Option<&Role>| {
                 let kept = stored.and_then(|it| it.limits.write_rate);
@@ -176,14 +182,13 @@ fn change_of<T: AuthRecord>(
     section: &str,
     name: &str,
     replacement: impl FnOnce(Option<&T>) -> Option<T>,
-) -> HandlerResult<Option<AuthChange>> {
+) -> HandlerResult<AuthChange> {
     let stored = admin::read::<T>(view, name);
     let precondition = stored.as_ref().map_or(Precondition::Absent, |(_, at)| Precondition::Matches(*at));
-    let record = replacement(stored.as_ref().map(|(record, _)| record));
-    record
-        .map(|it| it.change(name.into(), precondition))
-        .transpose()
-        .map_err(|error| about(section, name, error))
+    match replacement(stored.as_ref().map(|(record, _)| record)) {
+        Some(record) => record.change(name.into(), precondition).map_err(|error| about(section, name, error)),
+        None => Ok(AuthChange::Require { kind: T::KIND, name: name.into(), precondition }),
+    }
 }
 
 /// Replacing an identical token would restart its lifetime.

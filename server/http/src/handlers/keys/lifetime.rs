@@ -25,12 +25,6 @@ pub struct NewLifetime {
     pub deadline: Option<Deadline>,
 }
 
-impl NewLifetime {
-    pub fn is_given(&self) -> bool {
-        self.session.is_given() || self.deadline.is_some()
-    }
-}
-
 impl FromParams for NewLifetime {
     type Params = KeyLifetimeParams;
 
@@ -58,8 +52,8 @@ pub fn deadline(
         (Some(span), None) => ("expires_in", Deadline::After(Millis(span.as_millis()))),
         (None, Some(time)) => ("expires_at", Deadline::At(Timestamp(time.unix_ms()))),
     };
-    if *attach != Attach::None {
-        return Err((name, "cannot be combined with session, ttl, hold, keep_session or keep_expiry".into()));
+    if !matches!(attach, Attach::None | Attach::Keep) {
+        return Err((name, "cannot be combined with session, ttl or hold".into()));
     }
     Ok(Some(deadline))
 }

@@ -83,7 +83,8 @@ params! {
         returns: Option<&'static str> = RETURN,
         /// Keep the key attached to its current session.
         keep_session: bool,
-        /// Keep the key's current deadline or session. Otherwise a put replaces them.
+        /// Keep the key's current deadline or session. Otherwise a put replaces them. If the key has neither, or does
+        /// not exist, `expires_in` or `expires_at` applies.
         keep_expiry: bool,
         /// Keep the value of the key, which must exist, and change only its deadline or session. The body must be empty.
         keep_value: bool = param().problems(&[ErrorCode::KeyNotFound]),
@@ -103,9 +104,9 @@ async fn put(
 ) -> ApiResult<api::Put> {
     let PutParams { precondition, returns, keep_session, keep_expiry, keep_value, comment, lifetime } =
         params;
-    if (keep_session || keep_expiry) && lifetime.is_given() {
+    if (keep_session || keep_expiry) && lifetime.session.is_given() {
         let name = if keep_session { "keep_session" } else { "keep_expiry" };
-        return Err(bad_query(name, "cannot be combined with session, ttl, hold, expires_in or expires_at"));
+        return Err(bad_query(name, "cannot be combined with session, ttl or hold"));
     }
     if keep_value && !value.is_empty() {
         return Err(bad_query("keep_value", "cannot be combined with a body"));

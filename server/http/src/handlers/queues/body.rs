@@ -6,11 +6,12 @@ use coracle_api::{self as api, Span, queue as wire};
 use coracle_app::AppReply;
 use coracle_app::calendar::{instant, local_log_time};
 use coracle_app::resources::queue::{
-    GenerationControlled, QueueReceived, QueueSettled, QueueSnapshot, Redriven, ReleasedGeneration,
+    GenerationControlled, QueueReceived, QueueSettled, QueueSnapshot, Redriven,
 };
 use coracle_recipes::queue::{
     BarrierMessageRole, BarrierProgress, DeadLetterOrigin, Delivery, GenerationInfo, Header, MessageDetails,
-    MessageId, MessageStatus, Receipt, Receipts, SkipReason, SkippedMessage, Totals, WaitingReceiver,
+    MessageId, MessageStatus, Receipt, Receipts, SkipReason, SkippedMessage, TopicSource, Totals,
+    WaitingReceiver,
 };
 use coracle_store::{ContentType, Revision, SessionId, Timestamp, Value};
 
@@ -18,17 +19,10 @@ use super::{config, flow, receipt};
 use crate::response::json;
 use crate::response::wire as ids;
 
-/// Builds the body of a receive response. `acks` are the receipts that the request acknowledged.
-pub fn received(done: &AppReply<QueueReceived>, is_once: bool, acks: &[Receipt]) -> wire::ReceivedBatch {
+/// Builds the body of a receive response, without its messages. `acks` are the receipts that the request acknowledged.
+pub fn received(done: &AppReply<QueueReceived>, acks: &[Receipt]) -> wire::ReceivedBatch {
     let QueueReceived { delivered, valid_for, .. } = &done.outcome;
     let mut body = wire::ReceivedBatch::default();
-    body.items = deliveries(&done.outcome);
-    if is_once {
-        // There is nothing to acknowledge.
-        for item in &mut body.items {
-            item.message.receipt = None;
-        }
-    }
     body.acks = ids::settled(acks.iter().map(receipt::encode), &delivered.acked, &[]);
     body.session = delivered.session.map(ids::session);
     body.valid_for = *valid_for;
@@ -36,32 +30,21 @@ pub fn received(done: &AppReply<QueueReceived>, is_once: bool, acks: &[Receipt])
     body
 }
 
-/// Converts the delivered messages, including the items of each batch.
-pub fn deliveries(received: &QueueReceived) -> Vec<wire::MessageInfo> {
-    let QueueReceived { delivered, visibility_left, batches, .. } = received;
-    let convert = |(it, valid_for): (&Delivery, &Option<Span>)| {
-        let mut message = delivery(it, delivered.session);
-        if message.role == Some(wire::MessageRole::Batch) {
-            let batch = message.generation.and_then(|number| batches.get(&number));
-            message.items = Some(batch.into_iter().flatten().map(item).collect());
-        }
-        let mut message = wire::MessageInfo::from(message);
+/// Converts the delivered messages, without the items of batches.
+pub fn deliveries(received: &QueueReceived) -> impl Iterator<Item = (MessageId, wire::MessageInfo)> {
+    let QueueReceived { delivered, visibility_left, .. } = received;
+    delivered.messages.iter().zip(visibility_left).map(|(it, valid_for)| {
+        let mut message = with_source(delivery(it, delivered.session), it.source.as_ref());
         message.valid_for = *valid_for;
-        message
-    };
-    delivered.messages.iter().zip(visibility_left).map(convert).collect()
+        (it.id, message)
+    })
 }
 
-/// Builds the body for a broadcast generation. It has no items if none was found.
-pub fn generation(found: Option<&ReleasedGeneration>, revision: Revision) -> wire::ReceivedBatch {
-    let mut body = wire::ReceivedBatch::default();
-    body.revision = revision.0;
-    if let Some(ReleasedGeneration { number, items, more }) = found {
-        body.generation = Some(*number);
-        body.more = *more;
-        body.items = items.iter().map(|it| item(it).into()).collect();
-    }
-    body
+fn with_source(message: wire::Message, source: Option<&TopicSource>) -> wire::MessageInfo {
+    let mut message = wire::MessageInfo::from(message);
+    message.topic = source.map(|source| source.topic.to_string());
+    message.seq = source.map(|source| source.seq);
+    message
 }
 
 pub fn settled(receipts: &Receipts, done: &AppReply<QueueSettled>) -> api::ReceiptResults {
@@ -127,7 +110,8 @@ fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Message {
 
 /// Converts a message that is being browsed. With `is_preview`, it also reports the size of the whole value.
 pub fn browsed(details: &MessageDetails, is_preview: bool) -> wire::MessageInfo {
-    let mut message = wire::MessageInfo::from(item(details));
+    let mut message = with_source(item(details), details.source.as_ref());
+    message.dedup_id = text(details.dedup_id.as_deref());
     message.owner = text(details.owner.as_deref());
     message.waiting_for = details.waiting_for.map(flow::waiting_for);
     message.value_size = is_preview.then_some(details.value_size as u64);
@@ -136,7 +120,7 @@ pub fn browsed(details: &MessageDetails, is_preview: bool) -> wire::MessageInfo 
 }
 
 /// Converts a stored message, with its state.
-fn item(item: &MessageDetails) -> wire::Message {
+pub fn item(item: &MessageDetails) -> wire::Message {
     let (state, until, since, session) = match &item.status {
         MessageStatus::Ready => (wire::MessageState::Ready, None, None, None),
         MessageStatus::Blocked => (wire::MessageState::Blocked, None, None, None),

@@ -23,7 +23,7 @@ pub fn routes() -> Routes {
         Endpoint::get("/v1/queues/{name}/messages", messages, Object(Verb::Read))
             .summary("List messages without receiving them.")
             .description(
-                "A page with `id`, `group` or `contains` examines at most 10,000 messages or 8 MiB, so it \
+                "A page with `id`, `group`, `dedup_id` or `contains` examines at most 10,000 messages or 8 MiB, so it \
                  can be empty and still have `next_cursor`. These filters and `preview` cannot be combined \
                  with `watch`. In a watch with `state`, events report that a message `entered` or `left` \
                  that state.",
@@ -40,10 +40,10 @@ pub fn routes() -> Routes {
             .audited(Audit::InFile)
             .problems(&[ErrorCode::MessageNotFound]),
         Endpoint::delete("/v1/queues/{name}/messages", cancel, Object(Verb::Write))
-            .summary("Cancel a waiting message by its deduplication ID.")
+            .summary("Cancel the waiting messages with a deduplication ID.")
             .description(
-                "`deleted` is 0 if no message with this ID waits for its first delivery. After a cancellation, the \
-                 next send with the ID is a new message. To delete all messages, use `purge`.",
+                "This includes messages that wait for a retry. If `remaining` is 0, no message with this ID will run. \
+                 After a cancellation, the next send with the ID is a new message. To delete all messages, use `purge`.",
             )
             .operation_id("queues.messages.cancel")
             .needs(FeatureLevel::replaces_messages)
@@ -75,6 +75,8 @@ params! { struct MessagesParams {
     id: Option<String> = MESSAGE_ID.not_for_watch(),
     /// Include only the messages of this group, and the dead letters that belonged to it.
     group: Option<String> = name().not_for_watch(),
+    /// Include only the messages that were sent with this deduplication ID, and their dead letters.
+    dedup_id: Option<String> = name().not_for_watch(),
     /// Include only messages with this text, ignoring case, in the value, an ID, the group, a header or the failure
     /// reason.
     contains: Option<TextFilter> = filter::CONTAINS,
@@ -89,7 +91,8 @@ async fn messages(
     QueryParams(params): QueryParams<MessagesParams>,
     mut call: Call,
 ) -> ApiResult<api::ResultPage<LazyMessage>> {
-    let MessagesParams { state: requested, generation, id, group, contains, preview, page, mode } = params;
+    let MessagesParams { state: requested, generation, id, group, dedup_id, contains, preview, page, mode } =
+        params;
     if requested.is_some() && generation.is_some() {
         return Err(bad_query("generation", "cannot be combined with state"));
     }
@@ -117,7 +120,7 @@ async fn messages(
         return watch::open(call, watch, scope).await.map(Reply::from);
     }
 
-    let filter = MessageFilter { id: id.as_deref().map(parse_id).transpose()?, group, contains };
+    let filter = MessageFilter { id: id.as_deref().map(parse_id).transpose()?, group, dedup_id, contains };
     let pagination = paginate(page, &name, word, generation, &filter)?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection, mode.read).await? {
         return Ok(unchanged.into());
@@ -146,6 +149,7 @@ fn paginate(
         let group = filter.group.as_deref().unwrap_or_default();
         let contains = filter.contains.as_ref().map_or(&[][..], TextFilter::as_bytes);
         list.extend([id.as_bytes(), group.as_bytes(), contains]);
+        list.extend(filter.dedup_id.as_deref().map(str::as_bytes));
     }
     Pagination::new(page, &list)
 }
@@ -242,8 +246,14 @@ async fn cancel(
     PathParams(name): PathParams<String>,
     QueryParams(params): QueryParams<CancelParams>,
     Write(call, caller, ()): Write,
-) -> ApiResult<api::Deleted> {
-    Ok(Reply::deleted(&app::cancel(&call.state, caller, &name, &params.dedup_id).await?))
+) -> ApiResult<api::DeleteResult> {
+    let done = app::cancel(&call.state, caller, &name, &params.dedup_id).await?;
+
+    let mut body = api::DeleteResult::default();
+    body.deleted = done.outcome.removed;
+    body.remaining = done.outcome.remaining;
+    body.revision = done.revision.0;
+    Ok(Reply::written(&done, &body))
 }
 
 /// Builds the watch scope for one message, whose events report what happens to it.

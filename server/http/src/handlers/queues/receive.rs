@@ -6,12 +6,15 @@ use coracle_recipes::queue::{MAX_RECEIVE_BATCH, MIN_VISIBILITY, QueueReceiveOpti
 use coracle_store::Attach;
 use http::{HeaderName, HeaderValue};
 
+use super::delivered::{self, DeferredJson};
 use super::{body, duration_from, receipt};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::claims;
 use crate::handlers::shared::holds::{self, PreparedHold};
 use crate::handlers::shared::messages::{ACK, META};
+use crate::handlers::topics::body::topic_header;
 use crate::response::frame::FrameBuffer;
+use crate::response::json;
 
 pub fn routes() -> Routes {
     vec![
@@ -28,11 +31,18 @@ pub fn routes() -> Routes {
                 "Coracle-Message-Id",
                 "Coracle-Deliveries",
                 "Coracle-Valid-For",
+                "Coracle-Topic",
+                "Coracle-Seq",
                 "Coracle-Meta-Name",
             ])
             .responds(200, Content::Value)
             .responds(204, Content::None)
-            .problems(&[ErrorCode::SessionRequired, ErrorCode::TooManyWaiters, ErrorCode::QueueKindMismatch]),
+            .problems(&[
+                ErrorCode::SessionRequired,
+                ErrorCode::TooManyWaiters,
+                ErrorCode::QueueKindMismatch,
+                ErrorCode::MessageNotFound,
+            ]),
     ]
 }
 
@@ -104,7 +114,7 @@ async fn receive(
         }
         deferred => deferred?,
     };
-    Ok(Reply::deferred(deferred, move |done| received_response(&done, is_raw, at_most_once, &acks)))
+    Ok(Reply::deferred(deferred, move |done| received_response(done, is_raw, at_most_once, &acks)))
 }
 
 /// Rejects the parameters that do not apply to a queue with `delivery=broadcast`.
@@ -132,31 +142,36 @@ async fn consume(
     let stream = app::consume(&call.state, caller, prepared.hold, prepared.slot, wanted).await?;
     let session = stream.outcome.session();
     let write_frames = move |frames: &mut FrameBuffer, received: QueueReceived| {
-        holds::write_delivered(frames, session, &body::deliveries(&received), None);
+        let frame = frames.begin("delivered", None);
+        json::session_field(frame, Some(session));
+        json::field(frame, "items");
+        DeferredJson::deliveries(received, false).write(frame);
+        frames.end();
     };
     Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames).into())
 }
 
 fn received_response(
-    done: &AppReply<QueueReceived>,
+    done: AppReply<QueueReceived>,
     is_raw: bool,
     at_most_once: bool,
     acks: &[Receipt],
 ) -> Reply<api::queue::ReceivedBatch> {
+    let replayed = done.replayed;
+    let waited = done.outcome.waited;
     let response = if is_raw {
-        Reply::from(raw(done, at_most_once)).replayed(done.replayed)
+        Reply::from(raw(&done, at_most_once))
     } else {
-        Reply::written(done, &body::received(done, at_most_once, acks))
+        let rest = body::received(&done, acks);
+        DeferredJson::deliveries(done.outcome, at_most_once).into_reply(&rest)
     };
-    response.waited(done.outcome.waited)
+    response.replayed(replayed).waited(waited)
 }
 
 /// Returns the newest broadcast generation after `after`, or waits for the next one.
 async fn generation(call: Call, name: &str, after: u64, wait: Span) -> ApiResult<api::queue::ReceivedBatch> {
     let deferred = app::read_generation(&call.state, &call.plain_caller(), name.into(), after, wait).await?;
-    Ok(Reply::deferred(deferred, |(found, revision)| {
-        Reply::read(revision, &body::generation(found.as_ref(), revision))
-    }))
+    Ok(Reply::deferred(deferred, |(found, revision)| delivered::broadcast(found, revision)))
 }
 
 /// Returns the delivered message as a raw body, or 204 if there is none.
@@ -183,6 +198,16 @@ fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> UntypedReply {
     }
     add("coracle-message-id", &message.id.to_string());
     add("coracle-deliveries", &message.deliveries.to_string());
+    if let Some(source) = &message.source {
+        add("coracle-topic", &topic_header(&source.topic));
+        add("coracle-seq", &source.seq.to_string());
+    }
+    if done.outcome.batches.contains_key(&message.id) {
+        add(
+            respond::WARNING.as_str(),
+            "this is only the summary of a batch; receive without format=raw to get its items",
+        );
+    }
     for header in &message.headers {
         add(&format!("{}{}", META, header.name), &header.value);
     }

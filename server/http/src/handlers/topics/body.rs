@@ -4,6 +4,7 @@ use coracle_api::{self as api, Span};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
 use coracle_app::resources::topic::{self as app, SubscriptionReceived, TopicMessagePage};
+use coracle_recipes::queue::HeldBack;
 use coracle_recipes::topic::{
     self, Delivery, LocatedMessage, Mode, Overflow, Retention, Settings, TopicDetails,
 };
@@ -16,6 +17,7 @@ use crate::response::{json, respond, wire};
 
 const RECEIPT: HeaderName = HeaderName::from_static("coracle-receipt");
 const TOPIC: HeaderName = HeaderName::from_static("coracle-topic");
+const GAP: HeaderName = HeaderName::from_static("coracle-gap");
 const SEQ: HeaderName = HeaderName::from_static("coracle-seq");
 const DELIVERIES: HeaderName = HeaderName::from_static("coracle-deliveries");
 const SESSION: HeaderName = HeaderName::from_static("coracle-session");
@@ -102,33 +104,51 @@ pub fn raw_message(revision: Revision, found: &LocatedMessage) -> UntypedReply {
     respond::raw(revision, &record)
 }
 
-pub fn subscription(read: &app::SubscriptionSnapshot) -> api::Subscription {
-    let app::SubscriptionSnapshot { name, subscription: it, lag, consumer } = read;
-    let Settings { mode, visibility, max_deliveries, dead_letter, filter } = &it.settings;
-    api::Subscription {
-        name: name.name.to_string(),
-        topic: name.subject.to_string(),
-        mode: match mode {
-            Mode::Shared => api::SubscriptionMode::Shared,
-            Mode::Exclusive => api::SubscriptionMode::Exclusive,
-        },
-        filter: filter.as_deref().map(str::to_owned),
-        visibility: wire::span(*visibility),
-        max_deliveries: *max_deliveries,
-        dead_letter: dead_letter.as_deref().map_or_else(|| topic::dead_letter(name), str::to_owned),
-        after: app::position(&name.subject, it.cursor),
-        lag: lag.messages as u64,
-        lag_is_more: lag.more,
-        oldest: lag.oldest.map(instant),
-        in_flight: it.in_flight,
-        returned: it.returned,
-        delivered: it.delivered,
-        acked: it.acked,
-        dead: it.dead,
-        gaps: it.gaps,
-        consumer: consumer.map(wire::session),
-        created: instant(it.created),
-        last_read: it.last_read.map(instant),
+pub fn subscription(read: &app::SubscriptionSnapshot) -> api::SubscriptionInfo {
+    let app::SubscriptionSnapshot { name, subscription: it, lag, status } = read;
+    let Settings { mode, visibility, max_deliveries, dead_letter, filter, forward_to } = &it.settings;
+
+    let mut body = api::SubscriptionInfo::default();
+    body.name = name.name.to_string();
+    body.topic = name.subject.to_string();
+    body.mode = subscription_mode(*mode);
+    body.filter = filter.as_deref().map(str::to_owned);
+    body.visibility = wire::span(*visibility);
+    body.max_deliveries = *max_deliveries;
+    body.dead_letter = dead_letter.as_deref().map_or_else(|| topic::dead_letter(name), str::to_owned);
+    body.forward_to = forward_to.as_deref().map(str::to_owned);
+
+    body.after = app::position(&name.subject, it.cursor);
+    body.lag = lag.messages as u64;
+    body.lag_is_more = lag.more;
+    body.oldest = lag.oldest.map(instant);
+    body.held_back = status.held_back.filter(|_| lag.messages > 0 || it.returned > 0).map(held_back);
+
+    body.in_flight = it.in_flight;
+    body.returned = it.returned;
+    body.delivered = it.delivered;
+    body.acked = it.acked;
+    body.dead = it.dead;
+    body.gaps = it.gaps + u64::from(status.has_uncounted_gap);
+    body.consumer = status.consumer.map(wire::session);
+    body.created = instant(it.created);
+    body.last_read = it.last_read.map(instant);
+    body
+}
+
+pub fn subscription_mode(mode: Mode) -> api::SubscriptionMode {
+    match mode {
+        Mode::Shared => api::SubscriptionMode::Shared,
+        Mode::Exclusive => api::SubscriptionMode::Exclusive,
+    }
+}
+
+fn held_back(reason: HeldBack) -> api::HeldBack {
+    match reason {
+        HeldBack::QueueFull => api::HeldBack::QueueFull,
+        HeldBack::WrongKind => api::HeldBack::QueueKindMismatch,
+        HeldBack::RoleLimit => api::HeldBack::LimitReached,
+        HeldBack::Quota => api::HeldBack::QuotaExceeded,
     }
 }
 
@@ -172,18 +192,24 @@ pub fn received(done: &AppReply<SubscriptionReceived>, acks: Vec<String>) -> api
 /// Returns one delivery as a raw body with its metadata in headers, or 204 if there is none.
 pub fn raw_delivery(done: &AppReply<SubscriptionReceived>) -> Reply<api::TopicBatch> {
     let SubscriptionReceived { received, visibility_left, session, .. } = &done.outcome;
+    let gap = received.gap.map(|(from, to)| format!("{from}-{to}"));
     let Some(got) = received.deliveries.first() else {
-        return respond::no_content(done.revision).into();
+        return Reply::from(respond::no_content(done.revision)).header(GAP, gap);
     };
-    // A topic name may contain characters that are invalid in a header.
-    let topic = percent_encoding::utf8_percent_encode(&got.topic, NOT_IN_A_HEADER);
+
     Reply::from(raw_message(done.revision, &found(got)))
+        .header(GAP, gap)
         .header(RECEIPT, Some(receipts::encode(got.receipt)))
-        .header(TOPIC, Some(topic.to_string()))
+        .header(TOPIC, Some(topic_header(&got.topic)))
         .header(SEQ, Some(got.receipt.position.seq))
         .header(DELIVERIES, Some(got.deliveries))
         .header(respond::VALID_FOR, visibility_left.first().copied().flatten().map(|it| it.to_string()))
         .header(SESSION, session.map(|(session, _)| session.to_string()))
+}
+
+/// Encodes a topic's name, which may contain characters that are invalid in a header.
+pub fn topic_header(topic: &str) -> String {
+    percent_encoding::utf8_percent_encode(topic, NOT_IN_A_HEADER).to_string()
 }
 
 const NOT_IN_A_HEADER: &percent_encoding::AsciiSet = &percent_encoding::CONTROLS.add(b'%');

@@ -20,7 +20,7 @@ pub fn routes() -> Routes {
             .description(
                 "With a session, unsettled messages are redelivered as soon as the session ends. \
                  `format=raw` returns one raw message with its receipt in `Coracle-Receipt`, or 204 if \
-                 there is none.",
+                 there is none. A gap is then in `Coracle-Gap`, as `FROM-TO`.",
             )
             .with_values()
             .acquiring()
@@ -31,12 +31,14 @@ pub fn routes() -> Routes {
                 "Coracle-Deliveries",
                 "Coracle-Valid-For",
                 "Coracle-Session",
+                "Coracle-Gap",
             ])
             .responds(200, Content::Value)
             .responds(204, Content::None)
             .problems(&[
                 SubscriptionNotFound,
                 SubscriptionBusy,
+                ErrorCode::SubscriptionForwards,
                 SessionRequired,
                 TooManyInFlight,
                 TooManyWaiters,

@@ -2,7 +2,8 @@
 
 use coracle_api::ErrorCode::{SubscriptionNotFound, TooLarge};
 use coracle_app::resources::topic::{self as app, TOPICS};
-use coracle_recipes::topic::{self, Mode, Settings, SubscriptionName};
+use coracle_recipes::queue;
+use coracle_recipes::topic::{self, Mode, Settings, SettingsChange, SubscriptionName};
 
 use super::body;
 use super::messages::{Subject, parse_position};
@@ -23,7 +24,7 @@ pub fn routes() -> Routes {
             .audited(Audit::InFile)
             .example_body(r#"{"from":"first"}"#)
             .statuses(&[200, 201])
-            .problems(&[SubscriptionNotFound]),
+            .problems(&[SubscriptionNotFound, ErrorCode::QueueKindMismatch, ErrorCode::NotImplemented]),
         Endpoint::delete(
             "/v1/topics/{topic}/subscriptions/{name}",
             unsubscribe,
@@ -72,7 +73,7 @@ async fn list(
     PathParams(Subject(subject)): PathParams<Subject>,
     QueryParams(SubscriptionsParams { page, read }): QueryParams<SubscriptionsParams>,
     mut call: Call,
-) -> ApiResult<api::Page<api::Subscription>> {
+) -> ApiResult<api::Page<api::SubscriptionInfo>> {
     let pagination = Pagination::new(page, &[b"subscriptions", subject.as_bytes()])?;
     let selection = TOPICS.selection(&subject)?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection, read).await? {
@@ -92,7 +93,7 @@ async fn show(
     PathParams(name): PathParams<SubscriptionName>,
     QueryParams(freshness): QueryParams<Freshness>,
     call: Call,
-) -> ApiResult<api::Subscription> {
+) -> ApiResult<api::SubscriptionInfo> {
     call.await_freshness(&TOPICS.selection(&name.subject)?, freshness).await?;
     let (read, revision) = app::read_subscription(&call.state, &name).await?;
     Ok(Reply::read(revision, &body::subscription(&read)))
@@ -101,32 +102,26 @@ async fn show(
 async fn subscribe(
     PathParams(name): PathParams<SubscriptionName>,
     QueryParams(merge): QueryParams<MergeParams>,
-    Write(call, caller, body): Write<OptionalJson<api::SubscriptionConfig>>,
-) -> ApiResult<api::Subscription> {
+    Write(call, caller, body): Write<OptionalJson<api::SubscriptionSpec>>,
+) -> ApiResult<api::SubscriptionInfo> {
     let mut config = body
         .settings(&call, |view| {
-            topic::subscription(view, &name).is_some_and(|it| it.settings != Settings::default())
+            topic::subscription(view, &name)
+                .is_some_and(|it| Settings { forward_to: None, ..it.settings } != Settings::default())
         })
         .await?;
     let from = config.from.take();
     config.dead_letter = config.dead_letter.map(|dead| call.state.object_name(topic::NAME, &dead));
+    config.forward_to = config.forward_to.map(|name| call.state.object_name(queue::NAME, &name));
 
-    let mut base = Settings::default();
-    if merge.prepare(&call, &TOPICS.selection(&name.subject)?).await? {
-        match app::read_subscription(&call.state, &name).await {
-            Err(error) if error.code == ErrorCode::SubscriptionNotFound => {}
-            read => base = read?.0.subscription.settings,
-        }
-    }
-
-    let settings = settings(config, base)?;
+    let change = SettingsChange { resets: !merge.merge, ..settings_change(config)? };
     let from = parse_position("from", from.as_deref().unwrap_or("new"), &name.subject).map_err(bad_body)?;
-    let done = app::subscribe(&call.state, caller, name, settings, from).await?;
+    let done = app::subscribe(&call.state, caller, name, change, from).await?;
     Ok(Reply::written(&done, &body::subscription(&done.outcome.subscription)).created_if(done.outcome.is_new))
 }
 
-/// Validates the settings in `config`, taking omitted ones from `base`.
-fn settings(config: api::SubscriptionConfig, base: Settings) -> HandlerResult<Settings> {
+/// Validates the settings in `config`. The change keeps the omitted ones.
+pub fn settings_change(config: api::SubscriptionSpec) -> HandlerResult<SettingsChange> {
     let range = VISIBILITY_MIN..=VISIBILITY_MAX;
     if config.visibility.is_some_and(|visibility| !range.contains(&visibility)) {
         return Err(bad_body(format!("visibility: out of range min={VISIBILITY_MIN} max={VISIBILITY_MAX}")));
@@ -147,16 +142,23 @@ fn settings(config: api::SubscriptionConfig, base: Settings) -> HandlerResult<Se
         ));
     }
 
-    Ok(Settings {
-        mode: match config.mode {
-            None => base.mode,
-            Some(api::SubscriptionMode::Shared) => Mode::Shared,
-            Some(api::SubscriptionMode::Exclusive) => Mode::Exclusive,
-        },
-        visibility: config.visibility.map_or(base.visibility, |it| Millis(it.as_millis())),
-        max_deliveries: config.max_deliveries.unwrap_or(base.max_deliveries),
-        dead_letter: config.dead_letter.map(Into::into).or(base.dead_letter),
-        filter: config.filter.map(Into::into).or(base.filter),
+    if let Some(name) = config.forward_to.as_ref().filter(|name| !name.is_empty())
+        && check_name(name).is_err()
+    {
+        return Err(bad_body("forward_to: must be a queue name, or empty to stop forwarding"));
+    }
+
+    Ok(SettingsChange {
+        resets: false,
+        mode: config.mode.map(|mode| match mode {
+            api::SubscriptionMode::Shared => Mode::Shared,
+            api::SubscriptionMode::Exclusive => Mode::Exclusive,
+        }),
+        visibility: config.visibility.map(|it| Millis(it.as_millis())),
+        max_deliveries: config.max_deliveries,
+        dead_letter: config.dead_letter.map(Into::into),
+        filter: config.filter.map(Into::into),
+        forward_to: config.forward_to.map(Into::into),
     })
 }
 
@@ -176,7 +178,7 @@ async fn seek(
     PathParams(name): PathParams<SubscriptionName>,
     QueryParams(params): QueryParams<SeekParams>,
     Write(call, caller, ()): Write,
-) -> ApiResult<api::Subscription> {
+) -> ApiResult<api::SubscriptionInfo> {
     let to = parse_position("to", &params.to, &name.subject).map_err(|detail| bad_query("to", detail))?;
     let done = app::seek(&call.state, caller, name, to).await?;
     Ok(Reply::written(&done, &body::subscription(&done.outcome)))

@@ -8,9 +8,10 @@ use coracle_recipes::queue::{self, Delivered, KeptPosition, Operation, Outcome, 
 use coracle_store::command::OpenSession;
 use coracle_store::{self as store, Action, Attach, Revision, Selection, SessionId, Store};
 
-use super::{QueueReceived, batch_of, receipt, undo_receive};
+use super::{QueueReceived, kept_positions, receipt, undo_receive};
 use crate::request::delivery::{DeliveryReply, DeliveryUndo};
 use crate::request::undo::Undo;
+use crate::resources::queue::generation::{Batches, batch_of, read_batches};
 use crate::{ApiError, App, AppReply, Caller, UndoGuard, generate_session_id};
 
 /// The state of one receive request. Unlike a claim, it shares nothing with other requests of its session, and only the
@@ -25,6 +26,8 @@ pub struct QueueReceiver {
     private: Option<OpenSession>,
     /// Which of the receipts that the request acknowledged were current.
     pub acked: Vec<bool>,
+    /// The items of the batch messages in the latest delivery.
+    batches: Batches,
     /// Whether the position in the wait queue stays when the wait times out.
     pub keeps_position: bool,
     /// Whether the receiver continues the wait of an earlier request.
@@ -59,6 +62,7 @@ impl QueueReceiver {
             ticket: None,
             private,
             acked: Vec::new(),
+            batches: Batches::new(),
             keeps_position: false,
             is_continued: false,
             entries: 0,
@@ -128,9 +132,10 @@ impl QueueReceiver {
                     if done.replayed {
                         self.app.node.read(|store| self.retain_current(store, delivered));
                     }
-                    // The response reads a batch's items from the state. Catch up while the delivery can be undone.
+                    // The response reads a batch's items from the state. Do that while the delivery can be undone.
                     if delivered.messages.iter().any(|message| batch_of(message).is_some()) {
-                        self.app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
+                        let read = Box::pin(self.read_batches(delivered, done.revision));
+                        self.batches = read.await.map_err(ApiError::with_unknown_effect)?;
                     }
                 }
                 ReceiveStatus::Waiting(_) if done.replayed => {
@@ -143,10 +148,23 @@ impl QueueReceiver {
         }
     }
 
+    async fn read_batches(&self, delivered: &Delivered, revision: Revision) -> Result<Batches, ApiError> {
+        self.app.catch_up(revision).await?;
+        read_batches(&self.app, &self.request.queue, delivered, revision).await
+    }
+
+    /// Leaves the position in the wait queue for the session's next receive, and disarms the undo guard.
+    pub fn keep_position(&mut self) {
+        self.undo_guard.disarm();
+        if let Some(ticket) = self.ticket {
+            kept_positions::watch(&self.app, self.caller.unconditional(), self.request.queue.clone(), ticket);
+        }
+    }
+
     /// Builds the result, and disarms the undo guard. Nothing may be awaited between this and the response.
     pub fn finish(&mut self, delivered: Delivered, valid_for: Option<Span>) -> QueueReceived {
         self.undo_guard.disarm();
-        let received = QueueReceived::new(&self.app, &self.request.queue, delivered);
+        let received = QueueReceived::new(&self.app, delivered, std::mem::take(&mut self.batches));
         QueueReceived { valid_for, waited: self.waited, ..received }
     }
 

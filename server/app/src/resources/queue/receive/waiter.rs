@@ -107,7 +107,7 @@ impl ReceiveWaiter {
     async fn on_timeout(&mut self) -> ReceiveResult {
         self.wait_loop.slot = None;
         let revision = if self.receiver.keeps_position {
-            self.receiver.undo_guard.disarm();
+            self.receiver.keep_position();
             self.receiver.app.revision()
         } else {
             self.receiver.leave(self.session).await?

@@ -780,7 +780,7 @@ public final class Api {
         return Blocking.await(() -> async.queuesList(query));
     }
 
-    /** Cancel a waiting message by its deduplication ID. <code>DELETE /v1/queues/{name}/messages</code>. */
+    /** Cancel the waiting messages with a deduplication ID. <code>DELETE /v1/queues/{name}/messages</code>. */
     public Model.Deleted queuesMessagesCancel(String name, String dedupId) { return queuesMessagesCancel(name, dedupId, new Query()); }
     /** Accepts if_held. */
     public Model.Deleted queuesMessagesCancel(String name, String dedupId, Query query) {
@@ -820,7 +820,7 @@ public final class Api {
     public Optional<Model.QueueMessagePage> queuesMessagesList(String name) { return queuesMessagesList(name, new Query()); }
     /**
      * Accepts state, generation, id, group, contains, preview, limit, cursor, revision, consistency,
-     * max_stale, min_revision, wait, after.
+     * max_stale, min_revision, wait, after, dedup_id.
      */
     public Optional<Model.QueueMessagePage> queuesMessagesList(String name, Query query) {
         return Blocking.await(() -> async.queuesMessagesList(name, query));

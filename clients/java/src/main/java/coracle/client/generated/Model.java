@@ -816,12 +816,30 @@ public final class Model {
     public record Deleted(long deleted, long revision, @Nullable Entry previous) implements JsonResponse {
         public static Deleted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Deleted(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
+            var decoded = new Deleted(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
                     in.optional("previous", Fields.struct(Entry::fromJson)));
+            REMAINING.set(decoded, in.optional("remaining", Fields.LONG));
+            return decoded;
         }
 
+        private static final AddedField<@Nullable Long> REMAINING = new AddedField<>(null);
+
+        /**
+         * After a cancellation, the number of messages with the <code>dedup_id</code> that are left and may still
+         * run. They are in flight, or beyond the 1,000 that one request removes. Absent below feature level 11,
+         * and for other requests.
+         * It is not a component of this record.
+         */
+        public @Nullable Long remaining() { return REMAINING.get(this); }
+
         @Override public Map<String, Object> toJson() {
-            return Trees.object("deleted", deleted(), "revision", revision(), "previous", previous());
+            return Trees.object("deleted", deleted(), "revision", revision(), "previous", previous(),
+                    "remaining", remaining());
+        }
+
+        @Override public String toString() {
+            return "Deleted[" + String.join(", ", "deleted=" + deleted(), "revision=" + revision(),
+                    "previous=" + previous(), "remaining=" + remaining()) + "]";
         }
     }
 
@@ -3344,7 +3362,8 @@ public final class Model {
      * @param generation The generation of a released barrier queue item, or of a batch or finalizer message.
      * @param group The message group, if any. By default, one message of a group is in flight at a time.
      * @param headers Application-defined message headers.
-     * @param items For the role <code>batch</code>: the first items of the generation, in order.
+     * @param items For the role <code>batch</code>: all items of the generation, in order. A server before
+     * 0.1.6 sends only the first ones.
      * @param name The ID that the producer gave to a barrier queue item.
      * @param ordinal The item's index in its released generation, starting at 0.
      * @param owner The <code>owner</code> of the receive, or else its session's name. Only present when a
@@ -3395,9 +3414,36 @@ public final class Model {
                     in.optional("size", Fields.LONG), in.optional("state", Fields.STRING), in.flag("truncated"),
                     in.optional("until", Fields.INSTANT), in.optional("valid_for", Fields.DURATION), in.value(),
                     in.optional("value_size", Fields.LONG));
+            DEDUP_ID.set(decoded, in.optional("dedup_id", Fields.STRING));
+            SEQ.set(decoded, in.optional("seq", Fields.LONG));
+            TOPIC.set(decoded, in.optional("topic", Fields.STRING));
             WAITING_FOR.set(decoded, in.optional("waiting_for", Fields.STRING));
             return decoded;
         }
+
+        private static final AddedField<@Nullable String> DEDUP_ID = new AddedField<>(null);
+
+        /**
+         * The deduplication ID with which the message was sent. Only present when a message is read.
+         * It is not a component of this record.
+         */
+        public @Nullable String dedupId() { return DEDUP_ID.get(this); }
+
+        private static final AddedField<@Nullable Long> SEQ = new AddedField<>(null);
+
+        /**
+         * The message's sequence number in that topic.
+         * It is not a component of this record.
+         */
+        public @Nullable Long seq() { return SEQ.get(this); }
+
+        private static final AddedField<@Nullable String> TOPIC = new AddedField<>(null);
+
+        /**
+         * The topic to which the message was published, if a subscription has forwarded it.
+         * It is not a component of this record.
+         */
+        public @Nullable String topic() { return TOPIC.get(this); }
 
         private static final AddedField<@Nullable String> WAITING_FOR = new AddedField<>(null);
 
@@ -3417,7 +3463,8 @@ public final class Model {
                     "priority", priority(), "reason", reason(), "receipt", receipt(), "role", role(),
                     "session", session(), "since", since(), "size", size(), "state", state(),
                     "truncated", truncated(), "until", until(), "valid_for", validFor(), "value", value(),
-                    "value_size", valueSize(), "waiting_for", waitingFor());
+                    "value_size", valueSize(), "dedup_id", dedupId(), "seq", seq(), "topic", topic(),
+                    "waiting_for", waitingFor());
         }
 
         @Override public String toString() {
@@ -3428,7 +3475,7 @@ public final class Model {
                     "receipt=" + receipt(), "role=" + role(), "session=" + session(), "since=" + since(),
                     "size=" + size(), "state=" + state(), "truncated=" + truncated(), "until=" + until(),
                     "validFor=" + validFor(), "value=" + value(), "valueSize=" + valueSize(),
-                    "waitingFor=" + waitingFor()) + "]";
+                    "dedupId=" + dedupId(), "seq=" + seq(), "topic=" + topic(), "waitingFor=" + waitingFor()) + "]";
         }
     }
 
@@ -3493,8 +3540,8 @@ public final class Model {
      * @param acks The results for the request's <code>acks</code>.
      * @param generation The generation that the items belong to. Only present for a barrier queue with
      * <code>delivery=broadcast</code>.
-     * @param more True if the generation has more items. Read them from <code>GET
-     * /v1/queues/{name}/messages?generation=N</code>.
+     * @param more True if the generation has more items, which happens only on a server before 0.1.6. Read
+     * them from <code>GET /v1/queues/{name}/messages?generation=N</code>.
      * @param session The session that the deliveries are attached to, if any.
      * @param validFor Time until <code>session</code> expires unless it is renewed. Absent if there is no
      * session.
@@ -4791,7 +4838,7 @@ public final class Model {
             @Nullable Instant oldest) implements JsonResponse {
         public static Subscription fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Subscription(in.required("acked", Fields.LONG), in.required("after", Fields.LONG),
+            var decoded = new Subscription(in.required("acked", Fields.LONG), in.required("after", Fields.LONG),
                     in.required("created", Fields.INSTANT), in.required("dead", Fields.LONG),
                     in.required("dead_letter", Fields.STRING), in.required("delivered", Fields.LONG),
                     in.required("gaps", Fields.LONG), in.required("in_flight", Fields.LONG),
@@ -4801,7 +4848,29 @@ public final class Model {
                     in.required("visibility", Fields.DURATION), in.optional("consumer", Fields.STRING),
                     in.optional("filter", Fields.STRING), in.flag("lag_is_more"),
                     in.optional("last_read", Fields.INSTANT), in.optional("oldest", Fields.INSTANT));
+            FORWARD_TO.set(decoded, in.optional("forward_to", Fields.STRING));
+            HELD_BACK.set(decoded, in.optional("held_back", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable String> FORWARD_TO = new AddedField<>(null);
+
+        /**
+         * The queue into which the subscription forwards its messages, if any. They count as delivered and
+         * acknowledged.
+         * It is not a component of this record.
+         */
+        public @Nullable String forwardTo() { return FORWARD_TO.get(this); }
+
+        private static final AddedField<@Nullable String> HELD_BACK = new AddedField<>(null);
+
+        /**
+         * Why that queue does not take the next message. Absent while forwarding works. Known values:
+         * <code>queue_full</code>, <code>queue_kind_mismatch</code>, <code>limit_reached</code>,
+         * <code>quota_exceeded</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String heldBack() { return HELD_BACK.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("acked", acked(), "after", after(), "created", created(), "dead", dead(),
@@ -4809,7 +4878,19 @@ public final class Model {
                     "in_flight", inFlight(), "lag", lag(), "max_deliveries", maxDeliveries(), "mode", mode(),
                     "name", name(), "returned", returned(), "topic", topic(), "visibility", visibility(),
                     "consumer", consumer(), "filter", filter(), "lag_is_more", lagIsMore(),
-                    "last_read", lastRead(), "oldest", oldest());
+                    "last_read", lastRead(), "oldest", oldest(), "forward_to", forwardTo(),
+                    "held_back", heldBack());
+        }
+
+        @Override public String toString() {
+            return "Subscription[" + String.join(", ", "acked=" + acked(), "after=" + after(),
+                    "created=" + created(), "dead=" + dead(), "deadLetter=" + deadLetter(),
+                    "delivered=" + delivered(), "gaps=" + gaps(), "inFlight=" + inFlight(), "lag=" + lag(),
+                    "maxDeliveries=" + maxDeliveries(), "mode=" + mode(), "name=" + name(),
+                    "returned=" + returned(), "topic=" + topic(), "visibility=" + visibility(),
+                    "consumer=" + consumer(), "filter=" + filter(), "lagIsMore=" + lagIsMore(),
+                    "lastRead=" + lastRead(), "oldest=" + oldest(), "forwardTo=" + forwardTo(),
+                    "heldBack=" + heldBack()) + "]";
         }
     }
 

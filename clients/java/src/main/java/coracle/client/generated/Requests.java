@@ -259,7 +259,10 @@ public final class Requests {
         public Operation expiresAt(Instant expiresAt) { set("expires_at", expiresAt); return this; }
         /** For <code>put</code>: delete the key after this time, from a second to 100 years. */
         public Operation expiresIn(@Nullable Duration expiresIn) { set("expires_in", expiresIn); return this; }
-        /** For <code>put</code>: keep the key's current deadline or session. */
+        /**
+         * For <code>put</code>: keep the key's current deadline or session. If it has neither,
+         * <code>expires_in</code> or <code>expires_at</code> applies.
+         */
         public Operation keepExpiry(boolean keepExpiry) { set("keep_expiry", keepExpiry); return this; }
     }
 
@@ -808,6 +811,12 @@ public final class Requests {
          * seconds.
          */
         public SubscriptionConfig visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
+        /**
+         * The queue that gets each matching message exactly once and in order, with its key as the group. The
+         * subscription then has no receivers. If absent, the stored value stays, and an empty name stops the
+         * forwarding. Requires feature level 11.
+         */
+        public SubscriptionConfig forwardTo(@Nullable String forwardTo) { set("forward_to", forwardTo); return this; }
     }
 
     /**

@@ -1,4 +1,4 @@
-//! Deletes objects by name prefix.
+//! Runs requests that need several log entries, such as the deletion of objects by name prefix.
 
 use coracle_recipes::{DeletedBatch, NamePrefix, RecipeOperation};
 use coracle_store::FeatureLevel;
@@ -7,6 +7,20 @@ use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
 impl App {
+    /// Runs one of the log entries of a request that needs several, each with its own deadline and idempotency key.
+    ///
+    /// # Errors
+    /// As [`App::write`]. After the first part, the request has had an effect whatever the error is.
+    pub(crate) async fn run_part<V: RecipeOperation>(
+        &self,
+        caller: &Caller,
+        part: u64,
+        operation: V,
+    ) -> Result<AppReply<V::Outcome>, ApiError> {
+        let done = self.run_recipe(caller.part(part).with_deadline(self.deadline()), operation).await;
+        done.map_err(|error| if part > 0 { error.with_unknown_effect() } else { error })
+    }
+
     /// Deletes all objects whose names start with `prefix`, in as many log entries as needed. Returns their number.
     ///
     /// # Errors
@@ -27,8 +41,7 @@ impl App {
 
         loop {
             let names = NamePrefix { prefix: prefix.into(), after };
-            let done =
-                self.run_recipe(caller.part(part).with_deadline(self.deadline()), operation(names)).await?;
+            let done = self.run_part(caller, part, operation(names)).await?;
             let batch =
                 deleted_batch(&done.outcome).ok_or_else(|| ApiError::unexpected_outcome(&done.outcome))?;
 

@@ -1,0 +1,120 @@
+//! What [forwarding subscriptions](crate::topic::forwarding) need from a queue.
+//!
+//! They run in an entry that cannot be rejected, so they never ask the quota for space. They check it before each
+//! message instead, and stop when the next one does not fit.
+
+use coracle_store::limits::KEY_OVERHEAD;
+use coracle_store::{Principal, Rejection as StoreRejection, Txn, View};
+
+use super::keys::QueueKeys;
+use super::state::DeliveryHistory;
+use super::txn::{NewMessage, QueueTxn};
+use super::{Header, Kind, Rejection, TopicSource, check_queue, read};
+use crate::topic::LocatedMessage;
+
+/// An empty queue takes this many messages from the reserve of a full quota, so that its workers can make progress.
+const MAX_MESSAGES_FROM_RESERVE: u64 = 100;
+
+/// Why a queue cannot take a subscription's next message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HeldBack {
+    /// The queue has reached its `max_length`.
+    QueueFull,
+    /// The queue has become a barrier queue.
+    WrongKind,
+    /// A role of the principal that configured the subscription has reached its byte limit.
+    RoleLimit,
+    Quota,
+}
+
+/// The queue into which a subscription forwards.
+#[derive(Clone, Copy)]
+pub(crate) struct ForwardTarget<'t> {
+    pub queue: &'t str,
+    /// The byte limits of its roles apply.
+    pub principal: &'t Principal,
+}
+
+/// Rejects a queue that a subscription cannot forward into.
+pub(crate) fn check_forward_target(view: View<'_>, queue: &str) -> Result<(), StoreRejection> {
+    check_queue(queue)?;
+    if read::configured(view, &QueueKeys::new(queue)).is_some_and(|config| config.kind == Kind::Barrier) {
+        return Err(Rejection::WrongKind(Kind::Barrier, "forward_to".into()).into());
+    }
+    Ok(())
+}
+
+impl ForwardTarget<'_> {
+    /// Returns how many messages the queue can take at most, or why it cannot take one of `bytes`.
+    pub fn room(self, view: View<'_>, bytes: u64) -> Result<u64, HeldBack> {
+        let keys = QueueKeys::new(self.queue);
+        let config = read::config(view, &keys, self.queue);
+        if config.kind == Kind::Barrier {
+            return Err(HeldBack::WrongKind);
+        }
+
+        let length = read::head(view, &keys).map_or(0, |head| head.length());
+        let room = config.max_length.map_or(u64::MAX, |most| most.saturating_sub(length));
+        if room == 0 {
+            return Err(HeldBack::QueueFull);
+        }
+
+        self.check_space(view, bytes, length == 0)?;
+        Ok(room)
+    }
+
+    /// Adds the first of these messages, as many as fit. Returns their number.
+    pub fn add(self, txn: &mut Txn<'_>, messages: &[LocatedMessage]) -> usize {
+        if messages.is_empty() {
+            return 0;
+        }
+        let mut queue_txn = QueueTxn::open(txn, self.queue);
+        let was_empty = queue_txn.head.length() == 0;
+
+        let mut added = 0;
+        for message in messages {
+            let length = queue_txn.head.length();
+            let may_use_reserve = was_empty && length < MAX_MESSAGES_FROM_RESERVE;
+            if queue_txn.config.max_length.is_some_and(|most| length >= most)
+                || self.check_space(queue_txn.txn.view(), self.bytes_of(message), may_use_reserve).is_err()
+            {
+                break;
+            }
+
+            let (id, body) = queue_txn.write_body(draft_of(message), None);
+            queue_txn.make_ready(id, &body, &DeliveryHistory::default());
+            added += 1;
+        }
+
+        if added > 0 {
+            queue_txn.finish();
+        }
+        added
+    }
+
+    /// Estimates how many bytes of the quota a message uses in the queue, with its state, group and timer.
+    pub fn bytes_of(self, found: &LocatedMessage) -> u64 {
+        let key = KEY_OVERHEAD + self.queue.len() + 64;
+        let group = found.message.key.as_ref().map_or(0, |group| 3 * group.len());
+        (found.message.bytes() + found.topic.len() + group + 4 * key) as u64
+    }
+
+    fn check_space(self, view: View<'_>, bytes: u64, may_use_reserve: bool) -> Result<(), HeldBack> {
+        if !view.has_role_space_for(self.principal, bytes) {
+            return Err(HeldBack::RoleLimit);
+        }
+        let fits = view.has_space_for(bytes) || (may_use_reserve && view.has_reserve_for_messaging());
+        if fits { Ok(()) } else { Err(HeldBack::Quota) }
+    }
+}
+
+fn draft_of(found: &LocatedMessage) -> NewMessage<'_> {
+    let LocatedMessage { topic, position, content_type, message } = found;
+    let header = |(name, value): &(Box<str>, Box<str>)| Header { name: name.clone(), value: value.clone() };
+    NewMessage {
+        group: message.key.as_deref(),
+        expires: message.expires,
+        source: Some(TopicSource { topic: Box::from(&**topic), seq: position.seq }),
+        ..NewMessage::plain(&message.body, content_type.clone(), message.headers.iter().map(header).collect())
+    }
+}
