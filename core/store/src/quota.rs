@@ -241,10 +241,10 @@ impl State {
 }
 
 impl View<'_> {
-    /// Returns whether the quota has this much space, without its reserve.
+    /// Returns whether the quota has any space left, without its reserve.
     #[must_use]
-    pub fn has_space_for(self, bytes: u64) -> bool {
-        self.state.keys.live_bytes.saturating_add(bytes) <= self.state.settings.quota_bytes
+    pub fn is_below_quota(self) -> bool {
+        self.state.keys.live_bytes < self.state.settings.quota_bytes
     }
 
     /// Returns whether the state exceeds the quota by less than the share of [`Purpose::Messaging`].
@@ -254,10 +254,10 @@ impl View<'_> {
         self.state.keys.live_bytes < quota.saturating_add(Purpose::Messaging.share(reserve_bytes(quota)))
     }
 
-    /// Returns whether the byte limits of a principal's roles have this much space.
+    /// Returns whether one of a principal's roles has used up its byte limit.
     #[must_use]
-    pub fn has_role_space_for(self, principal: &Principal, bytes: u64) -> bool {
-        self.state.policy.check_byte_limit(principal, bytes).is_ok()
+    pub fn is_at_byte_limit(self, principal: &Principal) -> bool {
+        self.state.policy.check_byte_limit(principal, 1).is_err()
     }
 }
 

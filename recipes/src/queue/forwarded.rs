@@ -1,9 +1,8 @@
 //! What [forwarding subscriptions](crate::topic::forwarding) need from a queue.
 //!
-//! They run in an entry that cannot be rejected, so they never ask the quota for space. They check it before each
-//! message instead, and stop when the next one does not fit.
+//! They run in an entry that cannot be rejected, so they never ask the quota for space. They check before each
+//! message that it is not full, and so exceed it by one message at most.
 
-use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::{Principal, Rejection as StoreRejection, Txn, View};
 
 use super::keys::QueueKeys;
@@ -45,8 +44,8 @@ pub(crate) fn check_forward_target(view: View<'_>, queue: &str) -> Result<(), St
 }
 
 impl ForwardTarget<'_> {
-    /// Returns how many messages the queue can take at most, or why it cannot take one of `bytes`.
-    pub fn room(self, view: View<'_>, bytes: u64) -> Result<u64, HeldBack> {
+    /// Returns how many messages the queue can take at most, or why it takes none.
+    pub fn room(self, view: View<'_>) -> Result<u64, HeldBack> {
         let keys = QueueKeys::new(self.queue);
         let config = read::config(view, &keys, self.queue);
         if config.kind == Kind::Barrier {
@@ -59,7 +58,7 @@ impl ForwardTarget<'_> {
             return Err(HeldBack::QueueFull);
         }
 
-        self.check_space(view, bytes, length == 0)?;
+        self.check_space(view, length == 0)?;
         Ok(room)
     }
 
@@ -76,7 +75,7 @@ impl ForwardTarget<'_> {
             let length = queue_txn.head.length();
             let may_use_reserve = was_empty && length < MAX_MESSAGES_FROM_RESERVE;
             if queue_txn.config.max_length.is_some_and(|most| length >= most)
-                || self.check_space(queue_txn.txn.view(), self.bytes_of(message), may_use_reserve).is_err()
+                || self.check_space(queue_txn.txn.view(), may_use_reserve).is_err()
             {
                 break;
             }
@@ -92,18 +91,11 @@ impl ForwardTarget<'_> {
         added
     }
 
-    /// Estimates how many bytes of the quota a message uses in the queue, with its state, group and timer.
-    pub fn bytes_of(self, found: &LocatedMessage) -> u64 {
-        let key = KEY_OVERHEAD + self.queue.len() + 64;
-        let group = found.message.key.as_ref().map_or(0, |group| 3 * group.len());
-        (found.message.bytes() + found.topic.len() + group + 4 * key) as u64
-    }
-
-    fn check_space(self, view: View<'_>, bytes: u64, may_use_reserve: bool) -> Result<(), HeldBack> {
-        if !view.has_role_space_for(self.principal, bytes) {
+    fn check_space(self, view: View<'_>, may_use_reserve: bool) -> Result<(), HeldBack> {
+        if view.is_at_byte_limit(self.principal) {
             return Err(HeldBack::RoleLimit);
         }
-        let fits = view.has_space_for(bytes) || (may_use_reserve && view.has_reserve_for_messaging());
+        let fits = view.is_below_quota() || (may_use_reserve && view.has_reserve_for_messaging());
         if fits { Ok(()) } else { Err(HeldBack::Quota) }
     }
 }

@@ -165,6 +165,12 @@ pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<
         };
         let record = queue_txn.record(id).expect("an in-flight message must have a body");
         let body = decoded(&record.value);
+        if queue_txn.is_incomplete_batch(&body) {
+            // It is dead-lettered when it is next in line.
+            queue_txn.fail_delivery(in_flight, &DeliveryFailure::default());
+            continue;
+        }
+
         delivered.messages.push(queue_txn.start_delivery(
             in_flight,
             waiter.terms,

@@ -52,16 +52,13 @@ struct Behind {
     /// It has forwarded all of its messages up to this revision.
     #[n(0)]
     done: Revision,
-    /// The space that its next message needs, or 0 if that is not known.
-    #[n(1)]
-    next_bytes: u64,
 }
 
 /// Returns why a subscription's queue does not take its next message, if that is so.
 #[must_use]
 pub fn held_back(view: View<'_>, name: &SubscriptionName) -> Option<HeldBack> {
-    let behind = Behind::read(view, name)?;
-    subscription::read(view, name)?.forward_target()?.room(view, behind.next_bytes).err()
+    Behind::read(view, name)?;
+    subscription::read(view, name)?.forward_target()?.room(view).err()
 }
 
 /// Returns whether any subscription forwards the messages of a topic.
@@ -82,7 +79,7 @@ pub(super) fn start(txn: &mut Txn<'_>, name: &SubscriptionName) {
     let examined = Progress::read(txn.view()).map_or(txn.view().revision(), |progress| progress.examined);
     Progress { examined, horizon: Revision(0) }.write(txn);
     put_marker(txn, key(FORWARDING, name));
-    Behind { done: Revision(0), next_bytes: 0 }.write(txn, name);
+    Behind { done: Revision(0) }.write(txn, name);
 }
 
 /// Stops forwarding a subscription's messages. Does nothing if it does not forward.
@@ -103,7 +100,7 @@ pub(super) fn wake(txn: &mut Txn<'_>, name: &SubscriptionName) {
     if let Some(progress) = Progress::read(txn.view())
         && Behind::read(txn.view(), name).is_none()
     {
-        Behind { done: progress.examined, next_bytes: 0 }.write(txn, name);
+        Behind { done: progress.examined }.write(txn, name);
     }
 }
 

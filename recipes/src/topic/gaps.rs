@@ -18,7 +18,7 @@ impl Subscription {
     /// `First`, `Last` or `New`, earlier losses are not.
     pub(super) fn reset_gap_tracking(&mut self, txn: &Txn<'_>, name: &SubscriptionName, start: Start) {
         self.missed = None;
-        self.has_unforwarded_losses = None;
+
         if txn.level().numbers_losses() {
             let known = matches!(start, Start::After(_));
             self.last_loss_seen = Some(if known { 0 } else { losses::latest_loss_number(txn.view()) });
@@ -70,7 +70,7 @@ pub(super) fn report(
     let gap = losses::merge_gaps(subscription.missed.take(), ahead);
     subscription.gaps += u64::from(gap.is_some());
     if gap.is_some() && subscription.settings.forward_to.is_some() {
-        subscription.has_unforwarded_losses = Some(true);
+        subscription.last_unforwarded_gap = Some(txn.now());
     }
     gap
 }

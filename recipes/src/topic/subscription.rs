@@ -80,9 +80,9 @@ pub struct Subscription {
     /// The principal that set `forward_to`.
     #[n(16)]
     pub(super) forwarder: Option<Principal>,
-    /// Set if messages were lost before they were forwarded. No consumer gets that gap, so it stays until a seek.
+    /// When forwarding last found that messages were lost. No consumer gets that gap.
     #[n(17)]
-    pub has_unforwarded_losses: Option<bool>,
+    pub last_unforwarded_gap: Option<Timestamp>,
 }
 
 /// Identifies a subscription.
@@ -361,7 +361,7 @@ fn new_subscription(txn: &Txn<'_>, name: &SubscriptionName, start: Start) -> Sub
         suspects: None,
         has_interest: None,
         forwarder: None,
-        has_unforwarded_losses: None,
+        last_unforwarded_gap: None,
     };
 
     subscription.reset_gap_tracking(txn, name, start);

@@ -2,3 +2,4 @@
 
 pub(crate) mod golden_commands;
 mod properties;
+mod restore;

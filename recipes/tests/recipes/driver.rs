@@ -116,6 +116,14 @@ impl Driver {
         self.store = restarted(&self.store);
     }
 
+    /// Continues in a new epoch, like a cluster that is restored from a backup of this state.
+    pub fn restore(&mut self) {
+        let epoch = self.store.next_epoch();
+        self.store.prepare_restore(epoch, Vec::new(), Vec::new());
+        self.store.begin_epoch(epoch);
+        *self = Self::from_rows(&self.store.rows(), self.now);
+    }
+
     pub fn from_rows(rows: &[Row], now: Timestamp) -> Self {
         Self { store: loaded(rows), now, other: loaded(rows), entries: 0 }
     }

@@ -230,9 +230,7 @@ fn restore_keeps_the_tree_and_reuses_no_index() {
     let mut driver = Driver::new();
     let before = set(&mut driver, "/k", Some(1_000));
     let epoch = driver.store.next_epoch();
-    driver.store.prepare_restore(epoch, Vec::new(), Vec::new());
-    driver.store.begin_epoch(epoch);
-    let mut driver = Driver::from_rows(&driver.store.rows(), driver.now);
+    driver.restore();
     assert_eq!(etcd_v2::find(driver.store.view(), &before.path).ok(), before.node);
     assert!(matches!(recalled(&driver, before.index + 1), Err(Reason::Cleared { .. })));
     driver.wait(1_000);

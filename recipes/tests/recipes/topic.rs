@@ -1,6 +1,7 @@
 //! Tests of topics and subscriptions.
 
 mod bounded_cost;
+mod forwarding;
 mod gaps;
 pub(crate) mod golden_commands;
 mod model;

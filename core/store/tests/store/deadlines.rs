@@ -15,6 +15,8 @@ use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+mod overdue;
+
 struct Node {
     store: Store,
     now: u64,

@@ -28,7 +28,7 @@ pub(super) fn forward(txn: &mut Txn<'_>, name: &SubscriptionName) -> Option<Turn
     let mut keys = name.keys();
     let before = keys.load(txn.view())?;
     let target = before.forward_target()?;
-    let room = target.room(txn.view(), behind.next_bytes).ok()?;
+    let room = target.room(txn.view()).ok()?;
 
     let mut subscription = before.clone();
     gaps::report(txn, name, &mut subscription);
@@ -39,7 +39,7 @@ pub(super) fn forward(txn: &mut Txn<'_>, name: &SubscriptionName) -> Option<Turn
     }
 
     let turn = if subscription.returned > 0 {
-        behind.next_bytes = forward_returned(txn, &keys, &mut subscription, target);
+        forward_returned(txn, &keys, &mut subscription, target);
         Turn { scanned: 0, has_more: true }
     } else {
         forward_new(txn, name, &mut subscription, target, room, &mut behind)
@@ -80,28 +80,28 @@ fn forward_new(
     let next = refused.first();
     let unfinished = next.map_or(subscription.cursor, |next| next.position).revision;
     behind.done = behind.done.max(Revision(unfinished.0.saturating_sub(1)));
-    behind.next_bytes = next.map_or(0, |next| target.bytes_of(next));
+
     Turn { scanned: scan.scanned, has_more: !scan.end || next.is_some() }
 }
 
-/// Forwards a message whose delivery began before the subscription started to forward, and has failed. Returns the space
-/// that it needs if it does not fit, and otherwise 0.
+/// Forwards a message whose delivery began before the subscription started to forward, and has failed. The queue must
+/// have room for it.
 fn forward_returned(
     txn: &mut Txn<'_>,
     keys: &SubscriptionKeys<'_>,
     subscription: &mut Subscription,
     target: ForwardTarget<'_>,
-) -> u64 {
+) {
     let (position, returned) = keys.first_returned(txn.view()).expect("the count matches the keys");
-    match read::message(txn.view(), &returned.topic, position.seq) {
-        Some(found) if target.add(txn, std::slice::from_ref(&found)) == 0 => return target.bytes_of(&found),
-        Some(_) => count_forwarded(txn, subscription, 1),
-        None => subscription.record_missed(txn.view(), keys.subject, &returned.topic, position),
+    if let Some(found) = read::message(txn.view(), &returned.topic, position.seq) {
+        let added = target.add(txn, &[found]);
+        count_forwarded(txn, subscription, added);
+    } else {
+        subscription.record_missed(txn.view(), keys.subject, &returned.topic, position);
     }
 
     txn.delete(&keys.returned(position), Cause::Command);
     subscription.returned -= 1;
-    0
 }
 
 fn count_forwarded(txn: &Txn<'_>, subscription: &mut Subscription, count: usize) {

@@ -1,9 +1,10 @@
-//! Tests that a dedup ID names its message for as long as it waits, in any state and beyond the deduplication window.
+//! Tests that a dedup ID names its messages for as long as they wait, in any state and beyond the deduplication window.
 
 use coracle_recipes::queue::{
-    self, Config, FlowChange, Message, Operation, Outcome, QueueReceiveOptions, Receive, Send,
+    self, Canceled, Config, FlowChange, Message, Nack, Operation, Outcome, QueueReceiveOptions, Receipt,
+    Receipts, Receive, Send,
 };
-use coracle_store::{Attach, Millis, SessionId};
+use coracle_store::{Action, Attach, FeatureLevel, Millis, SessionId};
 
 use crate::driver::{Driver, message};
 
@@ -21,9 +22,41 @@ fn send(driver: &mut Driver, message: Message, replaces: bool) -> queue::Sent {
     sent[0]
 }
 
+fn named() -> Message {
+    Message { dedup_id: Some("u".into()), ..message() }
+}
+
+fn cancel(driver: &mut Driver) -> Canceled {
+    let outcome = run(driver, Operation::Cancel("q".into(), "u".into()));
+    let Outcome::Canceled(canceled) = outcome else { panic!("{outcome:?}") };
+    canceled
+}
+
+fn receive(driver: &mut Driver) -> Receipts {
+    let terms =
+        QueueReceiveOptions { max: 1, visibility: None, bound: false, at_most_once: false, node: None };
+    let request = Receive {
+        queue: "q".into(),
+        terms,
+        attach: Attach::None,
+        wait: false,
+        acks: Vec::new(),
+        owner: None,
+    };
+    let Outcome::Delivered(delivered) = run(driver, Operation::Receive(request)) else {
+        panic!("not delivered")
+    };
+    let message = &delivered.messages[0];
+    Receipts {
+        queue: "q".into(),
+        receipts: vec![Receipt { id: message.id, delivery: message.delivery }],
+        all: true,
+    }
+}
+
 #[test]
 fn a_ready_delayed_or_blocked_message_is_replaced_and_canceled_after_its_window() {
-    let named = Message { dedup_id: Some("u".into()), ..message() };
+    let named = named();
     let delayed = Message { delay: Millis(86_400_000), ..named.clone() };
     let blocked = Message { group: Some("g".into()), ..named.clone() };
     for while_waiting in [false, true] {
@@ -44,9 +77,8 @@ fn a_ready_delayed_or_blocked_message_is_replaced_and_canceled_after_its_window(
             assert!(send(&mut driver, job.clone(), false).duplicate);
 
             driver.wait(3_600_000);
-            let cancel = Operation::Cancel("q".into(), "u".into());
-            assert_eq!(run(&mut driver, cancel.clone()), Outcome::Moved { count: 1, has_more: false });
-            assert_eq!(run(&mut driver, cancel), Outcome::Moved { count: 0, has_more: false });
+            assert_eq!(cancel(&mut driver), Canceled { removed: 1, remaining: 0 });
+            assert_eq!(cancel(&mut driver), Canceled::default());
             assert!(!exists(&driver, second.id));
             assert!(!send(&mut driver, job.clone(), false).duplicate);
 
@@ -60,7 +92,7 @@ fn a_ready_delayed_or_blocked_message_is_replaced_and_canceled_after_its_window(
 }
 
 #[test]
-fn a_message_is_canceled_after_a_delivery_only_if_that_did_not_count() {
+fn a_message_is_canceled_however_its_delivery_has_ended() {
     for (is_only_assigned, has_crashed) in [(true, true), (true, false), (false, false), (false, true)] {
         let mut driver = Driver::new();
         assert!(driver.open(1));
@@ -80,35 +112,65 @@ fn a_message_is_canceled_after_a_delivery_only_if_that_did_not_count() {
         } else {
             assert!(driver.close(&[1]));
         }
-        let expected = Outcome::Moved { count: u64::from(is_only_assigned || !has_crashed), has_more: false };
-        assert_eq!(run(&mut driver, Operation::Cancel("q".into(), "u".into())), expected);
+        assert_eq!(cancel(&mut driver), Canceled { removed: 1, remaining: 0 });
     }
 }
 
 #[test]
-fn a_dedup_id_names_the_newer_of_two_requeued_messages() {
-    for order in [[1, 2], [2, 1]] {
-        let mut driver = Driver::new();
-        let [old, new] = [1, 2].map(|session| {
-            assert!(driver.open(session));
-            let sent = send(&mut driver, Message { dedup_id: Some("u".into()), ..message() }, true);
-            let terms = QueueReceiveOptions {
-                max: 1,
-                visibility: None,
-                bound: true,
-                at_most_once: false,
-                node: None,
-            };
-            let attach = Attach::Session(SessionId(session));
-            let receive =
-                Receive { queue: "q".into(), terms, attach, wait: false, acks: Vec::new(), owner: None };
-            run(&mut driver, Operation::Receive(receive));
-            sent.id
-        });
-        for session in order {
-            assert!(driver.close(&[session]));
-        }
-        run(&mut driver, Operation::Cancel("q".into(), "u".into()));
-        assert_eq!([old, new].map(|id| queue::find(driver.store.view(), "q", id).is_some()), [true, false]);
+fn a_cancellation_removes_all_waiting_messages_and_counts_those_in_flight() {
+    let mut driver = Driver::new();
+    for _ in 0..4 {
+        assert!(!send(&mut driver, named(), false).duplicate);
+        driver.wait(301_000);
     }
+    let failed = receive(&mut driver);
+    let running = receive(&mut driver);
+    run(&mut driver, Operation::Nack(failed, Nack { delay: Some(Millis(60_000)), ..Nack::default() }));
+
+    assert_eq!(cancel(&mut driver), Canceled { removed: 3, remaining: 1 });
+    assert_eq!(cancel(&mut driver), Canceled { removed: 0, remaining: 1 });
+    run(&mut driver, Operation::Ack(running));
+    assert_eq!(cancel(&mut driver), Canceled::default());
+}
+
+#[test]
+fn a_redriven_message_is_canceled_by_its_original_id() {
+    let mut driver = Driver::new();
+    send(&mut driver, named(), false);
+    let delivery = receive(&mut driver);
+    run(&mut driver, Operation::Nack(delivery, Nack { fatal: true, ..Nack::default() }));
+    assert_eq!(cancel(&mut driver), Canceled::default());
+
+    run(&mut driver, Operation::Redrive { queue: "q".into(), to: None, limit: 1, after: None });
+    assert_eq!(cancel(&mut driver), Canceled { removed: 1, remaining: 0 });
+}
+
+#[test]
+fn a_postponed_message_absorbs_no_new_work() {
+    let mut driver = Driver::new();
+    let flow = FlowChange { dedup_while_waiting: Some(true), ..FlowChange::default() };
+    run(&mut driver, Operation::ChangeFlow("q".into(), flow));
+    send(&mut driver, named(), false);
+    let delivery = receive(&mut driver);
+    let postpone = Nack { uncounted: true, delay: Some(Millis(3_600_000)), ..Nack::default() };
+    run(&mut driver, Operation::Nack(delivery, postpone));
+
+    let new = send(&mut driver, named(), false);
+    assert!(!new.duplicate);
+    assert_eq!(send(&mut driver, named(), false).id, new.id);
+    assert_eq!(cancel(&mut driver), Canceled { removed: 2, remaining: 0 });
+}
+
+#[test]
+fn messages_from_before_level_11_are_canceled_while_they_wait_or_after_a_failure() {
+    let mut driver = Driver::at(FeatureLevel::SESSION_COUNTDOWN);
+    send(&mut driver, named(), false);
+    driver.wait(301_000);
+    send(&mut driver, named(), false);
+    let delivery = receive(&mut driver);
+
+    driver.action(Action::RaiseLevel(FeatureLevel::FORWARDING)).unwrap();
+    run(&mut driver, Operation::Nack(delivery, Nack::default()));
+    assert_eq!(cancel(&mut driver), Canceled { removed: 2, remaining: 0 });
+    assert_eq!(queue::read(driver.store.view(), "q"), None);
 }

@@ -48,6 +48,71 @@ fn filtered(filter: &str) -> Settings {
     Settings { filter: Some(filter.into()), ..Settings::default() }
 }
 
+fn keep_only(driver: &mut Driver, topic: &str, messages: u64) {
+    let bounds = Retention { max_messages: Some(messages), ..Retention::default() };
+    run(driver, Operation::Configure(topic.into(), Some(bounds)));
+}
+
+#[test]
+fn a_filter_gets_a_gap_only_for_its_own_keys_however_many_others_are_lost() {
+    for subject in ["orders", "*"] {
+        let mut driver = Driver::new();
+        keep_only(&mut driver, "orders", 500);
+        let mine = subscribe(&mut driver, subject, filtered("mine.*"));
+        let others = subscribe(&mut driver, ">", filtered("other.>"));
+        let publish_others = |driver: &mut Driver, from: u32| {
+            publish(driver, "orders", (from..from + 500).map(|number| format!("other.{number}")));
+        };
+        for from in [0, 500, 1_000, 1_500] {
+            publish_others(&mut driver, from);
+        }
+        assert_eq!(receive(&mut driver, &mine, None).gap, None, "{subject}");
+        assert!(receive(&mut driver, &others, None).gap.is_some());
+
+        publish(&mut driver, "orders", ["mine.1".to_owned()].into_iter());
+        publish_others(&mut driver, 2_000);
+        assert!(receive(&mut driver, &mine, None).gap.is_some(), "{subject}");
+    }
+}
+
+#[test]
+fn a_new_filter_neither_hides_nor_invents_a_gap() {
+    for (lost, has_gap) in [("old", true), ("new", false)] {
+        let mut driver = Driver::new();
+        keep_only(&mut driver, "orders", 1);
+        subscribe(&mut driver, "orders", filtered("old"));
+        for key in [lost, "other"] {
+            publish(&mut driver, "orders", [key.to_owned()].into_iter());
+        }
+
+        let changed = subscribe(&mut driver, "orders", filtered("new"));
+        assert_eq!(receive(&mut driver, &changed, None).gap.is_some(), has_gap, "{lost}");
+    }
+}
+
+#[test]
+fn a_dead_letter_reaches_a_pattern_only_if_that_ends_in_dead() {
+    let mut driver = Driver::new();
+    let billing =
+        subscribe(&mut driver, "orders.paid", Settings { max_deliveries: 1, ..Settings::default() });
+    publish(&mut driver, "orders.paid", ["k".to_owned()].into_iter());
+    let patterns =
+        [">", "orders.>", "orders.paid.*", "*.*.*"].map(|it| subscribe(&mut driver, it, Settings::default()));
+    let collector = subscribe(&mut driver, "orders.*.dead", Settings::default());
+
+    assert!(driver.open(1));
+    receive(&mut driver, &billing, Some(1));
+    driver.expire(&[1]);
+    assert_eq!(receive(&mut driver, &collector, None).deliveries.len(), 1);
+    assert_eq!(receive(&mut driver, &patterns[0], None), Received::default());
+
+    // Nor is its expiry a loss for the others.
+    driver.wait(25 * 3_600_000);
+    for pattern in &patterns {
+        assert_eq!(receive(&mut driver, pattern, None), Received::default(), "{pattern:?}");
+    }
+}
+
 /// Thousands of topics were deleted earlier, and it is no longer known which patterns they matched.
 #[test]
 #[ignore = "slow tier: deletes thousands of topics"]

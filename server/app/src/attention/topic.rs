@@ -42,7 +42,8 @@ pub(crate) async fn assess(
             let batch: Vec<_> =
                 topic::subscriptions(view, name, after, BATCH_SIZE).into_iter().filter_map(read).collect();
             let dead = batch.iter().find_map(|it| dead_letters(view, subject, &it.name, &it.subscription));
-            let lost = batch.iter().find_map(|it| unforwarded(view, subject, &it.name, &it.subscription));
+            let lost =
+                batch.iter().find_map(|it| unforwarded(rules, view, subject, &it.name, &it.subscription));
             (batch, dead, lost)
         };
 
@@ -134,18 +135,19 @@ fn lag(
 
 /// A forwarding subscription has no consumer that a gap could be reported to.
 fn unforwarded(
+    rules: &Rules,
     view: View<'_>,
     subject: Subject<'_>,
     name: &SubscriptionName,
     subscription: &Subscription,
 ) -> Option<AttentionItem> {
     subscription.settings.forward_to.as_ref()?;
-    let has_lost =
-        subscription.has_unforwarded_losses.is_some() || subscription.has_unreported_gap(view, name);
+    let has_lost = subscription.last_unforwarded_gap > Some(rules.stalled.time)
+        || subscription.has_unreported_gap(view, name);
     has_lost.then(|| {
         let text = format!(
-            "has a subscription, `{}`, that has lost messages before it could forward them. Make room in its queue, \
-             and recover them from their source. Then seek it to its current position, which {} shows.",
+            "has a subscription, `{}`, that is losing messages before it can forward them. Make room in its queue, or \
+             raise the topic's retention. {} shows why it is held back.",
             name.name,
             subject.command("subscription ls")
         );

@@ -18,6 +18,7 @@ mod revocation;
 mod sessions;
 mod summary;
 mod tokens;
+mod txn;
 mod waiters;
 mod write_rate;
 

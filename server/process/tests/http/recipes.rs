@@ -2,6 +2,7 @@
 
 mod cancellation;
 mod deliveries;
+mod fan_in;
 mod idle_receivers;
 mod idle_waiters;
 mod lock_break;
@@ -10,6 +11,7 @@ mod queues;
 mod service_lists;
 mod service_watches;
 mod services;
+mod subscription_changes;
 mod subscriptions;
 mod timed;
 mod topics;

@@ -110,7 +110,7 @@ async fn find(
 /// Reads the items of the batch messages that the entry at `revision` has delivered. This node must have applied it.
 ///
 /// # Errors
-/// A batch has lost items since it was assigned. The queue dead-letters it once the delivery has ended.
+/// A batch has lost items since the delivery, and this node no longer has the state at that revision.
 pub(super) async fn read_batches(
     app: &App,
     queue: &str,

@@ -1,11 +1,12 @@
 //! Tests that a receiver writes nothing while it merely continues to wait.
 
+use coracle_recipes::queue;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::auth::TestPrincipal;
 use crate::support::client::Client;
-use crate::support::server::{TestServer, start};
+use crate::support::server::{TestServer, start, start_in_real_time};
 
 const SUBSCRIPTION: &str = "/v1/topics/orders/subscriptions/billing";
 
@@ -188,4 +189,20 @@ async fn an_idle_subscription_reports_no_gap_for_messages_that_its_filter_exclud
             assert_eq!(received.get("gap"), None, "{subject}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_receiver_that_does_not_return_ends_only_its_own_position() {
+    let server = start_in_real_time(|_| {}).await;
+    let late = server.session().await;
+    assert_eq!(receive(&server, &keeping(&late, "wait=10ms")).await, json!([]));
+    let next = start_waiting(&server, keeping(&server.session().await, "wait=1m"), "next").await;
+    let _last = start_waiting(&server, keeping(&server.session().await, "wait=1m"), "last").await;
+    let tickets = || server.node().read(|store| queue::waiting_receivers(store.view(), "jobs", 10));
+    let before = tickets();
+
+    send(&server, "job").await;
+    assert_eq!(next.await.unwrap(), json!(["job"]));
+    assert_eq!(tickets(), before[2..]);
+    server.stop().await;
 }

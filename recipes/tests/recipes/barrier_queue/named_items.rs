@@ -1,0 +1,254 @@
+//! Tests that an item that names its generation counts in no other, and that a batch is delivered whole or not at all.
+
+use coracle_recipes::queue::barrier::{Control, ControlAction, Deadline, DeliveryMode, Finalizer};
+use coracle_recipes::queue::{
+    self, BarrierMessageRole, BarrierQueueConfig, Config, Delivery, Kind, Message, MessageQuery, Nack,
+    Operation, Outcome, QueueReceiveOptions, Receipt, Receipts, Receive, Send,
+};
+use coracle_store::{Attach, ContentType, Millis};
+
+use crate::driver::{Driver, attach, message};
+
+struct FanIn(Driver);
+
+impl FanIn {
+    fn new(barrier: BarrierQueueConfig) -> Self {
+        let mut this = Self(Driver::new());
+        this.configure(barrier);
+        this
+    }
+
+    fn configure(&mut self, barrier: BarrierQueueConfig) {
+        let config = Config { kind: Kind::Barrier, barrier: Some(barrier), ..Config::default() };
+        self.run(Operation::Configure("q".into(), Some(config)));
+    }
+
+    fn run(&mut self, operation: Operation) -> Outcome {
+        let outcome = self.0.run(&operation.into()).unwrap();
+        self.0.wait(10);
+        let coracle_recipes::Outcome::Queue(outcome) = outcome else { panic!("{outcome:?}") };
+        outcome
+    }
+
+    /// Sends items such as `mon-a`, whose ID is the part after the dash.
+    fn send(&mut self, values: &[&str], generation: Option<u64>) -> Vec<queue::Sent> {
+        let item = |value: &&str| {
+            let (_, id) = value.split_once('-').unwrap();
+            Message { value: value.as_bytes().into(), item: Some(id.into()), ..message() }
+        };
+        let messages = values.iter().map(item).collect();
+        let send = Send { queue: "q".into(), messages, attach: Attach::None, generation, replaces: None };
+        let Outcome::Sent(sent) = self.run(Operation::Send(send)) else { panic!("not sent") };
+        sent
+    }
+
+    fn receive(&mut self) -> Option<Delivery> {
+        let Outcome::Delivered(mut delivered) = self.run(Operation::Receive(receive_one())) else {
+            panic!("waits")
+        };
+        delivered.messages.pop()
+    }
+
+    /// Receives and acknowledges a batch, and returns its generation and values.
+    fn take_batch(&mut self) -> (u64, Vec<String>) {
+        let batch = self.receive().expect("a batch is ready");
+        let generation = batch.generation_info.as_ref().unwrap().generation;
+        let view = self.0.store.view();
+        let items = queue::items(view, "q", queue::slot_of(view, "q", generation).unwrap(), None, usize::MAX);
+        let values = items.iter().map(|item| text(&item.read().value)).collect();
+
+        self.run(Operation::Ack(receipts(&batch)));
+        (generation, values)
+    }
+
+    fn fail_next(&mut self) {
+        let delivery = self.receive().expect("a message is ready");
+        self.run(Operation::Nack(receipts(&delivery), Nack { fatal: true, ..Nack::default() }));
+    }
+
+    fn break_filling(&mut self) {
+        let act = ControlAction::Break("late".into(), None);
+        self.run(Operation::Control(Control { queue: "q".into(), token: None, act }));
+    }
+
+    fn redrive(&mut self, limit: u32) -> u64 {
+        let redrive = Operation::Redrive { queue: "q".into(), to: None, limit, after: None };
+        let Outcome::Redriven(count, _) = self.run(redrive) else { panic!("not redriven") };
+        count
+    }
+
+    fn filling(&self) -> u64 {
+        queue::progress(self.0.store.view(), "q").unwrap().filling.number
+    }
+
+    fn dead_letters(&self) -> Vec<String> {
+        let all = MessageQuery { state: None, after: None, limit: 100 };
+        queue::messages(self.0.store.view(), "q.dead", &all).iter().map(|it| text(&it.value)).collect()
+    }
+
+    fn assert_empty(&self) {
+        let statistics = queue::read(self.0.store.view(), "q").unwrap();
+        assert_eq!([statistics.ready, statistics.held, statistics.in_flight, statistics.dropped], [0; 4]);
+    }
+}
+
+fn receive_one() -> Receive {
+    let terms =
+        QueueReceiveOptions { max: 1, visibility: None, bound: false, at_most_once: false, node: None };
+    Receive { queue: "q".into(), terms, attach: Attach::None, wait: false, acks: Vec::new(), owner: None }
+}
+
+fn text(value: &[u8]) -> String {
+    String::from_utf8(value.to_vec()).unwrap()
+}
+
+fn receipts(delivery: &Delivery) -> Receipts {
+    Receipts {
+        queue: "q".into(),
+        receipts: vec![Receipt { id: delivery.id, delivery: delivery.delivery }],
+        all: true,
+    }
+}
+
+fn of_size(size: u64, delivery: DeliveryMode) -> BarrierQueueConfig {
+    BarrierQueueConfig { size: Some(size), delivery, ..BarrierQueueConfig::default() }
+}
+
+#[test]
+fn a_named_item_is_dead_lettered_however_its_generation_ends_without_a_release() {
+    let ends: [fn(&mut FanIn); 3] = [FanIn::break_filling, |it| it.0.wait(60_000), |it| it.0.restore()];
+    for end in ends {
+        let deadline = Some(Deadline { after: Millis(60_000), breaks: true });
+        let mut fan_in = FanIn::new(BarrierQueueConfig { deadline, ..of_size(2, DeliveryMode::Batch) });
+        fan_in.send(&["mon-a"], Some(1));
+        end(&mut fan_in);
+
+        let tuesday = fan_in.filling();
+        fan_in.send(&["tue-a", "tue-b"], Some(tuesday));
+        assert_eq!(fan_in.redrive(10), 0);
+        assert_eq!(fan_in.take_batch(), (tuesday, vec!["tue-a".into(), "tue-b".into()]));
+        assert_eq!(fan_in.dead_letters(), ["mon-a"]);
+    }
+}
+
+#[test]
+fn a_break_carries_over_only_the_items_that_did_not_name_the_generation() {
+    let mut fan_in = FanIn::new(of_size(3, DeliveryMode::Batch));
+    fan_in.send(&["mon-a"], Some(1));
+    fan_in.send(&["any-b"], None);
+    fan_in.break_filling();
+
+    fan_in.send(&["tue-a", "tue-c"], Some(2));
+    assert_eq!(fan_in.take_batch(), (2, vec!["any-b".into(), "tue-a".into(), "tue-c".into()]));
+    assert_eq!(fan_in.dead_letters(), ["mon-a"]);
+}
+
+#[test]
+fn a_redriven_batch_is_delivered_again_under_its_own_number_once_it_is_whole() {
+    let finalizer = Some(Finalizer { value: None, content_type: ContentType::Json });
+    let mut fan_in = FanIn::new(BarrierQueueConfig { finalizer, ..of_size(2, DeliveryMode::Batch) });
+    let take_finalizer = |fan_in: &mut FanIn| {
+        let finalizer = fan_in.receive().unwrap();
+        assert_eq!(finalizer.generation_info.as_ref().unwrap().role, BarrierMessageRole::Finalizer);
+        fan_in.run(Operation::Ack(receipts(&finalizer)));
+        text(&finalizer.value)
+    };
+    fan_in.send(&["mon-a", "mon-b"], Some(1));
+    fan_in.send(&["tue-a"], Some(2));
+
+    for _ in 0..2 {
+        fan_in.fail_next();
+        assert_eq!(
+            take_finalizer(&mut fan_in),
+            r#"{"generation":1,"size":2,"acked":0,"dead":2,"dropped":0}"#
+        );
+        assert_eq!(fan_in.redrive(1), 1);
+        assert_eq!(fan_in.receive(), None);
+        assert_eq!(fan_in.redrive(1), 1);
+    }
+    fan_in.send(&["tue-b"], Some(2));
+
+    for (generation, day) in [(1, "mon"), (2, "tue")] {
+        assert_eq!(fan_in.take_batch(), (generation, vec![format!("{day}-a"), format!("{day}-b")]));
+        assert!(take_finalizer(&mut fan_in).contains(r#""acked":2"#));
+    }
+    fan_in.assert_empty();
+}
+
+#[test]
+fn redriven_batches_of_a_recreated_queue_stay_apart_although_their_numbers_are_equal() {
+    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Batch));
+    for values in [["mon-a", "mon-b"], ["tue-a", "tue-b"]] {
+        fan_in.send(&values, Some(1));
+        fan_in.fail_next();
+        fan_in.run(Operation::Delete("q".into()));
+        fan_in.configure(of_size(2, DeliveryMode::Batch));
+    }
+
+    assert_eq!(fan_in.redrive(10), 4);
+    assert_eq!(fan_in.take_batch().1, ["mon-a", "mon-b"]);
+    assert_eq!(fan_in.take_batch().1, ["tue-a", "tue-b"]);
+    fan_in.assert_empty();
+}
+
+#[test]
+fn a_redriven_work_item_is_delivered_at_once_with_its_generation_and_ordinal() {
+    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Work));
+    fan_in.send(&["mon-a", "mon-b"], Some(1));
+    let first = fan_in.receive().unwrap();
+    fan_in.run(Operation::Ack(receipts(&first)));
+    fan_in.fail_next();
+    fan_in.send(&["tue-a"], Some(2));
+
+    assert_eq!(fan_in.redrive(10), 1);
+    let again = fan_in.receive().unwrap();
+    let info = again.generation_info.as_ref().unwrap();
+    assert_eq!((text(&again.value), info.generation, info.ordinal), ("mon-b".into(), 1, Some(1)));
+
+    fan_in.run(Operation::Ack(receipts(&again)));
+    assert_eq!(fan_in.receive(), None);
+    assert_eq!(fan_in.filling(), 2);
+}
+
+#[test]
+fn a_batch_that_has_lost_an_item_is_dead_lettered_and_the_next_one_is_delivered() {
+    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Batch));
+    let monday = fan_in.send(&["mon-a", "mon-b"], Some(1));
+    fan_in.send(&["tue-a", "tue-b"], Some(2));
+    fan_in.run(Operation::Remove("q".into(), monday[0].id));
+
+    assert_eq!(fan_in.take_batch(), (2, vec!["tue-a".into(), "tue-b".into()]));
+    assert_eq!(fan_in.dead_letters(), ["mon-b"]);
+    assert_eq!(fan_in.redrive(10), 0);
+}
+
+#[test]
+fn a_batch_that_loses_an_item_after_its_assignment_is_not_collected() {
+    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Batch));
+    let waiting =
+        fan_in.run(Operation::Receive(Receive { attach: attach(1, true), wait: true, ..receive_one() }));
+    let Outcome::Waiting { ticket, .. } = waiting else { panic!("{waiting:?}") };
+    let sent = fan_in.send(&["mon-a", "mon-b"], Some(1));
+    fan_in.run(Operation::Remove("q".into(), sent[0].id));
+
+    assert_eq!(
+        fan_in.run(Operation::Collect("q".into(), ticket)),
+        Outcome::Delivered(queue::Delivered::default())
+    );
+    assert_eq!(fan_in.receive(), None);
+    assert_eq!(fan_in.dead_letters(), ["mon-b"]);
+}
+
+#[test]
+fn a_broadcast_stays_readable_until_the_next_release_although_a_generation_is_broken() {
+    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Broadcast));
+    let newest = |fan_in: &FanIn| queue::broadcast(fan_in.0.store.view(), "q", 0).map(|(it, _)| it.number);
+    fan_in.send(&["mon-a", "mon-b"], Some(1));
+    fan_in.send(&["tue-a"], Some(2));
+    fan_in.break_filling();
+    assert_eq!(newest(&fan_in), Some(1));
+
+    fan_in.send(&["wed-a", "wed-b"], Some(3));
+    assert_eq!(newest(&fan_in), Some(3));
+    assert_eq!(queue::read(fan_in.0.store.view(), "q").unwrap().held, 2);
+}

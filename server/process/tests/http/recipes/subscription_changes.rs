@@ -1,0 +1,149 @@
+//! Tests of what a subscription's clients see when it, or its topic, changes under them.
+
+use coracle_test_support::wait;
+use serde_json::{Value, json};
+
+use crate::auth::start_with_auth;
+use crate::support::client::{Client, RawResponse};
+use crate::support::server::{TestServer, start};
+
+const SUBSCRIPTION: &str = "/v1/topics/orders/subscriptions/billing";
+
+async fn publish(server: &TestServer, text: &str) {
+    server.expect(201, "POST", "/v1/topics/orders/messages", format!("{text:100}")).await;
+}
+
+async fn show(server: &TestServer, path: &str) -> Value {
+    server.expect(200, "GET", path, "").await.json()
+}
+
+async fn receive_once(server: &TestServer, query: &str) -> Value {
+    let mut client = Client::connect(server.address).await;
+    client
+        .call("POST", &format!("{SUBSCRIPTION}/receive?{query}"), &[("Idempotency-Key", "k")], b"")
+        .await
+        .json()
+}
+
+/// Makes a change while a receive waits, and returns that receive's response.
+async fn receive_during(server: &TestServer, change: impl Future<Output = RawResponse>) -> RawResponse {
+    let mut client = Client::connect(server.address).await;
+    let path = format!("{SUBSCRIPTION}/receive?wait=1m");
+    let change_later = async {
+        server.until_parked(1).await;
+        change.await
+    };
+    tokio::join!(client.post(&path, b""), change_later).0
+}
+
+#[tokio::test]
+async fn a_retried_receive_reports_removed_messages_as_one_gap_and_orphans_no_delivery() {
+    for is_acked in [false, true] {
+        let server = start(|_| {}).await;
+        server.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":2}"#).await;
+        server.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+        let lifetime =
+            if is_acked { "ack=true".to_owned() } else { format!("session={}", server.session().await) };
+        let query = format!("max=2&{lifetime}");
+        publish(&server, "a").await;
+        publish(&server, "b").await;
+        receive_once(&server, &query).await;
+        publish(&server, "c").await;
+
+        let retried = receive_once(&server, &query).await;
+        assert_eq!(retried["gap"], json!({"from": 0, "to": 1}));
+        assert_eq!(retried["items"][0]["seq"], 2);
+        assert_eq!(receive_once(&server, &query).await["gap"], retried["gap"]);
+
+        let delivered = retried["items"].as_array().unwrap().len();
+        assert_eq!(show(&server, SUBSCRIPTION).await["in_flight"], if is_acked { 0 } else { delivered });
+        let next = server.expect(200, "POST", &format!("{SUBSCRIPTION}/receive"), "").await.json();
+        assert_eq!(next["gap"], Value::Null);
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_raw_receive_reports_a_gap_in_a_header() {
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":1}"#).await;
+    server.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+    publish(&server, "a").await;
+    publish(&server, "b").await;
+
+    let raw = server.expect(200, "POST", &format!("{SUBSCRIPTION}/receive?format=raw"), "").await;
+    assert_eq!(raw.header("coracle-gap"), Some("0-1"));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_seek_a_queue_and_a_deletion_each_wake_a_waiting_receiver() {
+    let server = start(|_| {}).await;
+    publish(&server, "a").await;
+    server.expect(201, "PUT", SUBSCRIPTION, r#"{"visibility":"1h"}"#).await;
+
+    let seek = format!("{SUBSCRIPTION}/seek?to=first");
+    assert_eq!(
+        receive_during(&server, server.expect(200, "POST", &seek, "")).await.json()["items"][0]["seq"],
+        1
+    );
+
+    let forward = server.expect(200, "PUT", SUBSCRIPTION, r#"{"forward_to":"q"}"#);
+    assert_eq!(receive_during(&server, forward).await.code(), "subscription_forwards");
+
+    server.expect(200, "PUT", SUBSCRIPTION, r#"{"forward_to":""}"#).await;
+    let delete = server.expect(200, "DELETE", SUBSCRIPTION, "");
+    assert_eq!(receive_during(&server, delete).await.code(), "subscription_not_found");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn messages_that_were_published_before_a_deletion_are_forwarded() {
+    let server = start(|_| {}).await;
+    for (count, deleted) in [(1, SUBSCRIPTION), (2, "/v1/topics/orders")] {
+        server.expect(201, "PUT", SUBSCRIPTION, r#"{"forward_to":"q"}"#).await;
+        publish(&server, "a").await;
+        server.expect(200, "DELETE", deleted, "").await;
+        assert_eq!(show(&server, "/v1/queues/q").await["ready"], count, "{deleted}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_full_queue_shows_in_the_subscription_and_its_losses_need_attention() {
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/queues/q", r#"{"max_length":1}"#).await;
+    server.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":1}"#).await;
+    server.expect(201, "PUT", SUBSCRIPTION, r#"{"forward_to":"q"}"#).await;
+    for text in ["a", "b", "c"] {
+        publish(&server, text).await;
+    }
+
+    wait::until("the loss is counted", async || show(&server, SUBSCRIPTION).await["gaps"] == 1).await;
+    assert_eq!(show(&server, SUBSCRIPTION).await["held_back"], "queue_full");
+    let problems = server.expect(200, "GET", "/v1/topics?attention=true", "").await.text();
+    assert!(problems.contains("orders"), "{problems}");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn forwarding_needs_the_permission_to_send_only_when_it_is_changed() {
+    let (server, admin) = start_with_auth().await;
+    let own = ["read topics/orders", "write,configure subscriptions/orders/billing"];
+    let billing = admin.token_with_rules("billing", &own).await;
+    let put = format!("PUT {SUBSCRIPTION}?merge=true");
+    let forward = r#"{"forward_to":"q"}"#;
+    assert_eq!(billing.expect_error("permission_denied", &put, forward).await["missing"], "write queues/q");
+
+    admin.allow("billing", &[own[0], own[1], "write queues/q"]).await;
+    billing.expect_ok(&put, forward).await;
+    admin.allow("billing", &own).await;
+    billing.expect_ok(&put, "{}").await;
+    billing.expect_error("permission_denied", &put, r#"{"filter":"a"}"#).await;
+    billing.expect_error("permission_denied", &format!("POST {SUBSCRIPTION}/seek?to=first"), "").await;
+
+    admin.expect_ok("POST /v1/topics/orders/messages", "a").await;
+    let received = admin.expect_ok("POST /v1/queues/q/receive?wait=1m", "").await;
+    assert_eq!(received["items"][0]["topic"], "orders");
+    server.stop().await;
+}
