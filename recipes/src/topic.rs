@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | `m` seq | [`Message`] | In topic order. Sequence numbers are dense within an epoch, and never reused |
 //! | `k` message key, seq | empty | An index of the messages that have a key |
+//! | `o` seq | empty | The message is [`superseded`], but not forwarded yet |
 //! | `s` | [`TopicState`] | Last seq, count, bytes and floor |
 //! | `c` | [`Retention`] | Only if it was set |
 //! | `n` | a number | The number of subscriptions |
@@ -47,6 +48,7 @@ mod subject;
 mod subject_index;
 mod subscription;
 mod subscription_keys;
+mod superseded;
 mod suspects;
 mod wakeup;
 

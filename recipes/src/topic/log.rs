@@ -7,6 +7,7 @@ use minicbor::{Decode, Encode};
 use super::lost_keys::UnknownKeyLoss;
 use super::position::{MessagePosition, PublishId};
 use super::retention::{self, TopicTimer};
+use super::superseded::{self, Superseded};
 use super::{
     DeadLetterInfo, Message, NewTopicMessage, RESOURCE_TYPE, Retention, interests, legacy, losses, lost_keys,
 };
@@ -79,6 +80,9 @@ pub struct TopicState {
     /// For each epoch with a publish, the last seq before it. The seqs that were skipped were never assigned here.
     #[n(12)]
     pub(super) epoch_jumps: Option<Vec<(u64, Epoch)>>,
+    /// The retained messages that `max_per_key` has replaced, and that wait to be forwarded.
+    #[n(13)]
+    pub(super) superseded: Option<Superseded>,
 }
 
 /// One publish in the order over all topics: the messages `first..first + count` of a topic. The record exists as long
@@ -310,6 +314,7 @@ impl<'n> TopicHandle<'n> {
         }
         log.count -= 1;
         log.bytes -= message.size();
+        superseded::forget(txn, self, log, seq, message.size());
 
         let publish_id = PublishId { revision: record.mod_revision, number: message.number };
         let publication: Publication =

@@ -9,7 +9,9 @@ use minicbor::{Decode, Encode};
 use super::log::{MESSAGE_OVERHEAD, TopicHandle, TopicState, decoded};
 use super::position::MessagePosition;
 use super::subscription_keys::SubscriptionKeys;
-use super::{Message, NewTopicMessage, RESOURCE_TYPE, Rejection, dead_letters, delivery, forwarding};
+use super::{
+    Message, NewTopicMessage, RESOURCE_TYPE, Rejection, dead_letters, delivery, forwarding, superseded,
+};
 use crate::encoded;
 use crate::shared::timer;
 
@@ -146,8 +148,9 @@ impl Retention {
     }
 
     fn exceeded(&self, log: &TopicState) -> bool {
-        self.max_messages.is_some_and(|most| log.count > most)
-            || self.max_bytes.is_some_and(|most| log.bytes > most)
+        let superseded = log.superseded.unwrap_or_default();
+        self.max_messages.is_some_and(|most| log.count - superseded.count > most)
+            || self.max_bytes.is_some_and(|most| log.bytes - superseded.bytes > most)
     }
 }
 
@@ -301,9 +304,10 @@ fn oldest_expiry(
     Some(decoded::<Message>(&oldest.value).time.after(max_age))
 }
 
-/// Removes the oldest message, unless it has yet to be forwarded. Returns whether it did.
+/// Removes a superseded message or else the oldest one, unless it has yet to be forwarded. Returns whether it did.
 fn trim_oldest(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState) -> bool {
-    !is_oldest_spared(txn, topic, log) && topic.drop_oldest(txn, log)
+    superseded::remove_next(txn, topic, log)
+        || (!is_oldest_spared(txn, topic, log) && topic.drop_oldest(txn, log))
 }
 
 fn is_oldest_spared(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &TopicState) -> bool {
@@ -313,7 +317,9 @@ fn is_oldest_spared(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &TopicState
 
 fn shrink(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState, retention: &Retention) {
     for _ in 0..MAX_REMOVED_PER_TIMER {
-        if !retention.exceeded(log) || !trim_oldest(txn, topic, log) {
+        let has_removed = superseded::remove_next(txn, topic, log)
+            || (retention.exceeded(log) && trim_oldest(txn, topic, log));
+        if !has_removed {
             return;
         }
     }
@@ -333,7 +339,19 @@ fn supersede(
     for _ in 0..MAX_REMOVED_PER_TIMER {
         let mut kept = topic.with_key(txn.view(), key);
         let Some(oldest) = kept.next().filter(|_| kept.take(most).count() == most) else { return };
-        topic.remove(txn, log, oldest);
+        if !superseded::remove_or_mark(txn, topic, log, oldest) {
+            break;
+        }
+    }
+
+    if log.superseded.is_some() {
+        // The later ones have not been forwarded either. Earlier publishes have marked all but the newest of them.
+        let newest_first = topic.with_key(txn.view(), key).rev().skip(most).take(MAX_REMOVED_PER_TIMER);
+        let unmarked: Vec<u64> =
+            newest_first.take_while(|seq| !superseded::is_marked(txn, topic, *seq)).collect();
+        for seq in unmarked {
+            superseded::remove_or_mark(txn, topic, log, seq);
+        }
     }
 }
 
@@ -360,7 +378,7 @@ fn sweep(
         let newer = topic.with_key(txn.view(), &key).rev().take_while(|other| *other > seq);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
         if newer.take(most).count() == most {
-            topic.remove(txn, log, seq);
+            superseded::remove_or_mark(txn, topic, log, seq);
         }
     }
 

@@ -166,6 +166,29 @@ fn retention_waits_for_forwarding_and_then_applies() {
 }
 
 #[test]
+fn every_value_of_a_table_is_forwarded_and_none_displaces_another_key() {
+    for overflow in [topic::Overflow::DropOldest, topic::Overflow::Reject] {
+        let mut driver = Driver::new();
+        retain(
+            &mut driver,
+            "t",
+            Retention { max_per_key: Some(1), max_messages: Some(2), overflow, ..Retention::default() },
+        );
+        forward(&mut driver, "t", "q");
+        let keyed = |number, key: &str| NewTopicMessage { key: Some(key.into()), ..draft(number) };
+        try_publish(&mut driver, "t", vec![keyed(0, "quiet")]).unwrap();
+        assert_eq!(drain(&mut driver, "q"), [0]);
+
+        for number in [1, 3, 5] {
+            try_publish(&mut driver, "t", vec![keyed(number, "busy"), keyed(number + 1, "busy")]).unwrap();
+        }
+        assert_eq!(drain(&mut driver, "q"), Vec::from_iter(1..7));
+        let seqs = [1, 7].map(|seq| topic::message(driver.store.view(), "t", seq).is_some());
+        assert_eq!((seqs, retained(&driver, "t")), ([true, true], 2));
+    }
+}
+
+#[test]
 fn a_full_queue_holds_the_cursor_back_without_writes_through_a_restart_and_a_restore() {
     for subject in ["t", "*"] {
         let mut driver = Driver::new();

@@ -65,10 +65,14 @@ pub async fn hold(
     receive: Receive,
     wait: Option<Span>,
 ) -> Result<AppReply<HoldStream<SubscriptionConsumer>>, ApiError> {
-    // Check first, or the stream would be opened before the missing subscription is reported.
+    // Check first, or the stream would be opened before the rejection is reported.
     app.read_barrier(caller.deadline).await?;
-    if app.node.read(|store| topic::subscription(store.view(), &receive.from).is_none()) {
-        return Err(rejection_error(&topic::Rejection::NoSubscription).at_revision(app.revision()));
+    let rejection = match app.node.read(|store| topic::subscription(store.view(), &receive.from)) {
+        None => Some(topic::Rejection::NoSubscription),
+        Some(subscription) => subscription.settings.forward_to.map(topic::Rejection::Forwards),
+    };
+    if let Some(rejection) = rejection {
+        return Err(rejection_error(&rejection).at_revision(app.revision()));
     }
 
     let alone = caller.unconditional();

@@ -117,7 +117,18 @@ async fn subscribe(
     let change = SettingsChange { resets: !merge.merge, ..settings_change(config)? };
     let from = parse_position("from", from.as_deref().unwrap_or("new"), &name.subject).map_err(bad_body)?;
     let done = app::subscribe(&call.state, caller, name, change, from).await?;
-    Ok(Reply::written(&done, &body::subscription(&done.outcome.subscription)).created_if(done.outcome.is_new))
+
+    let shown = &done.outcome.subscription;
+    let reply = Reply::written(&done, &body::subscription(shown)).created_if(done.outcome.is_new);
+    Ok(reply.header(respond::WARNING, unused_settings_warning(&shown.subscription.settings)))
+}
+
+/// Warns about the settings for receivers, if a forwarding subscription has any.
+fn unused_settings_warning(settings: &Settings) -> Option<&'static str> {
+    let for_receivers = Settings { filter: None, forward_to: None, ..settings.clone() };
+    (settings.forward_to.is_some() && for_receivers != Settings::default()).then_some(
+        "mode, visibility, max_deliveries and dead_letter have no effect with forward_to; configure the queue instead",
+    )
 }
 
 /// Validates the settings in `config`. The change keeps the omitted ones.

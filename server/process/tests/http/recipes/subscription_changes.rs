@@ -91,6 +91,10 @@ async fn a_seek_a_queue_and_a_deletion_each_wake_a_waiting_receiver() {
     let forward = server.expect(200, "PUT", SUBSCRIPTION, r#"{"forward_to":"q"}"#);
     assert_eq!(receive_during(&server, forward).await.code(), "subscription_forwards");
 
+    server.expect(409, "POST", &format!("{SUBSCRIPTION}/receive?hold=true"), "").await;
+    let useless = server.expect(200, "PUT", SUBSCRIPTION, r#"{"max_deliveries":2}"#).await;
+    assert!(useless.header("coracle-warning").is_some());
+
     server.expect(200, "PUT", SUBSCRIPTION, r#"{"forward_to":""}"#).await;
     let delete = server.expect(200, "DELETE", SUBSCRIPTION, "");
     assert_eq!(receive_during(&server, delete).await.code(), "subscription_not_found");
