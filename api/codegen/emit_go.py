@@ -24,7 +24,9 @@ SCALARS = {
 # Sending zero or false differs from sending nothing, so these are pointers if they are optional.
 ZERO_IS_MEANINGFUL = {"int", "float", "bool", "duration"}
 # So are these response fields, whose absence means something other than zero.
-ABSENT_IS_NOT_ZERO = {("Queue", "group_concurrency")}
+ABSENT_IS_NOT_ZERO = {("Queue", "group_concurrency"), ("Deleted", "remaining")}
+# So are these strings in requests, which clear a setting if they are empty.
+EMPTY_IS_MEANINGFUL = {("SubscriptionConfig", "forward_to")}
 # `==` on a struct with a field of one of these kinds does not compile, or can panic for `json`.
 NOT_COMPARABLE = {"list", "map", "bytes", "value", "json"}
 # In this release, calls with equal parameters share a type through an alias.
@@ -95,6 +97,8 @@ def field_lines(api: Api, struct: Struct, field: Field) -> list[str]:
         tag, doc = "-", f"The {field.name}, which may contain any bytes."
     sent = struct.sent or (struct.name, field.name) in ABSENT_IS_NOT_ZERO
     of = member_type(field, sent=sent, in_comparable=is_comparable(api, struct.fields))
+    if (struct.name, field.name) in EMPTY_IS_MEANINGFUL:
+        of = f"*{of}"
     return [*comment(doc, "\t"), f'\t{name} {of} `json:"{tag}"`']
 
 

@@ -131,3 +131,12 @@ func TestWatchesAndMirrorsReportADeadline(t *testing.T) {
 		}
 	}
 }
+
+func TestDeadlineAppliesIfThereIsNoneToKeep(t *testing.T) {
+	ctx, client := connect(t)
+	date := time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
+	value := coracle.Text("x")
+	must(client.KV().Put(ctx, "fallback", value, coracle.KeepExpiry(), coracle.ExpiresAt(date)))
+	must(client.Txn().Put("fallback", value, coracle.KeepExpiry(), coracle.ExpiresIn(time.Hour)).Commit(ctx))
+	equal(t, must(client.KV().Get(ctx, "fallback")).ExpiresAt.Unix(), date.Unix())
+}

@@ -75,7 +75,8 @@ func IfRevision(revision int64) Option { return param("IfRevision", "if_match", 
 // IfAbsent makes a write fail with [ErrRevisionMismatch] if the object exists.
 func IfAbsent() Option { return param("IfAbsent", "if_none_match", "*") }
 
-// KeepSession leaves an overwritten key attached to its session. By default, the key becomes permanent.
+// KeepSession leaves an overwritten key attached to its session. If it has neither, [ExpiresIn] or
+// [ExpiresAt] applies. By default, the key becomes permanent.
 func KeepSession() Option { return param("KeepSession", "keep_session", true) }
 
 // ExpiresIn deletes a key after this time, from a second to 100 years. Unlike a [TTL], the deadline survives a failover
@@ -192,10 +193,11 @@ func Delay(delay time.Duration) Option { return param("Delay", "delay", api.Dura
 func MessageGroup(group string) Option { return param("MessageGroup", "group", group) }
 
 // DedupID makes a queue treat later messages with the same ID as duplicates, by default within its dedup_window.
+// [Queue.Messages] lists only the messages with this ID.
 func DedupID(id string) Option { return param("DedupID", "dedup_id", id) }
 
-// Replace makes a message replace the one with the same [DedupID] if that was never delivered, instead of counting as
-// its duplicate.
+// Replace makes a message replace those with the same [DedupID] that wait, also for a retry, instead of counting as
+// a duplicate.
 func Replace() Option { return param("Replace", "replace", true) }
 
 // ItemID identifies an item in a barrier queue. Each ID counts once per generation. Together with [Generation], it makes

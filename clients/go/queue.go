@@ -19,8 +19,8 @@ type Queue struct{ object }
 // Queue returns a handle to a queue.
 func (c *Client) Queue(name string) *Queue { return &Queue{object{c, "queues", name}} }
 
-// Job is a message that has been delivered to a worker. The batch of a barrier queue has its first 1,000 items in
-// Items. Read the rest with [Queue.Messages] and [Generation].
+// Job is a message that has been delivered to a worker. The batch of a barrier queue has all its items in Items. A
+// message that a subscription has forwarded has its Topic and Seq.
 type Job struct {
 	api.QueueMessage
 	queue string
@@ -51,12 +51,18 @@ func (q *Queue) SendAll(ctx context.Context, messages []Message, options ...Opti
 	return fetch[api.QueueSentMany](ctx, q.client, setBatch(request, messages, queueMessageOptions))
 }
 
-// Cancel deletes the message with this [DedupID], and frees the ID. It reports whether such a message was still waiting
-// for its first delivery.
+// Cancel is like [Queue.CancelMessages], but reports only whether any message was deleted.
 func (q *Queue) Cancel(ctx context.Context, dedupID string, options ...Option) (bool, error) {
-	request := withOptions(q.write("DELETE", "/messages").Param("dedup_id", dedupID), options, "Fence")
-	result, err := fetch[api.Deleted](ctx, q.client, request)
+	result, err := q.CancelMessages(ctx, dedupID, options...)
 	return err == nil && result.Deleted > 0, err
+}
+
+// CancelMessages deletes the messages with this [DedupID] that wait, also for a retry, and frees the ID. The result's
+// Remaining counts those that may still run, such as one in flight. It is nil if the server is older than 0.1.6, which
+// deletes only one undelivered message.
+func (q *Queue) CancelMessages(ctx context.Context, dedupID string, options ...Option) (*api.Deleted, error) {
+	request := withOptions(q.write("DELETE", "/messages").Param("dedup_id", dedupID), options, "Fence")
+	return fetch[api.Deleted](ctx, q.client, request)
 }
 
 // Work calls handle for each message until ctx is done, and then returns nil once all handlers have returned. It
@@ -91,7 +97,16 @@ func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *
 			return err == nil && queue.Config.Retry != nil
 		},
 	}
-	err := work(ctx, q.client, source, handle, options, " Owner InSession")
+	handleWhole := func(ctx context.Context, job *Job) error {
+		if err := q.completeBatch(ctx, job); err != nil {
+			return err
+		}
+		return handle(ctx, job)
+	}
+	if handle == nil {
+		return invalid("the handler for %s is nil", source.label)
+	}
+	err := work(ctx, q.client, source, handleWhole, options, " Owner InSession")
 	if errors.Is(err, ErrUnknownParameter) {
 		return &InvalidError{newBase(ErrInvalid, err, "%s takes no workers: for broadcast delivery, use Broadcast", q.label())}
 	}
@@ -125,9 +140,9 @@ func (q *Queue) Watch(ctx context.Context, options ...Option) iter.Seq2[Update[a
 }
 
 // Messages yields messages without receiving them. It takes [InState], [Generation], [MessageID], [MessageGroup],
-// [Contains] and [Preview].
+// [DedupID], [Contains] and [Preview].
 func (q *Queue) Messages(ctx context.Context, options ...Option) iter.Seq2[api.QueueMessage, error] {
-	const accepted = "InState Generation MessageID MessageGroup Contains Preview"
+	const accepted = "InState Generation MessageID MessageGroup DedupID Contains Preview"
 	return pages[api.QueueMessage](ctx, q.client, withOptions(q.read("/messages"), options, accepted))
 }
 
@@ -216,15 +231,18 @@ func (q *Queue) control(ctx context.Context, request *wire.Request, options []Op
 }
 
 // Broadcast waits until a barrier queue with "broadcast" delivery has released a generation after the given one, and
-// returns its items. Pass 0 for the first call. It takes [Wait].
+// returns all its items. Pass 0 for the first call. It takes [Wait].
 func (q *Queue) Broadcast(ctx context.Context, after int64, options ...Option) (*api.QueueReceived, error) {
 	request := q.write("POST", "/receive").Param("after", after)
 	s := parseOptions(request, options, "Wait")
 	for steps := s.steps(); ; {
 		wait, isLast := steps.next()
 		received, err := fetch[api.QueueReceived](ctx, q.client, request.Clone().Param("wait", wait))
-		if err != nil || received.Generation > after || len(received.Items) > 0 {
-			return received, err
+		if err != nil {
+			return nil, err
+		}
+		if received.Generation > after || len(received.Items) > 0 {
+			return q.completeBroadcast(ctx, received)
 		}
 		if isLast {
 			return nil, notAcquired(q.label(), ErrBarrierWaiting, *s.wait, 0, nil)

@@ -37,3 +37,20 @@ func TestAResentItemDoesNotEnterTheNextGeneration(t *testing.T) {
 	late := []coracle.Message{{Options: []coracle.Option{coracle.ItemID("b")}}}
 	expect(t, errorOf(queue.SendAll(ctx, late, coracle.Generation(1))), coracle.ErrGenerationMismatch)
 }
+
+func TestCancelMessagesReportsWhatMayStillRun(t *testing.T) {
+	ctx, client := connect(t)
+	queue := client.Queue("remaining")
+	must(queue.Send(ctx, coracle.Text("call Ann"), coracle.DedupID("ann")))
+	must(queue.Send(ctx, coracle.Text("call Bob"), coracle.DedupID("bob")))
+	var listed string
+	for message, err := range queue.Messages(ctx, coracle.DedupID("bob")) {
+		expect(t, err)
+		listed += message.DedupID
+	}
+	equal(t, listed, "bob")
+
+	must(client.API().QueuesReceive(ctx, "remaining", nil))
+	equal(t, *must(queue.CancelMessages(ctx, "ann")).Remaining, 1)
+	equal(t, *must(queue.CancelMessages(ctx, "bob")).Remaining, 0)
+}

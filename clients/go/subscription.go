@@ -14,7 +14,7 @@ type Subscription struct {
 	name  string
 }
 
-// Subscription returns a handle to a durable subscription. [Subscription.Configure] creates it.
+// Subscription returns a handle to a durable subscription. [Subscription.Declare] creates it.
 func (t *Topic) Subscription(name string) *Subscription { return &Subscription{t.object, name} }
 
 // Delivery is a topic's message that has been delivered to a worker.
@@ -27,7 +27,14 @@ func (s *Subscription) write(method, action string) *wire.Request {
 	return s.topic.write(method, "/subscriptions/{name}"+action, s.name)
 }
 
-// Configure creates the subscription, or replaces its settings.
+// Declare creates the subscription, or changes only the settings that are set and keeps all others. ForwardTo names a
+// queue that gets each message, and a pointer to "" stops the forwarding. A worker of a subscription that forwards ends
+// with [ErrSubscriptionForwards].
+func (s *Subscription) Declare(ctx context.Context, config api.SubscriptionConfig) error {
+	return s.topic.client.do(ctx, s.write("PUT", "").Param("merge", true).JSON(config))
+}
+
+// Configure creates the subscription, or replaces its settings except for a nil ForwardTo.
 func (s *Subscription) Configure(ctx context.Context, config api.SubscriptionConfig) error {
 	return s.topic.client.do(ctx, s.write("PUT", "").JSON(config))
 }

@@ -74,7 +74,7 @@ func (t *transport) sendWithKey(ctx context.Context, request *wire.Request, key 
 	)
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
-		response, failed := t.attempt(ctx, waits.next(), *key, timeout)
+		response, failed := t.attempt(ctx, waits.next(), *key, timeout, deadline)
 		if failed == nil {
 			return response, nil
 		}
@@ -114,10 +114,10 @@ func (t *transport) sendWithKey(ctx context.Context, request *wire.Request, key 
 
 // attempt sends a request once on the current route, and fails over if the result calls for it.
 func (t *transport) attempt(
-	ctx context.Context, request *wire.Request, key string, timeout time.Duration,
+	ctx context.Context, request *wire.Request, key string, timeout time.Duration, callDeadline time.Time,
 ) (*response, *failure) {
 	route := t.routes.current()
-	response, failed := t.exchange(ctx, route, request, key, timeout)
+	response, failed := t.exchange(ctx, route, request, key, timeout, callDeadline)
 	if failed != nil && failed.leavesNode {
 		t.routes.failOver(route)
 	}

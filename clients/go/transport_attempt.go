@@ -61,14 +61,13 @@ func decoded[T any](response *response, err error) (*T, error) {
 	return result, nil
 }
 
-var errNoResponse = errors.New("no response in time")
-
-// exchange sends a request once and reads the whole response.
+// exchange sends a request once and reads the whole response. A large response that keeps arriving extends the
+// timeout, at most until callDeadline.
 func (t *transport) exchange(
-	ctx context.Context, route *route, request *wire.Request, key string, timeout time.Duration,
+	ctx context.Context, route *route, request *wire.Request, key string, timeout time.Duration, callDeadline time.Time,
 ) (*response, *failure) {
-	limited, cancel := context.WithTimeoutCause(ctx, timeout+request.Wait, errNoResponse)
-	defer cancel()
+	limited, limit := startAttemptLimit(ctx, timeout+request.Wait, callDeadline)
+	defer limit.stop()
 	limited, finish := t.whileResponsive(limited, route)
 	defer finish()
 	if request.Wait > 0 {
@@ -79,7 +78,7 @@ func (t *transport) exchange(
 	sent := clock.Now()
 	head, failed := t.open(limited, route, request, key)
 	if failed == nil {
-		body, err := io.ReadAll(head.Body)
+		body, err := io.ReadAll(io.TeeReader(head.Body, limit))
 		head.Body.Close()
 		if err == nil {
 			return accept(&response{request, head.StatusCode, head.Header, body, sent})

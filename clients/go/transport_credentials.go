@@ -122,7 +122,7 @@ func (t *transport) logIn(ctx context.Context, route *route) (string, *failure) 
 	if request.Err != nil {
 		return "", &failure{err: invalid("%v", request.Err)}
 	}
-	response, failed := t.exchange(ctx, route, request, "", attemptTimeout)
+	response, failed := t.exchange(ctx, route, request, "", attemptTimeout, time.Time{})
 	if failed != nil && ctx.Err() != nil {
 		failed = connectionFailure(ctx, route, request, ctx.Err(), false)
 	}

@@ -66,7 +66,7 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 		tried = append(tried, route)
 		running++
 		go func() {
-			response, failed := t.exchange(attempts, route, request, "", min(attemptTimeout, max(ttl/3, time.Second)))
+			response, failed := t.exchange(attempts, route, request, "", min(attemptTimeout, max(ttl/3, time.Second)), time.Time{})
 			results <- result{route, response, failed}
 		}()
 	}

@@ -29,6 +29,8 @@ ACTIONS = {
         "cut_after",
         "buffer",
         "linger",
+        "truncate",
+        "spread",
     ),
 }
 # Objects whose field names are user data, so that an added field would change their meaning.
@@ -97,11 +99,13 @@ class Fault:
                 response.headers[name] = value if isinstance(value, str) else json.dumps(value)
 
     def rewrite_json(self, text: bytes) -> bytes:
-        """Applies `set.` and `extend` to a JSON body or frame."""
+        """Applies `truncate`, `set.` and `extend` to a JSON body or frame."""
         changes = self._prefixed("set.")
-        if not text or not (changes or self.options.get("extend")):
+        if not text or not (changes or self.options.get("extend") or "truncate" in self.options):
             return text
         document = json.loads(text)
+        if "truncate" in self.options:
+            _truncate_generations(document, self.options["truncate"])
         for path, value in changes.items():
             parent_path, _, name = path.rpartition(".")
             parent = lookup(document, parent_path)
@@ -132,6 +136,15 @@ class Fault:
             for name, value in self.options.items()
             if name.startswith(prefix)
         }
+
+
+def _truncate_generations(received: dict[str, Any], count: int) -> None:
+    """Keeps the first items of a broadcast or of each batch, like a server before 0.1.6."""
+    if "generation" in received and len(received["items"]) > count:
+        received["more"] = True
+        del received["items"][count:]
+    for message in received.get("items", []):
+        del message.get("items", [])[count:]
 
 
 def _add_unknown_fields(value: Any) -> None:

@@ -23,6 +23,8 @@ _UUID7 = re.compile(
     r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", re.IGNORECASE
 )
 
+_SPREAD_PARTS = 20
+
 
 @dataclass(eq=False)
 class Exchange:
@@ -237,6 +239,12 @@ class Proxy:
                 await asyncio.Future()
             exchange.client.close()
             return
+        if seconds := fault.options.get("spread"):
+            size = len(data) // _SPREAD_PARTS + 1
+            while len(data) > size:
+                exchange.send(data[:size])
+                data = data[size:]
+                await asyncio.sleep(seconds / _SPREAD_PARTS)
         exchange.send(data)
         exchange.request["status"] = response.status
         self._note(

@@ -18,6 +18,8 @@ from .proxy import Exchange, Proxy
 from .scenario import Clause, Field, ScenarioError, Step
 from .timeline import DEADLINE, Timeline
 
+_FILL_BYTES = 500_000
+
 
 @dataclass(frozen=True)
 class Setup:
@@ -252,6 +254,16 @@ class Steps:
         return [request for request in self._proxy.requests[start:] if selector.matches(request)]
 
     # The cluster.
+
+    async def do_fill(self, given: Clause, _: Clause) -> None:
+        (queue,) = given.words
+        count = given.take("count", 1)
+        size = given.take("bytes", 1)
+        per_request = max(min(_FILL_BYTES // size, 100), 1)
+        for sent in range(0, count, per_request):
+            items = [{"value": "x" * size}] * min(per_request, count - sent)
+            target = f"/v1/queues/{queue}/messages?batch=true"
+            await self.do_admin(Clause(["POST", target, {"items": items}]), Clause([]))
 
     async def do_admin(self, given: Clause, expected: Clause) -> dict[str, Any]:
         method, target, *body = given.words

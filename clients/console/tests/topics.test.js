@@ -22,3 +22,20 @@ inBothModes('shows which subscription is behind, and by how much', async ({ api,
   await page.getByRole('table', { name: 'Messages' }).getByRole('link').first().click();
   await sees(page, '"id": 9007199254740993');
 });
+
+inBothModes('follows a subscription into its queue', async ({ api, open }) => {
+  await api.put('/v1/queues/refund-jobs', { max_length: 2 });
+  const own = await api.post('/v1/queues/refund-jobs/messages?dedup_id=ann', 'x');
+  await api.put('/v1/topics/refunds/subscriptions/payouts', { forward_to: 'refund-jobs' });
+  for (const value of ['1', '2']) await api.post('/v1/topics/refunds/messages', value);
+
+  const page = await open('#/topics/refunds');
+  const row = page.getByRole('row', { name: 'payouts' });
+  await sees(row, 'held back: queue full');
+  await sees(row.getByRole('link'), 'refund-jobs');
+
+  const { items } = await api.get('/v1/queues/refund-jobs/messages');
+  const forwarded = await open(`#/queues/refund-jobs/${items.find((it) => it.topic).id}`);
+  await sees(forwarded.getByRole('link', { name: 'refunds' }), 'refunds');
+  await sees(await open(`#/queues/refund-jobs/${own.id}`), 'Deduplication ID', 'ann');
+});

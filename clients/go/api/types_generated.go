@@ -810,7 +810,7 @@ type Deleted struct {
 	Previous *Entry `json:"previous,omitzero"`
 	// After a cancellation, the number of messages with the dedup_id that are left and may still run. They are in
 	// flight, or beyond the 1,000 that one request removes. Absent below feature level 11, and for other requests.
-	Remaining int64 `json:"remaining,omitzero"`
+	Remaining *int64 `json:"remaining,omitzero"`
 }
 
 // ElectedOrWaiting: The fields of either Elected or Waiting.
@@ -3863,7 +3863,7 @@ type SubscriptionConfig struct {
 	// The queue that gets each matching message exactly once and in order, with its key as the group. The
 	// subscription then has no receivers. If absent, the stored value stays, and an empty name stops the forwarding.
 	// Requires feature level 11.
-	ForwardTo string `json:"forward_to,omitzero"`
+	ForwardTo *string `json:"forward_to,omitzero"`
 }
 
 // SubscriptionPage: One page of a list, at one revision.

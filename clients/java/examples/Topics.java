@@ -2,24 +2,28 @@ import coracle.client.Coracle;
 import coracle.client.TopicUpdate;
 import coracle.client.WatchOption;
 import coracle.client.generated.Requests;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 
-/** Reads a topic as a live stream and through a durable subscription. */
+/** Forwards a topic into a queue for a worker, and reads it as a live stream. */
 final class Topics {
     private Topics() {}
 
     public static void main(String[] arguments) {
         try (var coracle = new Coracle()) {
             var streamed = new ArrayList<String>();
-            coracle.topic("orders.paid").publish("4711");
+            var invoiced = new CompletableFuture<String>();
             // docs:begin
-            var invoices = coracle.topic("orders.paid").subscription("invoices");
-            invoices.configure(new Requests.SubscriptionConfig().from("first"));
-            // A subscription keeps its position, and gives each message to one of its consumers.
-            var job = invoices.receive(1, Duration.ofMinutes(1)).get(0);
-            job.ack();
+            // The queue gets every order, also while no worker runs. `declare` keeps all other settings.
+            var forwarding = new Requests.SubscriptionConfig().forwardTo("invoices");
+            coracle.topic("orders.*").subscription("invoices").declare(forwarding);
+            coracle.topic("orders.paid").publish("4711");
+            var invoices = coracle.queue("invoices");
+            var worker = invoices.work(1, job -> invoiced.complete(job.topic().orElseThrow() + " " + job.text()));
+            invoiced.join();
+            worker.close();
+
             // A stream gives every message to every reader, and resumes by itself.
             try (var orders = coracle.topic("orders.*").subscribe(WatchOption.fromFirst())) {
                 if (orders.next() instanceof TopicUpdate.Messages batch) {
@@ -28,7 +32,7 @@ final class Topics {
                 }
             }
             // docs:end
-            Expect.equal("4711", job.text());
+            Expect.equal("orders.paid 4711", invoiced.join());
             Expect.equal(List.of("4711"), streamed);
         }
     }

@@ -1,22 +1,29 @@
-"""Reads a topic as a live stream, and through a durable subscription."""
+"""Forwards a topic into a queue for a worker, and reads it as a live stream."""
 
-from coracle_client import Coracle, Gap
+import threading
+
+from coracle_client import Coracle, Gap, Job
+
+invoiced: list[tuple[str | None, str]] = []
+shutdown = threading.Event()
+
+
+def invoice(job: Job) -> None:
+    invoiced.append((job.topic, job.text()))
+    shutdown.set()
+
 
 with Coracle() as c:
     # docs:begin
-    invoices = c.topic("orders.paid").subscription("invoices")
-    invoices.configure()  # Keeps its position while no consumer runs.
+    # The queue gets every order, also while no worker runs. `declare` keeps all other settings.
+    c.topic("orders.*").subscription("invoices").declare(forward_to="invoices")
+    c.topic("orders.paid").publish("4711", key="ann")
+    c.queue("invoices").work(invoice, stop=shutdown)  # Each job has its `topic`.
 
-    with c.topic("orders.*").subscribe() as live:  # An endless iterator of new messages.
-        c.topic("orders.paid").publish("4711", headers={"region": "east"})
+    with c.topic("orders.*").subscribe(start="last") as live:  # A stream stores nothing.
         update = next(live)
         print("messages were missed" if isinstance(update, Gap) else update.value.text())
-
-    for job in invoices.receive(wait="1m"):  # Or `invoices.work(handler)`, as with a queue.
-        with job:
-            print("invoice for", job.text())
     # docs:end
 
+    assert invoiced == [("orders.paid", "4711")]
     assert (update.topic, update.value.text()) == ("orders.paid", "4711")
-    assert job.headers == {"region": "east"}
-    assert invoices.show().acked == 1

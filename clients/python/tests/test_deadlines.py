@@ -22,6 +22,12 @@ def test_each_write_can_set_or_keep_a_deadline(coracle):
     assert kv.put("a", "4").expires_at is None
 
 
+def test_a_deadline_applies_if_there_is_none_to_keep(coracle):
+    assert coracle.kv.put("a", "1", keep_expiry=True, expires_at=LATER).expires_at == LATER
+    coracle.txn().put("a", "2", keep_expiry=True, expires_in="1h").commit()
+    assert coracle.kv.get("a").expires_at == LATER
+
+
 def test_a_deadline_changes_without_the_value(coracle_server):
     async def run():
         async with cc.AsyncCoracle() as client:

@@ -69,6 +69,14 @@ def show_value(value: cc.Value | None) -> Fields:
     return {"value": base64.b64encode(value.data).decode(), "content_type": value.content_type}
 
 
+def show_items(items: list[cc.models.QueueMessage]) -> Fields:
+    return {"items": len(items), "item_bytes": sum(len(it.value.data) for it in items)}
+
+
+def show_broadcast(received: cc.models.QueueReceived | None) -> Fields:
+    return {"generation": received.generation, **show_items(received.items)} if received else {}
+
+
 def show_entry(entry: cc.models.Entry | None) -> Fields:
     if entry is None:
         return {"found": False}

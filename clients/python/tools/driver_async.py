@@ -98,6 +98,9 @@ class AsyncDriver:
         queue = self.client.queue(command["queue"])
         await queue.send(driver.value_of(command), headers=command.get("headers"))
 
+    async def do_broadcast(self, command: Command) -> Fields:
+        return driver.show_broadcast(await self.client.queue(command["queue"]).receive_broadcast())
+
     async def do_work(self, command: Command) -> None:
         id, numbers = command["id"], itertools.count(1)
 
@@ -108,9 +111,8 @@ class AsyncDriver:
                 except cc.CoracleError as cause:
                     raise RuntimeError("no result") from cause
             number = next(numbers)
-            write(
-                id=id, event="job", job=number, headers=job.headers, **driver.show_value(job.value)
-            )
+            shown = driver.show_value(job.value) | driver.show_items(job.items)
+            write(id=id, event="job", job=number, headers=job.headers, **shown)
             try:
                 finish = await self.finished[id, number].get()
             except asyncio.CancelledError:
@@ -203,7 +205,14 @@ class AsyncDriver:
 
 async def main() -> None:
     asynchronous = AsyncDriver()
-    capabilities = ["cancel_acquire", "mirror", "fork", "health_check", "keepalive_thread"]
+    capabilities = [
+        "cancel_acquire",
+        "mirror",
+        "fork",
+        "health_check",
+        "fan_in",
+        "keepalive_thread",
+    ]
     write(hello="python-asyncio", capabilities=capabilities)
     while line := await asyncio.to_thread(sys.stdin.buffer.readline):
         asynchronous.start(json.loads(line))

@@ -112,6 +112,9 @@ class SyncDriver:
         queue = self.client.queue(command["queue"])
         queue.send(driver.value_of(command), headers=command.get("headers"))
 
+    def do_broadcast(self, command: Command) -> Fields:
+        return driver.show_broadcast(self.client.queue(command["queue"]).receive_broadcast())
+
     def do_work(self, command: Command) -> None:
         id, numbers = command["id"], itertools.count(1)
 
@@ -122,9 +125,8 @@ class SyncDriver:
                 except cc.CoracleError as cause:
                     raise RuntimeError("no result") from cause
             number = next(numbers)
-            write(
-                id=id, event="job", job=number, headers=job.headers, **driver.show_value(job.value)
-            )
+            shown = driver.show_value(job.value) | driver.show_items(job.items)
+            write(id=id, event="job", job=number, headers=job.headers, **shown)
             while (id, number) not in self.finished:
                 if is_notified(command, job):
                     write(id=id, event="job_cancelled", job=number)
@@ -208,7 +210,10 @@ class SyncDriver:
 
 def main() -> None:
     sync = SyncDriver()
-    write(hello="python-sync", capabilities=["mirror", "fork", "health_check", "ignore_cancel"])
+    write(
+        hello="python-sync",
+        capabilities=["mirror", "fork", "health_check", "fan_in", "ignore_cancel"],
+    )
     for line in sys.stdin.buffer:
         command = json.loads(line)
         sync.running.add(command["id"])

@@ -50,6 +50,12 @@ export interface Command {
   count: number;
 }
 
+type Items = readonly { value?: Value }[];
+
+function countItems(items: Items = []): object {
+  return { items: items.length, item_bytes: items.reduce((sum, { value }) => sum + (value?.bytes.length ?? 0), 0) };
+}
+
 function valueOf(command: Command): Value {
   return new Value(Buffer.from(command.value, 'base64'), command.content_type);
 }
@@ -164,6 +170,11 @@ export class Commands {
     return this.#client.queue(command.queue ?? '').send(valueOf(command), { headers: command.headers });
   }
 
+  async broadcast({ queue = '' }: Command): Promise<object> {
+    const received = await this.#client.queue(queue).receiveBroadcast({ wait: 0 });
+    return { generation: received?.generation, ...countItems(received?.items) };
+  }
+
   work(command: Command): Promise<void> {
     const { id, queue, topic, subscription, concurrency, visibility_ms, time_limit_ms, ignore_cancel } = command;
     const source =
@@ -176,8 +187,16 @@ export class Commands {
         });
       }
       const job = ++calls;
+      const { items } = delivery.message as { items?: Items };
       const signal = ignore_cancel ? undefined : delivery.signal;
-      this.#write({ id, event: 'job', job, headers: delivery.headers, ...encode(delivery.value) });
+      this.#write({
+        id,
+        event: 'job',
+        job,
+        headers: delivery.headers,
+        ...encode(delivery.value),
+        ...countItems(items),
+      });
       await this.#finished(`${id}/${job}`, signal);
       if (signal?.aborted) this.#write({ id, event: 'job_cancelled', job });
       signal?.throwIfAborted();

@@ -47,7 +47,15 @@ async function execute(command: Command): Promise<void> {
 
 write({
   hello: 'typescript',
-  capabilities: ['cancel_acquire', 'mirror', 'health_check', 'ignore_cancel', 'keepalive_thread', 'keepalive_on_loop'],
+  capabilities: [
+    'cancel_acquire',
+    'mirror',
+    'health_check',
+    'fan_in',
+    'ignore_cancel',
+    'keepalive_thread',
+    'keepalive_on_loop',
+  ],
 });
 for await (const line of createInterface({ input: process.stdin })) void execute(JSON.parse(line) as Command);
 if (running > 0) process.exit(0);

@@ -1,4 +1,4 @@
-// Reads one published message through a durable subscription and through a stream.
+// Forwards a topic into a queue for a worker, and reads it as a live stream.
 
 import assert from 'node:assert/strict';
 import { Coracle } from 'coracle-client';
@@ -7,17 +7,18 @@ await using coracle = new Coracle();
 const seen: string[] = [];
 const shutdown = new AbortController();
 
-function invoice(order: string): void {
-  seen.push(order);
+function invoice(topic: string | undefined, order: string): void {
+  seen.push(`${topic} ${order}`);
   shutdown.abort();
 }
 
 // docs:begin
-// A durable subscription stores its position, and redelivers what is not acknowledged.
-const invoices = coracle.topic('orders.paid').subscription('invoices');
-await invoices.configure({ from: 'new' });
-await coracle.topic('orders.paid').publish('4711');
-await invoices.work((order) => invoice(order.text()), { signal: shutdown.signal });
+// The queue gets every order, also while no worker runs. `declare` keeps all other settings.
+await coracle.topic('orders.*').subscription('invoices').declare({ forward_to: 'invoices' });
+await coracle.topic('orders.paid').publish('4711', { key: 'ann' });
+await coracle
+  .queue('invoices')
+  .work((job) => invoice(job.message.topic, job.text()), { signal: shutdown.signal });
 
 // A stream stores nothing on the server. It resumes after a disconnect, and reports gaps.
 for await (const update of coracle.topic('orders.*').subscribe({ from: 'last' })) {
@@ -26,4 +27,4 @@ for await (const update of coracle.topic('orders.*').subscribe({ from: 'last' })
 }
 // docs:end
 
-assert.deepEqual(seen, ['4711', '4711']);
+assert.deepEqual(seen, ['orders.paid 4711', '4711']);

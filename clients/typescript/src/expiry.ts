@@ -13,7 +13,10 @@ export interface ExpiryOptions {
 }
 
 export interface KeepExpiryOptions {
-  /** Keeps the key's deadline or session. Otherwise a write without its own makes the key permanent. */
+  /**
+   * Keeps the key's deadline or session. If it has neither, `expiresIn` or `expiresAt` applies. Otherwise a write
+   * without its own makes the key permanent.
+   */
   keepExpiry?: boolean | undefined;
 }
 

@@ -37,10 +37,23 @@ export class Subscription {
     this.#inbox = new Inbox(core, this.#path, { topic, subscription: name });
   }
 
-  /** Creates the subscription, or replaces its settings. With `merge`, those that are omitted stay as they are. */
+  /**
+   * Creates the subscription, or changes only the given settings and keeps all others. `forward_to` names a queue that
+   * gets each message, and `''` stops the forwarding. Receiving from a subscription that forwards fails with
+   * `subscription_forwards`.
+   */
+  async declare(settings: api.SubscriptionConfig = {}, options: WriteOptions = {}): Promise<api.Subscription> {
+    checkOptions(options, WRITE);
+    return this.configure(settings, { ...options, merge: true });
+  }
+
+  /** Creates the subscription, or replaces its settings except for an omitted `forward_to`. See also {@link declare}. */
   async configure(
     settings: api.SubscriptionConfig = {},
-    options: WriteOptions & { merge?: boolean } = {},
+    options: WriteOptions & {
+      /** Keeps the settings that are omitted. */
+      merge?: boolean;
+    } = {},
   ): Promise<api.Subscription> {
     checkOptions(options, [...WRITE, 'merge']);
     const target = withQuery(this.#path, { merge: options.merge });

@@ -59,3 +59,11 @@ test('an item that is resent after the release does not enter the next generatio
   for (const headers of [undefined, { A: 'b' }]) assert.ok((await queue.send('x', { ...item, headers })).duplicate);
   await assert.rejects(queue.sendAll([{ id: 'b', value: 'x' }], { generation: 1 }), { code: 'generation_mismatch' });
 });
+
+test('a deadline applies if there is none to keep', async (t) => {
+  const c = connect(t);
+  const date = new Date('2100-01-01T00:00:00Z');
+  await c.kv.put('fallback', '1', { keepExpiry: true, expiresAt: date });
+  await c.txn().put('fallback', '2', { keepExpiry: true, expiresIn: '1h' }).commit();
+  assert.equal(Date.parse((await c.kv.get('fallback')).expires_at), date.getTime());
+});

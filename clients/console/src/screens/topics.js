@@ -236,7 +236,12 @@ function subscriptionTable(subscriptions) {
       cell: (it) => [
         it.lag > 0 ? badge('idle', 'behind') : badge('ok', 'caught up'),
         it.gaps > 0 && badge('bad', 'lost messages'),
+        it.held_back && badge('bad', `held back: ${it.held_back.replaceAll('_', ' ')}`),
       ],
+    },
+    subscriptions.some((it) => it.forward_to) && {
+      label: 'Forwards to',
+      cell: (it) => it.forward_to && objectLink('queues', it.forward_to),
     },
     { label: 'Lag', kind: 'number', cell: lagText },
     { label: 'Oldest', kind: 'number', cell: (it) => it.oldest && age(it.oldest) },

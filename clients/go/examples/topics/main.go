@@ -1,4 +1,4 @@
-// This example reads a message from a live stream, and again through a durable subscription.
+// This example forwards a topic into a queue for a worker, and reads it as a live stream.
 package main
 
 import (
@@ -24,40 +24,46 @@ func main() {
 }
 
 func run(ctx context.Context, client *coracle.Client) error {
-	invoices := client.Topic("orders.paid").Subscription("invoices")
-	if err := invoices.Configure(ctx, api.SubscriptionConfig{}); err != nil {
+	untilShutdown, shutDown := context.WithCancel(ctx)
+	defer shutDown()
+	var invoiced string
+	invoice := func(_ context.Context, job *coracle.Job) error {
+		invoiced = job.Topic + " " + job.Value.String()
+		shutDown()
+		return nil
+	}
+
+	// docs:begin
+	// The queue gets every order, also while no worker runs. Declare keeps all other settings.
+	forwarding := api.SubscriptionConfig{ForwardTo: api.Ptr("invoices")}
+	if err := client.Topic("orders.*").Subscription("invoices").Declare(ctx, forwarding); err != nil {
 		return err
 	}
-	// docs:begin
 	if _, err := client.Topic("orders.paid").Publish(ctx, coracle.Text("4711")); err != nil {
 		return err
 	}
-	// The stream resumes after any outage. If retention overtakes it, it reports an UpdateGap.
+	if err := client.Queue("invoices").Work(untilShutdown, invoice); err != nil { // Each job has its Topic.
+		return err
+	}
+
+	// A stream stores nothing, and resumes after any outage. If retention overtakes it, it reports an UpdateGap.
 	for update, err := range client.Topic("orders.*").Subscribe(ctx, coracle.FromLast()) {
 		if err != nil {
 			return err
 		}
 		if len(update.Messages) > 0 {
-			return invoice(ctx, invoices, update.Messages[0].Value)
+			return compare(invoiced, update.Messages[0].Value.String())
 		}
 	}
 	// docs:end
 	return errors.New("the stream ended without an error")
 }
 
-// invoice checks that the subscription delivers the order that the stream did.
-func invoice(ctx context.Context, invoices *coracle.Subscription, streamed coracle.Value) error {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	var order string
-	err := invoices.Work(ctx, func(_ context.Context, delivery *coracle.Delivery) error {
-		order = delivery.Value.String()
-		stop()
-		return nil
-	})
-	if err != nil || order != "4711" || streamed.String() != order {
-		return fmt.Errorf("the stream has %q and the subscription %q: %v", streamed, order, err)
+// compare checks that the worker and the stream got the same order.
+func compare(invoiced, streamed string) error {
+	if invoiced != "orders.paid 4711" || streamed != "4711" {
+		return fmt.Errorf("the worker has %q and the stream %q", invoiced, streamed)
 	}
-	fmt.Println("invoice for", order)
+	fmt.Println("invoice for", invoiced)
 	return nil
 }

@@ -81,6 +81,11 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 		d.command(c.Target).finish(c.Job) <- failure
 	case "send":
 		_, err = d.client.Queue(c.Queue).Send(ctx, value, options...)
+	case "broadcast":
+		var received *api.QueueReceived
+		if received, err = d.client.Queue(c.Queue).Broadcast(ctx, 0, coracle.Wait(0)); err == nil {
+			result = withItems(object{"generation": received.Generation}, received.Items)
+		}
 	case "work":
 		err = d.work(ctx, c, append(options, coracle.Concurrency(c.Concurrency)))
 	case "register":
@@ -195,14 +200,14 @@ func (d *driver) hold(ctx context.Context, c *command, options []coracle.Option)
 
 func (d *driver) work(ctx context.Context, c *command, options []coracle.Option) error {
 	var jobs atomic.Int64
-	handle := func(ctx context.Context, value coracle.Value, headers map[string]string) error {
+	handle := func(ctx context.Context, value coracle.Value, headers map[string]string, batch []api.QueueMessage) error {
 		if c.Key != "" {
 			if _, err := d.client.KV().Put(ctx, c.Key, coracle.Value{Bytes: c.Value, ContentType: c.ContentType}); err != nil {
 				return fmt.Errorf("no result: %w", err)
 			}
 		}
 		job := int(jobs.Add(1))
-		d.emit(c, "job", withValue(object{"job": job, "headers": present(headers)}, value))
+		d.emit(c, "job", withItems(withValue(object{"job": job, "headers": present(headers)}, value), batch))
 		select {
 		case err := <-c.finish(job):
 			return err
@@ -213,12 +218,22 @@ func (d *driver) work(ctx context.Context, c *command, options []coracle.Option)
 	}
 	if c.Queue != "" {
 		return d.client.Queue(c.Queue).Work(ctx, func(ctx context.Context, job *coracle.Job) error {
-			return handle(ctx, job.Value, job.Headers)
+			return handle(ctx, job.Value, job.Headers, job.Items)
 		}, options...)
 	}
 	return d.client.Topic(c.Topic).Subscription(c.Subscription).Work(ctx, func(ctx context.Context, m *coracle.Delivery) error {
-		return handle(ctx, m.Value, m.Headers)
+		return handle(ctx, m.Value, m.Headers, nil)
 	}, options...)
+}
+
+func withItems(fields object, items []api.QueueMessage) object {
+	size := 0
+	for _, item := range items {
+		size += len(item.Value.Bytes)
+	}
+	fields["items"] = len(items)
+	fields["item_bytes"] = size
+	return fields
 }
 
 func (d *driver) watch(ctx context.Context, c *command, options []coracle.Option) error {

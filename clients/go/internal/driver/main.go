@@ -65,7 +65,7 @@ type driver struct {
 
 func main() {
 	d := &driver{output: json.NewEncoder(os.Stdout)}
-	d.write(object{"hello": "go", "capabilities": []string{"cancel_acquire", "mirror", "health_check", "ignore_cancel"}})
+	d.write(object{"hello": "go", "capabilities": []string{"cancel_acquire", "mirror", "health_check", "ignore_cancel", "fan_in"}})
 	for input := json.NewDecoder(os.Stdin); ; {
 		c := &command{}
 		if err := input.Decode(c); err == io.EOF {

@@ -128,7 +128,8 @@ class AsyncKv(_Kv):
         `if_match` requires that `mod_revision`, and `if_absent` requires a new key. The key is
         deleted at the deadline `expires_in` or `expires_at`, or when `session` ends, or after
         `ttl`, which is a session that the client does not renew. Otherwise the key becomes
-        permanent, unless `keep_expiry` or `keep_session` keeps its deadline or session.
+        permanent, unless `keep_expiry` or `keep_session` keeps its deadline or session. With
+        them, `expires_in` or `expires_at` applies only if the key has neither.
         `comment` is stored with the version that the write creates under a versioned prefix.
         """
         query = {

@@ -14,7 +14,7 @@ from .runtime.background import log
 from .runtime.engine import Core, Engine
 from .runtime.signal import Signal, any_set, wait_blocking
 from .runtime.threads import Mutex
-from .transport.retry import ATTEMPT_TIMEOUT
+from .transport.wire import ATTEMPT_TIMEOUT
 
 T = TypeVar("T")
 

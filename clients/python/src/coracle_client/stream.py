@@ -28,8 +28,8 @@ from .runtime.signal import Signal, any_set
 from .transport.credentials import ROTATION_POLL, RotationGrace
 from .transport.endpoints import Route
 from .transport.request import read
-from .transport.retry import ATTEMPT_TIMEOUT, Backoff, Transport, is_transient
-from .transport.wire import Body
+from .transport.retry import Backoff, Transport, is_transient
+from .transport.wire import ATTEMPT_TIMEOUT, Body
 
 U = TypeVar("U")
 U_co = TypeVar("U_co", covariant=True)

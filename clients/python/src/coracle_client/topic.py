@@ -85,8 +85,12 @@ class AsyncSubscription(AsyncConsumer):
         filter: str | None = None,
         mode: Literal["shared", "exclusive"] | None = None,
         merge: bool = False,
+        forward_to: str | None = None,
     ) -> models.Subscription:
-        """Creates the subscription or replaces its settings. `merge` keeps the omitted ones."""
+        """Creates the subscription or replaces its settings. `merge` keeps the omitted ones.
+
+        `forward_to` is kept in either case. See `declare`.
+        """
         settings = {
             "from": _start(start),
             "visibility": milliseconds(visibility, "visibility"),
@@ -94,10 +98,39 @@ class AsyncSubscription(AsyncConsumer):
             "dead_letter": dead_letter,
             "filter": filter,
             "mode": mode,
+            "forward_to": forward_to,
         }
         self._source.forget_settings()
         request = write("PUT", self._source.path, {"merge": merge or None}).with_json(settings)
         return (await self._core.send(request)).decode(models.Subscription)
+
+    async def declare(
+        self,
+        *,
+        forward_to: str | None = None,
+        start: Start | None = None,
+        visibility: Duration | None = None,
+        max_deliveries: int | None = None,
+        dead_letter: str | None = None,
+        filter: str | None = None,
+        mode: Literal["shared", "exclusive"] | None = None,
+    ) -> models.Subscription:
+        """Creates the subscription, or changes only the given settings and keeps all others.
+
+        `forward_to` names a queue that gets each message, and `""` stops the forwarding. Receiving
+        from a subscription that forwards fails with `subscription_forwards`.
+        """
+        return await AsyncSubscription.configure(
+            self,
+            forward_to=forward_to,
+            start=start,
+            visibility=visibility,
+            max_deliveries=max_deliveries,
+            dead_letter=dead_letter,
+            filter=filter,
+            mode=mode,
+            merge=True,
+        )
 
     async def show(self) -> models.Subscription:
         """Returns the settings, position and lag."""
@@ -116,6 +149,7 @@ class Subscription(Consumer):
     """The blocking form of `AsyncSubscription`."""
 
     configure = blocking(AsyncSubscription.configure)
+    declare = blocking(AsyncSubscription.declare)
     show = blocking(AsyncSubscription.show)
     seek = blocking(AsyncSubscription.seek)
     delete = blocking(AsyncSubscription.delete)

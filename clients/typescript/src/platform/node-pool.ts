@@ -37,6 +37,7 @@ export class NodePool implements Pool {
       headers,
     });
     let isConnected = false;
+    let received = 0;
     request.on('socket', (socket) => {
       if (background) socket.unref();
       if (request.reusedSocket) isConnected = true;
@@ -53,7 +54,10 @@ export class NodePool implements Pool {
           return;
         }
         const parts: Uint8Array[] = [];
-        message.on('data', (part: Uint8Array) => parts.push(part));
+        message.on('data', (part: Uint8Array) => {
+          parts.push(part);
+          received += part.length;
+        });
         message.on('end', () => {
           const whole = parts.length > 1 ? Buffer.concat(parts) : (parts[0] ?? EMPTY);
           resolve({ status, headers: message.headers, body: whole });
@@ -61,7 +65,7 @@ export class NodePool implements Pool {
       });
     });
     request.end(body);
-    return { response, maybeSent: () => isConnected, cancel: () => request.destroy() };
+    return { response, receivedBytes: () => received, maybeSent: () => isConnected, cancel: () => request.destroy() };
   }
 
   retire(): void {

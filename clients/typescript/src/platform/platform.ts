@@ -26,6 +26,8 @@ export interface HttpResponse {
 
 /** One request in progress. */
 export interface Exchange {
+  /** Returns how many bytes of the body have arrived, unless it is a stream. */
+  receivedBytes(): number;
   readonly response: Promise<HttpResponse>;
   /** Returns false only if the server cannot have received the request. */
   maybeSent(): boolean;

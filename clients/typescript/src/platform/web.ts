@@ -11,7 +11,13 @@ function pageUrl(): string | undefined {
   return (globalThis as { location?: { href: string } }).location?.href;
 }
 
-async function receive(url: string, request: HttpRequest, signal: AbortSignal): Promise<HttpResponse> {
+/** Adds the parts of the body to `parts` as they arrive. */
+async function receive(
+  url: string,
+  request: HttpRequest,
+  signal: AbortSignal,
+  parts: Uint8Array[],
+): Promise<HttpResponse> {
   const { method, headers, body = null } = request;
   // A browser's cache makes a request wait for an earlier one with the same URL, such as a probe or a long poll.
   const caching = pageUrl() === undefined ? {} : { cache: 'no-store' };
@@ -19,20 +25,34 @@ async function receive(url: string, request: HttpRequest, signal: AbortSignal): 
   // A browser hides the status of a redirect that it did not follow.
   const status = response.type === 'opaqueredirect' ? 302 : response.status;
   const head = { status, headers: Object.fromEntries(response.headers) };
-  if (request.stream && status === 200 && response.body) {
-    const reader = (response.body as ReadableStream<Uint8Array>).getReader();
+  const reader = (response.body as ReadableStream<Uint8Array> | null)?.getReader();
+  if (request.stream && status === 200 && reader) {
     const next = (): Promise<IteratorResult<Uint8Array>> => reader.read() as Promise<IteratorResult<Uint8Array>>;
     return { ...head, body: new Uint8Array(), chunks: { next } };
   }
-  return { ...head, body: new Uint8Array(await response.arrayBuffer()) };
+
+  for (let part = await reader?.read(); part?.value; part = await reader?.read()) parts.push(part.value);
+  const whole = new Uint8Array(totalLength(parts));
+  let offset = 0;
+  for (const part of parts) {
+    whole.set(part, offset);
+    offset += part.length;
+  }
+  return { ...head, body: whole };
+}
+
+function totalLength(parts: Uint8Array[]): number {
+  return parts.reduce((sum, part) => sum + part.length, 0);
 }
 
 function createPool(endpoint: string): Pool {
   return {
     send(request): Exchange {
       const controller = new AbortController();
+      const parts: Uint8Array[] = [];
       return {
-        response: receive(endpoint + request.target, request, controller.signal),
+        response: receive(endpoint + request.target, request, controller.signal, parts),
+        receivedBytes: () => totalLength(parts),
         // `fetch` does not reveal how far a failed request got.
         maybeSent: () => true,
         cancel: controller.abort.bind(controller, undefined),

@@ -9,11 +9,11 @@ import { CALL, CLEANUP_GRACE } from '../core.js';
 import type { CallOptions, Core } from '../core.js';
 import { formatDuration, milliseconds, parseDuration } from '../duration.js';
 import type { Duration } from '../duration.js';
-import { CoracleError, ProtocolError, isProblem } from '../errors.js';
+import { CoracleError, ProtocolError, isProblem, messageOf } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { warn } from '../log.js';
 import type { KeepAlive } from '../session/keep-alive.js';
-import { EXPIRED, SESSION_GONE } from '../session/lease.js';
+import { CLIENT_CLOSED, EXPIRED, SESSION_GONE } from '../session/lease.js';
 import type { Lease } from '../session/lease.js';
 import { leaseOf, liveId } from '../session/session.js';
 import type { Session } from '../session/session.js';
@@ -24,6 +24,7 @@ import { Delivery } from './delivery.js';
 import type { Message } from './delivery.js';
 import { DeliveryState } from './delivery-state.js';
 import type { Origin } from './delivery-state.js';
+import { readItems } from './generation.js';
 import { DeliveryRenewals, renewalCall } from './renewals.js';
 
 export interface InboxOptions extends CallOptions {
@@ -82,6 +83,7 @@ interface Received<M> {
 
 export const RECEIVE_STEP = 20_000;
 const SETTINGS_LIFETIME = 60_000;
+const INCOMPLETE = { reason: 'the batch is incomplete', delay: '5s' };
 
 /** Requeues the deliveries that the application can no longer reach, such as the rest of a batch after an exception. */
 const abandoned = new FinalizationRegistry<DeliveryState>((state) => void state.abandon());
@@ -163,7 +165,31 @@ export class Inbox<M extends Message> {
   }
 
   send(receive: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
-    return this.core.track(this.#send(receive, options));
+    const received = this.#send(receive, options);
+    return this.core.track(received.then((deliveries) => this.#completeBatches(deliveries, options)));
+  }
+
+  /** Reads the items that batches lack. A batch that stays incomplete fails, and is left out. */
+  async #completeBatches(deliveries: Delivery<M>[], options: InboxOptions): Promise<Delivery<M>[]> {
+    const failed = new Set<Delivery<M>>();
+    for (const delivery of deliveries) {
+      const batch = delivery.message as Partial<api.QueueMessage>;
+      if (batch.role !== 'batch' || (batch.items?.length ?? 0) >= (batch.size ?? 0)) continue;
+
+      try {
+        batch.items = await readItems(this.core, this.path, batch, options);
+      } catch (error) {
+        if (isAborted([this.core.closing, options.signal])) {
+          await Promise.all(deliveries.map(({ state }) => state.giveBack(CLIENT_CLOSED)));
+          throw error;
+        }
+        failed.add(delivery);
+        warn(`a batch of ${this.path} is incomplete, and fails: ${messageOf(error)}`);
+        // If the nack fails too, the delivery times out.
+        await delivery.nack(INCOMPLETE).catch(() => undefined);
+      }
+    }
+    return deliveries.filter((delivery) => !failed.has(delivery));
   }
 
   async #send({ call, visibility, own }: Receive, options: InboxOptions): Promise<Delivery<M>[]> {

@@ -21,6 +21,7 @@ import type { ValueInput } from '../value.js';
 import { watch } from '../watch.js';
 import type { Watch, WatchOptions } from '../watch.js';
 import type { Delivery } from './delivery.js';
+import { readItems } from './generation.js';
 import { Inbox } from './inbox.js';
 import type { ReceiveOptions } from './inbox.js';
 import { work } from './worker.js';
@@ -48,7 +49,7 @@ export interface SendAllOptions extends WriteOptions {
    * time: the item counts as a duplicate or fails with `generation_mismatch`, and never enters another generation.
    */
   generation?: number | undefined;
-  /** Replaces the message with the same `dedupId` if that was never delivered, instead of counting as its duplicate. */
+  /** Replaces the messages with the same `dedupId` that wait, also for a retry, instead of counting as a duplicate. */
   replace?: boolean | undefined;
 }
 
@@ -69,12 +70,15 @@ export interface MessageFilter extends ReadOptions {
   /** A message's ID, or the ID that a dead letter had in its original queue. */
   id?: string | undefined;
   group?: string | undefined;
+  /** The ID with which the messages were sent. */
+  dedupId?: string | undefined;
   /** Text in the value, IDs, group, headers or failure reason, ignoring case. */
   contains?: string | undefined;
   /** Cuts each value to this many bytes, and marks such a message as `truncated`. */
   preview?: number | undefined;
 }
 
+/** A message that a subscription has forwarded has its `message.topic` and `message.seq`. */
 export type Job = Delivery<api.QueueMessage>;
 
 export const MESSAGE = ['headers', 'group', 'priority', 'delay', 'ttl', 'dedupId', 'id'] as const;
@@ -151,7 +155,11 @@ export class Queue {
     return this.#sendBatch(withQuery(`${this.#path}/messages`, sendQuery(options)), items, options);
   }
 
-  /** Deletes the message with this `dedupId`, and frees the ID. If none waits for its first delivery, `deleted` is 0. */
+  /**
+   * Deletes the messages with this `dedupId` that wait, also for a retry, and frees the ID. The result's `remaining`
+   * counts those that may still run, such as one in flight. It is absent if the server is older than 0.1.6, which
+   * deletes only one undelivered message.
+   */
   async cancel(dedupId: string, options: WriteOptions = {}): Promise<api.Deleted> {
     const target = withQuery(`${this.#path}/messages`, { dedup_id: text(dedupId, 'dedupId') });
     return this.#core.write({ method: 'DELETE', target }, options);
@@ -198,12 +206,12 @@ export class Queue {
     return this.#inbox.receive(options);
   }
 
-  /** Returns all items of a barrier queue's `batch` job. The job itself has only the first ones. */
+  /** Returns all items of a barrier queue's `batch` job, which are also in its `message.items`. */
   async batchItems(job: Job, options: ReadOptions = {}): Promise<api.QueueMessage[]> {
     checkOptions(options, READ);
-    const { items, size = 0, generation } = job.message;
+    const { items } = job.message;
     if (!items) throw new InvalidError('the job is not a batch of a barrier queue');
-    return items.length >= size ? items : this.#itemsOf(generation, options);
+    return Promise.resolve(items);
   }
 
   /**
@@ -221,16 +229,18 @@ export class Queue {
       const call: Call = { method: 'POST', target, kind: 'read', wait: waitStep(end) };
       const { generation, items, more } = await this.#core.fetch<api.QueueReceived>(call, options);
       if (generation === undefined) continue;
-      return { generation, items: more ? await this.#itemsOf(generation, options) : items };
+      if (!more) return { generation, items };
+      const size = items[0]?.size ?? 0;
+      return { generation, items: await readItems(this.#core, this.#path, { generation, size }, options) };
     } while (now() < end);
     return undefined;
   }
 
   /** Lists messages without receiving them. The state `dead` lists the dead letters. */
   messages(options: MessageFilter = {}): AsyncGenerator<api.QueueMessage, void> {
-    checkOptions(options, [...READ, 'state', 'generation', 'id', 'group', 'contains', 'preview']);
-    const { state, generation, id, group, contains, preview } = options;
-    const query = { state, generation, id, group, contains, preview };
+    checkOptions(options, [...READ, 'state', 'generation', 'id', 'group', 'dedupId', 'contains', 'preview']);
+    const { state, generation, id, group, dedupId, contains, preview } = options;
+    const query = { state, generation, id, group, dedup_id: dedupId, contains, preview };
     return this.#core.pages(withQuery(`${this.#path}/messages`, query), options);
   }
 
@@ -324,13 +334,6 @@ export class Queue {
 
   watch(options: WatchOptions = {}): Watch<api.Queue> {
     return watch(this.#core, this.#path, options);
-  }
-
-  async #itemsOf(generation: number | undefined, options: ReadOptions): Promise<api.QueueMessage[]> {
-    const items = [];
-    const target = withQuery(`${this.#path}/messages`, { generation, limit: 1000 });
-    for await (const item of this.#core.pages<api.QueueMessage>(target, options)) if (!item.role) items.push(item);
-    return items;
   }
 
   #sendBatch(path: string, items: object[], options: WriteOptions): Promise<api.QueueSentMany> {

@@ -25,7 +25,12 @@ export interface Attempt {
   /** The time limit in milliseconds, including the call's `wait`. */
   readonly timeout: number;
   readonly signals: Signals;
+  /** Returns how much longer a large response may take if it keeps arriving. By default it gets no more time. */
+  readonly extension?: () => number;
 }
+
+/** A response keeps arriving if it has grown by this many bytes since its time limit was set. */
+const PROGRESS_BYTES = 1 << 20;
 
 function toRequest(call: Call, token: string | undefined, cluster: string | undefined): HttpRequest {
   const headers: Record<string, string> = { 'coracle-values': 'base64', ...call.headers };
@@ -109,7 +114,14 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       finish({ ok: false, type: 'unreachable', detail, effect: effect(), action: 'fail_over' });
       cancel();
     };
-    const onTimeout = (): void => giveUp(`${route.endpoint} did not respond within ${Math.round(timeout)} ms`);
+    let received = 0;
+    const onTimeout = (): void => {
+      const hasProgressed = exchange.receivedBytes() - received >= PROGRESS_BYTES;
+      const extension = hasProgressed && !hasFinished ? (attempt.extension?.() ?? 0) : 0;
+      received = exchange.receivedBytes();
+      if (extension > 0) timer = startTimer(extension);
+      else giveUp(`${route.endpoint} did not respond within ${Math.round(timeout)} ms`);
+    };
     const onResponse = (response: HttpResponse): void => {
       route.liveness.noteResponse();
       // This response may itself cause a switch.
@@ -123,9 +135,13 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
         finish(response.chunks ? { ...outcome, data: { chunks: response.chunks, cancel } } : outcome);
       }
     };
-    // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.
-    const timer = setTimeout(() => void platform.nextTurn().then(onTimeout), Math.min(timeout, MAX_DELAY));
-    if (call.background) platform.unref(timer);
+    const startTimer = (delay: number): ReturnType<typeof setTimeout> => {
+      // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.
+      const started = setTimeout(() => void platform.nextTurn().then(onTimeout), Math.min(delay, MAX_DELAY));
+      if (call.background) platform.unref(started);
+      return started;
+    };
+    let timer = startTimer(timeout);
     const stopTracking = route.liveness.track(() => giveUp(`${route.endpoint} is silent, and another node responds`));
     const stopListening = onAbort(signals, () => {
       finish(abortError(signals, effect()));

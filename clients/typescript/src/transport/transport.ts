@@ -76,6 +76,7 @@ export class Transport {
     if (mayRedate) call.key = this.#keys.next();
     const waitEnd = now() + (call.wait ?? 0);
     const end = waitEnd + timeout;
+    const extension = (): number => Math.min(this.attemptTimeout, end - now());
     const backoff = new Backoff();
     const retriedWait = call.wait ? new RetriedWait(waitEnd) : undefined;
     let effect: Effect = 'none';
@@ -85,7 +86,7 @@ export class Transport {
       for (let next = call; ;) {
         const limit = Math.max(Math.min(this.attemptTimeout, end - now()), 1);
         const route = this.endpoints.current;
-        const outcome = await this.attempt(next, { route, timeout: limit + (next.wait ?? 0), signals });
+        const outcome = await this.attempt(next, { route, timeout: limit + (next.wait ?? 0), signals, extension });
         if (outcome.ok) return outcome as Reply<T>;
 
         const { problem } = outcome;

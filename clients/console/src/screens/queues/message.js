@@ -89,6 +89,8 @@ function messageFacts(message, holder, maxDeliveries) {
     ['Deliveries', count(deliveries) + (!dead && maxDeliveries ? ` of ${maxDeliveries}` : '')],
     ['Original ID', dead && [dead.id, ' in ', objectLink('queues', dead.queue)]],
     ['Dead letter', dead && [messageLink(holder, message.id), ' in ', objectLink('queues', holder)]],
+    ['Topic', message.topic && objectLink('topics', message.topic)],
+    ['Deduplication ID', message.dedup_id && name(message.dedup_id)],
     ['Group', group && name(group)],
     ['Item', item && name(item)],
     ['Priority', priority],

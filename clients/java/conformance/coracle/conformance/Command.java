@@ -7,6 +7,7 @@ import coracle.client.Health;
 import coracle.client.Job;
 import coracle.client.Message;
 import coracle.client.Value;
+import coracle.client.generated.Model;
 import coracle.client.internal.json.Json;
 import java.io.FileDescriptor;
 import java.io.FileOutputStream;
@@ -14,6 +15,7 @@ import java.io.PrintStream;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -88,9 +90,19 @@ final class Command {
     long announce(Job<?> job) {
         synchronized (jobs) {
             long number = jobs.incrementAndGet();
-            emit("job", with(job.value(), "job", number, "headers", job.headers()));
+            var fields = new HashMap<>(with(job.value(), "job", number, "headers", job.headers()));
+            if (job.message() instanceof Model.QueueMessage message) {
+                fields.putAll(countItems(message.items()));
+            }
+            emit("job", fields);
             return number;
         }
+    }
+
+    static Map<String, Object> countItems(List<Model.QueueMessage> items) {
+        long bytes =
+                items.stream().mapToLong(item -> item.value().bytes().length).sum();
+        return Map.of("items", items.size(), "item_bytes", bytes);
     }
 
     void announce(Claim held) {

@@ -23,6 +23,7 @@ import coracle.client.generated.Requests;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -115,6 +116,7 @@ abstract class Commands {
                         "value",
                         call(() -> counter.add(1), () -> counter.async().add(1)).value());
             }
+            case "broadcast" -> broadcast(command);
             case "session" -> {
                 Duration ttl = command.millis("ttl_ms");
                 Session session =
@@ -143,6 +145,16 @@ abstract class Commands {
                             .keySet());
             default -> throw new IllegalArgumentException("unknown command " + command.text("op"));
         };
+    }
+
+    private Map<String, ?> broadcast(Command command) {
+        var queue = client.queue(command.text("queue"));
+        var received = call(() -> queue.receiveBroadcast(0, Duration.ZERO), () -> queue.async()
+                        .receiveBroadcast(0, Duration.ZERO))
+                .orElseThrow();
+        var result = new HashMap<>(Command.countItems(received.items()));
+        result.put("generation", received.generation());
+        return result;
     }
 
     private Optional<Model.Entry> get(Command command) {

@@ -20,7 +20,8 @@ from kombu.pools import ProducerPool
 from ..call_timeout import call_timeout, current_timeout
 from ..clock import now
 from ..errors import ClosedError, CoracleError
-from ..transport.retry import ATTEMPT_TIMEOUT, is_transient
+from ..transport.retry import is_transient
+from ..transport.wire import ATTEMPT_TIMEOUT
 from .settings import Settings
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -17,6 +17,7 @@ from ..transport.request import Request, read, segment, with_query, write
 from ..transport.retry import wait_steps
 from ..value import ValueLike, as_value, batch_items
 from .consumer import AsyncConsumer, Consumer
+from .generation import read_items
 from .source import Source
 
 MessageState = Literal["ready", "delayed", "blocked", "in_flight", "held", "dead"]
@@ -52,7 +53,7 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         generation: int | None = None,
         replace: bool = False,
     ) -> models.QueueSent:
-        """Sends a message. With `replace`, it removes the undelivered one with its `dedup_id`.
+        """Sends a message. With `replace`, it removes the waiting ones with its `dedup_id`.
 
         In a barrier queue, an item with an `id` and its `generation` is safe to resend, because it
         counts once and enters no other generation. The end of `session` withdraws it.
@@ -113,14 +114,20 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
     async def receive_broadcast(
         self, after: int = 0, *, wait: Duration | None = 0
     ) -> models.QueueReceived | None:
-        """Returns the released items of a barrier queue with `delivery="broadcast"`.
+        """Returns all released items of a barrier queue with `delivery="broadcast"`.
 
         The result's `generation` is later than `after`. It returns `None` at the end of `wait`.
         """
         target = with_query(f"{self._path}/receive", {"after": after})
         for step, _ in wait_steps(wait_seconds(wait)):
             response = await self._core.send(Request("POST", target, wait=step))
-            if (received := response.decode(models.QueueReceived)).generation is not None:
+            received = response.decode(models.QueueReceived)
+            if received.more:
+                size = received.items[0].size or 0
+                items = await read_items(self._core.send, self._path, received.generation, size)
+                received.items, received.more = items, None
+                received.raw = {**received.raw, "items": [it.raw for it in items], "more": False}
+            if received.generation is not None:
                 return received
         return None
 
@@ -153,6 +160,7 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         group: str | None = None,
         contains: str | None = None,
         preview: int | None = None,
+        dedup_id: str | None = None,
     ) -> list[models.QueueMessage]:
         """Lists messages without receiving them. `state="dead"` lists the dead letters.
 
@@ -163,6 +171,7 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         found: list[models.QueueMessage] = []
         query: dict[str, object] = {"state": state, "generation": generation, "limit": 1000}
         query |= {"id": id, "group": group, "contains": contains, "preview": preview}
+        query["dedup_id"] = dedup_id
         while True:
             response = await self._core.send(read(f"{self._path}/messages", query))
             page = response.decode(models.QueueMessagePage)
@@ -182,11 +191,19 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         (await self._core.send(request)).decode(models.Deleted)
 
     async def cancel(self, dedup_id: str) -> bool:
-        """Deletes the undelivered message with this `dedup_id`. Returns whether there was one."""
+        """Like `cancel_messages`, but returns only whether any message was deleted."""
+        return (await AsyncQueue.cancel_messages(self, dedup_id)).deleted > 0
+
+    async def cancel_messages(self, dedup_id: str) -> models.Deleted:
+        """Deletes the messages with this `dedup_id` that wait, also for a retry, and frees the ID.
+
+        The result's `remaining` counts those that may still run, such as one in flight. It is
+        `None` if the server is older than 0.1.6, which deletes only one undelivered message.
+        """
         if not isinstance(dedup_id, str) or not dedup_id:
             raise InvalidError(f"dedup_id must be a non-empty str, not {dedup_id!r}")
         request = write("DELETE", f"{self._path}/messages", {"dedup_id": dedup_id})
-        return (await self._core.send(request)).decode(models.Deleted).deleted > 0
+        return (await self._core.send(request)).decode(models.Deleted)
 
     async def redrive(
         self, *, to: str | None = None, limit: int | None = None, rate: int | None = None
@@ -275,6 +292,7 @@ class Queue(Consumer, Resource[models.Queue]):
     message = blocking(AsyncQueue.message)
     delete_message = blocking(AsyncQueue.delete_message)
     cancel = blocking(AsyncQueue.cancel)
+    cancel_messages = blocking(AsyncQueue.cancel_messages)
     redrive = blocking(AsyncQueue.redrive)
     redrive_ids = blocking(AsyncQueue.redrive_ids)
     purge = blocking(AsyncQueue.purge)

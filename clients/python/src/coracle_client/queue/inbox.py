@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from ..clock import now
 from ..duration import milliseconds
@@ -19,7 +21,7 @@ from ..errors import (
     has_code,
 )
 from ..generated import codes
-from ..generated.models import SettledMany
+from ..generated.models import QueueMessage, SettledMany
 from ..keepalive import BLOCK_GRACE, KeepAlive, auth_rejection
 from ..lease import Lease
 from ..runtime.background import log
@@ -31,10 +33,12 @@ from ..transport.response import Response
 from ..transport.retry import Backoff
 from ..watch import Gap
 from .acks import Acks, is_stale
+from .generation import read_items
 from .source import MAX_MESSAGES, Message, Source
 
 RECEIVE_STEP = 20.0
 _RECOVERY_TIMEOUT = 2.0
+_INCOMPLETE: Mapping[str, object] = {"reason": "the batch is incomplete", "delay": "5s"}
 
 GIVE_BACK: Mapping[str, object] = {"count": False, "delay": "0s"}
 """The parameters of a `nack` that does not count as a failed delivery."""
@@ -188,7 +192,38 @@ class Inbox:
         for delivery in deliveries:
             delivery.follow(session)
         self._track(deliveries)
-        return deliveries, gap
+
+        try:
+            for delivery in deliveries:
+                await self._complete_batch(delivery, timeout, aborts)
+        except ClosedError:
+            await self.give_back(deliveries)
+            raise
+        return [it for it in deliveries if not it.finished.is_set], gap
+
+    async def _complete_batch(
+        self, delivery: Delivery, timeout: float | None, aborts: Sequence[Signal]
+    ) -> None:
+        """Reads the items that a batch lacks. If that fails, so does its delivery."""
+        batch = delivery.message
+        if not (isinstance(batch, QueueMessage) and batch.role == "batch"):
+            return
+        size = batch.size or 0
+        if len(batch.items or ()) >= size:
+            return
+
+        send = partial(self.engine.keepalive.send, timeout=timeout, aborts=aborts)
+        try:
+            batch.items = await read_items(send, self.source.path, batch.generation, size)
+        except ClosedError:
+            raise
+        except CoracleError as error:
+            log.warning("a batch of the %s is incomplete, and fails: %s", self.source, error)
+            with contextlib.suppress(CoracleError):
+                await self.settle(delivery, "nack", _INCOMPLETE)
+            delivery.finish("released")
+        else:
+            batch.raw = {**batch.raw, "items": [it.raw for it in batch.items]}
 
     async def settle(self, delivery: Delivery, verb: str, query: Mapping[str, object]) -> None:
         """Sends an `ack` or `nack`, and retries it for as long as the delivery is valid."""

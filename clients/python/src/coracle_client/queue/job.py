@@ -103,6 +103,16 @@ class BaseJob:
         return message.id if isinstance(message, QueueMessage) else f"{message.topic}:{message.seq}"
 
     @property
+    def topic(self) -> str | None:
+        """The topic to which the message was published, or `None` if it was sent to a queue."""
+        return self._message.topic
+
+    @property
+    def seq(self) -> int | None:
+        """The message's sequence number in its `topic`."""
+        return self._message.seq
+
+    @property
     def value(self) -> Value:
         return self._message.value
 
@@ -117,7 +127,7 @@ class BaseJob:
 
     @property
     def items(self) -> list[QueueMessage]:
-        """The items of a barrier queue's batch. `message.size` is greater if some are left out."""
+        """All items of a barrier queue's batch."""
         return (self._message.items or []) if isinstance(self._message, QueueMessage) else []
 
     def text(self) -> str:

@@ -28,7 +28,10 @@ _NOT_CONNECTED = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
 
 
 async def _within(
-    work: Awaitable[T], timeout: float, aborts: Sequence[Signal], reminders: Sequence[Reminder]
+    work: Awaitable[T],
+    scope: asyncio.Timeout,
+    aborts: Sequence[Signal],
+    reminders: Sequence[Reminder],
 ) -> T:
     """Awaits `work`, and raises `TimeoutError` at the timeout or when a signal is set."""
     is_running, loop = True, asyncio.get_running_loop()
@@ -37,7 +40,7 @@ async def _within(
         if is_running and not scope.expired():
             scope.reschedule(0)
 
-    async with asyncio.timeout(timeout) as scope:
+    async with scope:
         timers = [loop.call_later(it.due - now(), it.callback) for it in reminders]
         try:
             with OnAny(aborts, on_loop(loop, expire)):
@@ -46,6 +49,25 @@ async def _within(
             is_running = False
             for timer in timers:
                 timer.cancel()
+
+
+async def _read_body(
+    reply: aiohttp.ClientResponse, attempt: Attempt, scope: asyncio.Timeout
+) -> bytes:
+    parts = []
+    received = 0
+    try:
+        while part := await reply.content.readany():
+            parts.append(part)
+            left = attempt.extension(received, len(part))
+            # An abort has moved the timeout to 0, where it must stay.
+            if left > 0 and (end := scope.when()) and not scope.expired():
+                scope.reschedule(max(end, asyncio.get_running_loop().time() + left))
+            received += len(part)
+    except BaseException:
+        reply.close()
+        raise
+    return b"".join(parts)
 
 
 @functools.lru_cache(maxsize=16)
@@ -90,7 +112,8 @@ class _Body:
         self, timeout: float, aborts: Sequence[Signal], reminders: Sequence[Reminder] = ()
     ) -> bytes:
         try:
-            return await _within(self._reply.content.readany(), timeout, aborts, reminders)
+            scope = asyncio.timeout(timeout)
+            return await _within(self._reply.content.readany(), scope, aborts, reminders)
         except _FAILURES as error:
             failed = failure(self._route, error, may_have_sent=True)
         raise failed
@@ -117,8 +140,9 @@ class AiohttpWire:
         try:
             if len(self._pools) > 1:
                 await self._close_failed_pools()
-            request = self._request(pool, attempt)
-            return await _within(request, attempt.timeout, attempt.aborts, attempt.reminders)
+            scope = asyncio.timeout(attempt.timeout)
+            request = self._request(pool, attempt, scope)
+            return await _within(request, scope, attempt.aborts, attempt.reminders)
         except _FAILURES as error:
             may_have_sent = not isinstance(error, _NOT_CONNECTED)
             failed = failure(attempt.route, error, may_have_sent=may_have_sent)
@@ -134,7 +158,7 @@ class AiohttpWire:
         while self._pools:
             await self._pools.popitem()[1].session.close()
 
-    async def _request(self, pool: _Pool, attempt: Attempt) -> Response:
+    async def _request(self, pool: _Pool, attempt: Attempt, scope: asyncio.Timeout) -> Response:
         route, endpoint = attempt.route, attempt.route.endpoint
         scheme, body = "https" if endpoint.is_tls else "http", attempt.body
         reply = await pool.session.request(
@@ -148,7 +172,7 @@ class AiohttpWire:
         )
         if attempt.is_stream and reply.status == 200:
             return Response(200, reply.headers, stream=_Body(route, pool, reply))
-        return Response(reply.status, reply.headers, await reply.read())
+        return Response(reply.status, reply.headers, await _read_body(reply, attempt, scope))
 
     async def _close_failed_pools(self) -> None:
         for route, pool in list(self._pools.items()):

@@ -14,7 +14,8 @@ from ..runtime.signal import Signal, any_set
 from .endpoints import Route
 from .request import Request
 from .response import Response
-from .retry import ATTEMPT_TIMEOUT, Transport, is_transient
+from .retry import Transport, is_transient
+from .wire import ATTEMPT_TIMEOUT
 
 _MAX_ATTEMPTS = 4
 

@@ -29,9 +29,8 @@ from .renewal_slots import MAX_RETRIES, USUAL_RENEWALS, RenewalSlots
 from .request import Request, with_query
 from .response import Response
 from .routes import SILENCE_LIMIT, ClusterSwitchedError, Routes
-from .wire import Attempt, Reminder, Wire
+from .wire import ATTEMPT_TIMEOUT, Attempt, Reminder, Wire
 
-ATTEMPT_TIMEOUT = 6.0
 _LAST_ATTEMPT = 0.5
 _ACCEPTED_AFTER = 1.0
 """A wait that lasts this many seconds had valid credentials, whatever ends it."""
@@ -146,7 +145,9 @@ class Transport:
             route = self.routes.current
             limit = min(ATTEMPT_TIMEOUT + wait, deadline - now())
             try:
-                return await self.attempt(route, request, limit, aborts, wait=wait)
+                return await self.attempt(
+                    route, request, limit, aborts, wait=wait, call_deadline=deadline
+                )
             except CoracleError as error:
                 failures += 1
                 tls_failures += isinstance(error, TlsError)
@@ -195,6 +196,7 @@ class Transport:
         wait: float = 0.0,
         is_stream: bool = False,
         reminders: tuple[Reminder, ...] = (),
+        call_deadline: float = 0.0,
     ) -> Response:
         """Sends the request to one endpoint, and leaves that endpoint if it fails."""
         target = route.endpoint.prefix + request.target
@@ -220,6 +222,7 @@ class Transport:
                     route, request.method, target, headers, request.body, left, connect, aborts
                 )
                 attempt.is_stream, attempt.reminders = is_stream, reminders
+                attempt.call_deadline = call_deadline
                 response = await self.routes.exchange(self.wire, attempt, is_wait=bool(wait))
                 if response.status != 401 and request.authenticated:
                     self.credentials.were_accepted |= response.status < 500

@@ -100,11 +100,15 @@ class _SocketWire(ABC):
                 is_kept = True
                 return Response(200, headers, stream=_Body(connection, parser))
             parts = []
+            received = 0
             while (part := parser.body_part()) != b"":
                 if part is None:
                     parser.feed(await connection.receive())
                 else:
                     parts.append(part)
+                    if (left := attempt.extension(received, len(part))) > 0:
+                        connection.deadline = max(connection.deadline, now() + left)
+                    received += len(part)
             if is_sent and parser.leaves_connection_usable and not any_set(attempt.aborts):
                 is_kept = True
                 connection.idle_since = now()

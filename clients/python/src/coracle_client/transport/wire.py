@@ -6,12 +6,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
+from ..clock import now
 from ..errors import CoracleError, TlsError, UnreachableError
 from ..runtime.signal import Signal
 from .endpoints import Route
 from .response import Response
 from .tls import tls_rejection
 
+ATTEMPT_TIMEOUT = 6.0
+_PROGRESS_BYTES = 1 << 20
 MAX_IDLE_CONNECTIONS = 128
 """How many unused connections a pool keeps. The number in use has no limit."""
 
@@ -39,6 +42,14 @@ class Attempt:
     """Any of these makes the attempt fail immediately."""
     is_stream: bool = False
     reminders: tuple[Reminder, ...] = ()
+    call_deadline: float = 0.0
+    """Until this time, a large response that keeps arriving extends `timeout`."""
+
+    def extension(self, received: int, part: int) -> float:
+        """Returns the least time left for a body of `received` bytes that grows by `part` bytes."""
+        if (received + part) // _PROGRESS_BYTES == received // _PROGRESS_BYTES:
+            return 0.0
+        return min(ATTEMPT_TIMEOUT, self.call_deadline - now())
 
 
 class Body(Protocol):

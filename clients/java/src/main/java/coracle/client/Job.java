@@ -23,6 +23,8 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.function.Function;
@@ -38,7 +40,14 @@ public final class Job<M> implements AutoCloseable {
     private static final int MAX_REASON_BYTES = 512;
 
     /** The decoded message, with the fields that queues and subscriptions have in common. */
-    record Content<M>(M message, String receipt, Value value, Map<String, String> headers, long deliveries) {
+    record Content<M>(
+            M message,
+            String receipt,
+            Value value,
+            Map<String, String> headers,
+            long deliveries,
+            @Nullable String topic,
+            @Nullable Long seq) {
         static <M> Content<M> of(Map<?, ?> json, Function<Map<?, ?>, M> decoder) {
             var fields = new Fields(json);
             return new Content<>(
@@ -46,7 +55,9 @@ public final class Job<M> implements AutoCloseable {
                     fields.required("receipt", Fields.STRING),
                     Objects.requireNonNullElse(fields.value(), Value.of(new byte[0])),
                     fields.map("headers", Fields.STRING),
-                    Objects.requireNonNullElse(fields.optional("deliveries", Fields.LONG), 1L));
+                    Objects.requireNonNullElse(fields.optional("deliveries", Fields.LONG), 1L),
+                    fields.optional("topic", Fields.STRING),
+                    fields.optional("seq", Fields.LONG));
         }
     }
 
@@ -64,7 +75,7 @@ public final class Job<M> implements AutoCloseable {
         this.content = content;
     }
 
-    /** Returns the whole message, including its ID and the {@code items} of a barrier queue's batch. */
+    /** Returns the whole message, including its ID and all {@code items} of a barrier queue's batch. */
     public M message() {
         keepWhenDropped();
         return content.message();
@@ -77,6 +88,17 @@ public final class Job<M> implements AutoCloseable {
     /** Returns the value as UTF-8 text. */
     public String text() {
         return value().text();
+    }
+
+    /** Returns the topic to which the message was published, or nothing if it was sent to a queue. */
+    public Optional<String> topic() {
+        return Optional.ofNullable(content.topic());
+    }
+
+    /** Returns the message's sequence number in its {@link #topic}. */
+    public OptionalLong seq() {
+        Long seq = content.seq();
+        return seq == null ? OptionalLong.empty() : OptionalLong.of(seq);
     }
 
     public Map<String, String> headers() {

@@ -27,9 +27,19 @@ public final class MessageFilter {
         return with("id", id);
     }
 
+    /** Selects the items of a barrier queue's generation, in order. It cannot be combined with {@link #state}. */
+    public MessageFilter generation(long generation) {
+        return with("generation", generation);
+    }
+
     /** Selects the messages of a group. */
     public MessageFilter group(String group) {
         return with("group", group);
+    }
+
+    /** Selects the messages that were sent with this {@link Message#dedupId}. */
+    public MessageFilter dedupId(String dedupId) {
+        return with("dedup_id", dedupId);
     }
 
     /** Selects the messages with this text in the value, IDs, group, headers or failure reason, ignoring case. */

@@ -17,6 +17,7 @@ import coracle.client.internal.transport.Response;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 
@@ -94,7 +95,7 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         return await(() -> async().show());
     }
 
-    /** Returns all items of a barrier queue's batch. The message itself has only the first thousand. */
+    /** Returns all items of a barrier queue's batch, which are also in its {@link Job#message}. */
     public List<Model.QueueMessage> items(Job<Model.QueueMessage> batch) {
         return await(() -> async().items(batch));
     }
@@ -152,9 +153,18 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         await(() -> async().deleteMessage(id, options));
     }
 
-    /** Deletes the waiting message with this {@link Message#dedupId}. Returns false if there is none, or it was delivered. */
+    /** Like {@link #cancelMessages}, but returns only whether any message was deleted. */
     public boolean cancel(String dedupId, WriteOption... options) {
         return await(() -> async().cancel(dedupId, options));
+    }
+
+    /**
+     * Deletes the messages with this {@link Message#dedupId} that wait, also for a retry, and frees the ID. The result's
+     * {@code remaining} counts those that may still run, such as one in flight. It is null if the server is older than
+     * 0.1.6, which deletes only one undelivered message.
+     */
+    public Model.Deleted cancelMessages(String dedupId, WriteOption... options) {
+        return await(() -> async().cancelMessages(dedupId, options));
     }
 
     /** Lists messages without receiving them. */
@@ -277,11 +287,7 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
                 throw new InvalidException("message " + message.id()
                         + " is not a batch; configure the barrier with the delivery \"batch\"");
             }
-            return Long.valueOf(message.items().size()).equals(message.size())
-                    ? completedFuture(message.items())
-                    : context.list(
-                            Call.get(path + "/messages").query("generation", message.generation()),
-                            Model.QueueMessage::fromJson);
+            return completedFuture(message.items());
         }
 
         public CompletableFuture<Optional<Broadcast>> receiveBroadcast(long after, Duration wait) {
@@ -305,13 +311,15 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
             if (generation == null) {
                 return completedFuture(Optional.empty());
             }
-            var items = received.more()
-                    ? context.list(
-                            Call.get(path + "/messages").query("generation", generation),
-                            Model.QueueMessage::fromJson,
-                            cancellation)
-                    : completedFuture(received.items());
-            return items.thenApply(all -> Optional.of(new Broadcast(generation, all)));
+            if (!received.more()) {
+                return completedFuture(Optional.of(new Broadcast(generation, received.items())));
+            }
+
+            long size = Objects.requireNonNullElse(received.items().get(0).size(), 0L);
+            return Generations.readItems(Queue.this.source, generation, size, cancellation)
+                    .thenApply(items ->
+                            items.stream().map(Model.QueueMessage::fromJson).toList())
+                    .thenApply(items -> Optional.of(new Broadcast(generation, items)));
         }
 
         public CompletableFuture<Model.QueueControlled> signal(String signal) {
@@ -361,10 +369,17 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         }
 
         public CompletableFuture<Boolean> cancel(String dedupId, WriteOption... options) {
-            Call call = Call.delete(path + "/messages").required("dedup_id", dedupId);
             return context.call(
-                    WriteOption.apply(call, options),
+                    cancelCall(dedupId, options),
                     json -> Model.Deleted.fromJson(json).deleted() > 0);
+        }
+
+        public CompletableFuture<Model.Deleted> cancelMessages(String dedupId, WriteOption... options) {
+            return context.call(cancelCall(dedupId, options), Model.Deleted::fromJson);
+        }
+
+        private Call cancelCall(String dedupId, WriteOption... options) {
+            return WriteOption.apply(Call.delete(path + "/messages").required("dedup_id", dedupId), options);
         }
 
         public CompletableFuture<List<Model.QueueMessage>> messages(MessageFilter filter) {

@@ -101,7 +101,7 @@ final class Receiver<M> {
         var jobs = Futures.attempt(() -> {
             reportGap(response);
             return validity(response, items, visibility, cancellation)
-                    .thenApply(valid -> toJobs(items, valid, visibility));
+                    .thenCompose(valid -> toJobs(items, valid, visibility, cancellation));
         });
         return jobs.whenComplete((value, error) -> {
             if (error != null) {
@@ -142,21 +142,26 @@ final class Receiver<M> {
         return completedFuture(valid);
     }
 
-    private List<Job<M>> toJobs(List<Map<?, ?>> items, Map<String, Moment> valid, Duration visibility) {
+    private CompletableFuture<List<Job<M>>> toJobs(
+            List<Map<?, ?>> items, Map<String, Moment> valid, Duration visibility, Cancellation cancellation) {
         // Decode everything first, so that a malformed message leaves no delivery in renewal.
         var contents = items.stream()
                 .map(item -> Job.Content.of(item, source.decoder()))
                 .toList();
-        var jobs = new ArrayList<Job<M>>();
-        for (Job.Content<M> content : contents) {
+        var jobs = new ArrayList<CompletableFuture<Optional<Job<M>>>>();
+        for (int index = 0; index < contents.size(); index++) {
+            Job.Content<M> content = contents.get(index);
             Moment until = valid.get(content.receipt());
             if (until != null) {
                 var delivery = new Delivery(context.scheduler(), content.receipt(), until);
                 renewer.add(delivery, visibility);
-                jobs.add(new Job<>(source, delivery, content));
+                var job = new Job<>(source, delivery, content);
+                jobs.add(Generations.complete(source, job, items.get(index), cancellation));
             }
         }
-        return List.copyOf(jobs);
+        return Futures.all(jobs)
+                .thenApply(ignored ->
+                        jobs.stream().flatMap(job -> job.join().stream()).toList());
     }
 
     private static List<Map<?, ?>> items(Response response) {

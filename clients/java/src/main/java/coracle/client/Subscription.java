@@ -31,7 +31,16 @@ public final class Subscription extends Inbox<Model.TopicDelivery, Subscription>
         return with(source.withOnGap(listener));
     }
 
-    /** Creates the subscription, or replaces its settings. */
+    /**
+     * Creates the subscription, or changes only the settings that are set and keeps all others. {@code forwardTo} names
+     * a queue that gets each message, and an empty name stops the forwarding. Receiving from a subscription that
+     * forwards fails with {@code subscription_forwards}.
+     */
+    public Model.Subscription declare(Requests.SubscriptionConfig config) {
+        return await(() -> async().declare(config));
+    }
+
+    /** Creates the subscription, or replaces its settings except for a {@code forwardTo} that is not set. */
     public Model.Subscription configure(Requests.SubscriptionConfig config) {
         return await(() -> async().configure(config));
     }
@@ -64,6 +73,10 @@ public final class Subscription extends Inbox<Model.TopicDelivery, Subscription>
     public final class Async extends Inbox.Async<Model.TopicDelivery> {
         private Async() {
             super(Subscription.this.source);
+        }
+
+        public CompletableFuture<Model.Subscription> declare(Requests.SubscriptionConfig config) {
+            return context.call(Call.put(path).flag("merge", true).json(config), Model.Subscription::fromJson);
         }
 
         public CompletableFuture<Model.Subscription> configure(Requests.SubscriptionConfig config) {

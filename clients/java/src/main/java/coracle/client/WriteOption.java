@@ -61,7 +61,10 @@ public sealed class WriteOption permits FencingToken {
         return new WriteOption(call -> call.query("expires_at", checked), put -> put.expiresAt(checked));
     }
 
-    /** Keeps the key's current deadline or session. Otherwise a put replaces them. */
+    /**
+     * Keeps the key's current deadline or session, which a put otherwise replaces. If the key has neither, {@link
+     * #expiresIn} or {@link #expiresAt} applies.
+     */
     public static WriteOption keepExpiry() {
         // Older servers know only this name for it.
         return keepSession();

@@ -43,6 +43,15 @@ class DeadlinesTest {
     }
 
     @Test
+    void aDeadlineAppliesIfThereIsNoneToKeep(Coracle coracle) {
+        coracle.kv().put("k", "1", WriteOption.keepExpiry(), WriteOption.expiresAt(FAR));
+        coracle.txn()
+                .put("k", "2", WriteOption.keepExpiry(), WriteOption.expiresIn(WEEK))
+                .commit();
+        assertEquals(FAR, coracle.kv().get("k").orElseThrow().expiresAt());
+    }
+
+    @Test
     void aTransactionSetsAndKeepsDeadlines(Coracle coracle) {
         coracle.txn()
                 .put("a", "1", WriteOption.expiresAt(FAR))

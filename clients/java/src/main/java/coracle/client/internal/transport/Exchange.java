@@ -21,6 +21,9 @@ import org.jspecify.annotations.Nullable;
 
 /** One HTTP request and its response. Its timeout covers the body too, which the JDK's own timeout does not. */
 final class Exchange implements HttpResponse.BodySubscriber<Void> {
+    /** A response keeps arriving if it has grown by this many bytes since its timer started. */
+    private static final int PROGRESS_BYTES = 1 << 20;
+
     private final Call call;
     private final Routes.Lease lease;
     private final Moment sent;
@@ -34,6 +37,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     private volatile @Nullable CompletableFuture<HttpResponse<Void>> sending;
     private volatile Flow.@Nullable Subscription subscription;
     private volatile @Nullable LineStream lines;
+    private volatile Runnable cancelTimer = () -> {};
 
     Exchange(Call call, Routes.Lease lease, Moment sent, boolean wantsStream) {
         this.call = call;
@@ -47,18 +51,13 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
             @Nullable String token,
             ClusterId cluster,
             Scheduler scheduler,
-            Duration timeout,
+            AttemptLimit limit,
             Cancellation cancellation) {
         String endpoint = lease.route().endpoint();
         if (wantsStream && call.headDelay().isZero()) {
             lease.liveness().detectBuffering(response);
         }
-        Runnable cancelTimer = scheduler.after(
-                timeout,
-                () -> response.completeExceptionally(AttemptFailure.unreachable(
-                        call + ": no response from " + endpoint + " within " + Durations.format(timeout),
-                        stopSending(),
-                        null)));
+        startTimer(scheduler, limit, limit.timeout());
         var started = Futures.attempt(() -> lease.pool().send(call.toRequest(endpoint, token, cluster, gate), info -> {
             head = info;
             lease.liveness().noteHeard();
@@ -75,6 +74,20 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
             if (error != null) {
                 abort();
             }
+        });
+    }
+
+    private void startTimer(Scheduler scheduler, AttemptLimit limit, Duration delay) {
+        int received = body.size();
+        cancelTimer = scheduler.after(delay, () -> {
+            Duration extension = limit.extension().get();
+            if (body.size() - received >= PROGRESS_BYTES && extension.toMillis() > 0 && !response.isDone()) {
+                startTimer(scheduler, limit, extension);
+                return;
+            }
+            String why =
+                    "no response from " + lease.route().endpoint() + " within " + Durations.format(limit.timeout());
+            response.completeExceptionally(AttemptFailure.unreachable(call + ": " + why, stopSending(), null));
         });
     }
 

@@ -98,7 +98,8 @@ final class HedgedRenewal<T> {
         }
         // Once all attempts have started, a new round is more promising than a long wait for these.
         Duration limit = number == 1 ? timeout : Durations.max(timeout.minus(delay.multipliedBy(number - 1)), delay);
-        Futures.attempt(() -> transport.attempt(call, Transport.Kind.RENEWAL, limit, losers, mayReauthenticate))
+        Futures.attempt(() -> transport.attempt(
+                        call, Transport.Kind.RENEWAL, AttemptLimit.fixed(limit), losers, mayReauthenticate))
                 .thenApply(reader)
                 .whenComplete((value, failure) -> {
                     if (failure == null) {

@@ -64,7 +64,7 @@ final class NodeProbe {
 
     private CompletableFuture<Response> send(Routes.Lease lease) {
         return new Exchange(Call.get("/livez").anonymous(), lease, scheduler.now(), false)
-                .start(null, ClusterId.UNKNOWN, scheduler, Transport.ATTEMPT_TIMEOUT, ended);
+                .start(null, ClusterId.UNKNOWN, scheduler, AttemptLimit.fixed(Transport.ATTEMPT_TIMEOUT), ended);
     }
 
     /** A proxy or web server can respond too, but not with a revision. */

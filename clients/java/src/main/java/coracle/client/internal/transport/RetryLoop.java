@@ -64,7 +64,9 @@ final class RetryLoop {
             Duration wait = waits.next();
             Duration limit = Durations.min(Durations.min(Transport.ATTEMPT_TIMEOUT, timeout), left());
             Call next = call.withWait(wait);
-            var attempt = transport.attempt(next, kind, limit.plus(next.idleTime()), cancellation, mayReauthenticate);
+            var extensible = new AttemptLimit(
+                    limit.plus(next.idleTime()), () -> Durations.min(Transport.ATTEMPT_TIMEOUT, left()));
+            var attempt = transport.attempt(next, kind, extensible, cancellation, mayReauthenticate);
             return Futures.recover(attempt.thenApply(Optional::of), this::afterFailure);
         });
     }

@@ -153,23 +153,23 @@ public final class Transport {
 
     /** Makes one attempt. After a 401, it makes a second with a new token if {@code mayReauthenticate} allows it. */
     CompletableFuture<Response> attempt(
-            Call call, Kind kind, Duration timeout, Cancellation cancellation, AtomicBoolean mayReauthenticate) {
+            Call call, Kind kind, AttemptLimit limit, Cancellation cancellation, AtomicBoolean mayReauthenticate) {
         var token = call.isAnonymous() ? completedFuture(Optional.<String>empty()) : tokens.get();
         var response = (token.isDone() ? token : cancellation.waitFor(token))
-                .thenCompose(secret -> exchange(call, kind, secret.orElse(null), timeout, cancellation));
+                .thenCompose(secret -> exchange(call, kind, secret.orElse(null), limit, cancellation));
         return Futures.recover(response, error -> {
             boolean hasOtherToken = !call.isAnonymous()
                     && error instanceof AttemptFailure failure
                     && failure.status() == 401
                     && tokens.discard(token);
             return hasOtherToken && mayReauthenticate.getAndSet(false)
-                    ? attempt(call, kind, timeout, cancellation, mayReauthenticate)
+                    ? attempt(call, kind, limit, cancellation, mayReauthenticate)
                     : failedFuture(error);
         });
     }
 
     private CompletableFuture<Response> exchange(
-            Call call, Kind kind, @Nullable String token, Duration timeout, Cancellation cancellation) {
+            Call call, Kind kind, @Nullable String token, AttemptLimit limit, Cancellation cancellation) {
         cancellation.check();
         Routes.Lease lease = routes.lease(kind == Kind.RENEWAL);
         ClusterId expected = affinity.chosen();
@@ -181,7 +181,7 @@ public final class Transport {
         lease.liveness().add(exchange);
         Runnable detach = call.idleTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
         return Futures.then(
-                exchange.start(token, expected, scheduler, timeout, cancellation)
+                exchange.start(token, expected, scheduler, limit, cancellation)
                         .whenComplete((response, error) -> detach.run()),
                 response -> {
                     noteResponse(response);

@@ -1,0 +1,44 @@
+package coracle
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// progressBytes is how much of a response must arrive to restart the timeout of its attempt.
+const progressBytes = 1 << 20
+
+var errNoResponse = errors.New("no response in time")
+
+// attemptLimit ends an attempt at its timeout, unless a large response keeps arriving.
+type attemptLimit struct {
+	timer        *time.Timer
+	cancel       context.CancelCauseFunc
+	deadline     time.Time
+	callDeadline time.Time
+	// received counts the bytes since the timeout last restarted.
+	received int
+}
+
+func startAttemptLimit(ctx context.Context, timeout time.Duration, callDeadline time.Time) (context.Context, *attemptLimit) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	timer := time.AfterFunc(timeout, func() { cancel(errNoResponse) })
+	return ctx, &attemptLimit{timer: timer, cancel: cancel, deadline: time.Now().Add(timeout), callDeadline: callDeadline}
+}
+
+// Write counts a part of the response.
+func (l *attemptLimit) Write(part []byte) (int, error) {
+	if l.received += len(part); l.received >= progressBytes {
+		l.received = 0
+		if left := min(attemptTimeout, time.Until(l.callDeadline)); left > time.Until(l.deadline) {
+			l.timer.Reset(left)
+		}
+	}
+	return len(part), nil
+}
+
+func (l *attemptLimit) stop() {
+	l.timer.Stop()
+	l.cancel(nil)
+}
