@@ -23,7 +23,8 @@ _UUID7 = re.compile(
     r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", re.IGNORECASE
 )
 
-_SPREAD_PARTS = 20
+_SPREAD_PARTS = 10
+_SPREAD_PADDING = 12 << 20
 
 
 @dataclass(eq=False)
@@ -232,6 +233,8 @@ class Proxy:
         fault.rewrite_headers(response)
         if "json" in response.headers.get("content-type", ""):
             response.body = fault.rewrite_json(response.body)
+        if fault.options.get("spread"):
+            response.body += b" " * _SPREAD_PADDING
         data = response.encode()
         if fault.action in ("cut_body", "stall_body"):
             exchange.send(data[: len(data) - (len(response.body) + 1) // 2])

@@ -139,7 +139,7 @@ class Worker<M extends Message> {
         receive = undefined;
         backoff.reset();
       } catch (error) {
-        if (isAborted(signals)) throw error;
+        if (isAborted(signals) || isProblem(error, 'subscription_forwards')) throw error;
         if (this.#wait.dropsKeep(error)) {
           receive = undefined;
           continue;
