@@ -23,6 +23,9 @@ _UUID7 = re.compile(
     r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", re.IGNORECASE
 )
 
+_SPREAD_PARTS = 10
+_SPREAD_PADDING = 12 << 20
+
 
 @dataclass(eq=False)
 class Exchange:
@@ -230,6 +233,8 @@ class Proxy:
         fault.rewrite_headers(response)
         if "json" in response.headers.get("content-type", ""):
             response.body = fault.rewrite_json(response.body)
+        if fault.options.get("spread"):
+            response.body += b" " * _SPREAD_PADDING
         data = response.encode()
         if fault.action in ("cut_body", "stall_body"):
             exchange.send(data[: len(data) - (len(response.body) + 1) // 2])
@@ -237,6 +242,12 @@ class Proxy:
                 await asyncio.Future()
             exchange.client.close()
             return
+        if seconds := fault.options.get("spread"):
+            size = len(data) // _SPREAD_PARTS + 1
+            while len(data) > size:
+                exchange.send(data[:size])
+                data = data[size:]
+                await asyncio.sleep(seconds / _SPREAD_PARTS)
         exchange.send(data)
         exchange.request["status"] = response.status
         self._note(
