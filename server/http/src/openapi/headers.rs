@@ -50,6 +50,7 @@ pub fn definitions() -> Value {
         "Coracle-Create-Revision": header("The revision at which the key was created.", number),
         "Coracle-Deliveries": header("With `format=raw`, the number of times that the message has been delivered, including this one.", number),
         "Coracle-Expires-At": header("When the key expires (RFC 3339), if it has a deadline.", text),
+        "Coracle-Gap": header("With `format=raw`, the range of messages that were lost, as `FROM-TO`.", text),
         "Coracle-Message-Id": header("With `format=raw`, the message's ID.", text),
         META: header("With `format=raw`, each of the message's headers, with the prefix `Coracle-Meta-`.", text),
         "Coracle-Receipt": header("With `format=raw`, the receipt with which to settle the delivery.", text),
