@@ -165,7 +165,7 @@ impl Console {
         for (topic, name) in [(ORDERS, "fetch"), (PARTS, "press")] {
             let end = tokio::time::Instant::now() + SILENCE_MAX;
             loop {
-                let it = self.client.topic(topic).subscription(name).show().await?;
+                let it = self.client.topic(topic).subscription(name).info().await?;
                 if it.lag + it.in_flight + it.returned == 0 {
                     ensure!(it.dead == 0 && it.gaps == 0, "{name}: {} dead, {} gaps", it.dead, it.gaps);
                     println!("drained   {name}: {} deliveries for {} acknowledged", it.delivered, it.acked);

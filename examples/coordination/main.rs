@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use coracle_client::Coracle;
-use coracle_client::api::{SubscriptionConfig, TopicConfig};
+use coracle_client::api::{SubscriptionSpec, TopicConfig};
 use coracle_examples::{Cluster, check_arguments, flag};
 
 use crate::console::Console;
@@ -102,8 +102,9 @@ async fn play(folder: &Path, orders: usize) -> Result<()> {
 
 async fn set_up_topics(client: &Coracle) -> Result<()> {
     for (topic, name) in [(ORDERS, "fetch"), (PARTS, "press")] {
-        let config = SubscriptionConfig { from: Some("first".to_owned()), ..SubscriptionConfig::default() };
-        client.topic(topic).subscription(name).configure(&config).await?;
+        let mut config = SubscriptionSpec::default();
+        config.from = Some("first".to_owned());
+        client.topic(topic).subscription(name).declare(&config).await?;
     }
     for table in [GOODS, SETTINGS, NOTES] {
         client

@@ -30,6 +30,11 @@ fn a_contended_file_stays_whole() {
     passes(env!("CARGO_BIN_EXE_distributed_lock"), &["--short"]);
 }
 
+#[test]
+fn one_group_redrives_without_affecting_the_other() {
+    passes(env!("CARGO_BIN_EXE_fan_out"), &["--short"]);
+}
+
 /// Runs an example that needs the third-party program `peer`, or reports a skipped test.
 fn passes_with(peer: &str, program: &str) {
     match installed(peer) {

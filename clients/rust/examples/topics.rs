@@ -1,8 +1,9 @@
-//! Reads a topic in two ways: through a subscription that remembers its position, and as a stream.
+//! Reads a topic in two ways: through a subscription that forwards into a queue, and as a stream.
 //!
 //! `cargo run -p coracle-client --example topics`
 
-use coracle_client::api::{SubscriptionConfig, TopicMessage};
+use coracle_client::api::SubscriptionSpec;
+use coracle_client::api::queue::MessageInfo;
 use coracle_client::{Coracle, MessageUpdate};
 use futures::TryStreamExt as _;
 use tokio::sync::Notify;
@@ -13,21 +14,22 @@ async fn main() -> anyhow::Result<()> {
     // A real worker stops on a signal instead, such as `tokio::signal::ctrl_c()`.
     let billed = Notify::new();
     let shutdown = billed.notified();
-    let bill = async |order: TopicMessage| {
+    let bill = async |order: MessageInfo| {
         // Your work goes here.
-        println!("invoice for {:?}", order.value.as_str());
+        println!("invoice for {:?} from {:?}", order.message.value.as_str(), order.topic);
         billed.notify_one();
         anyhow::Ok(())
     };
 
     // docs:begin
-    // The subscription also gets the orders that are published while no worker is running.
-    let invoices = coracle.topic("orders.paid").subscription("invoices");
-    invoices.configure(&SubscriptionConfig::default()).await?;
-    coracle.topic("orders.paid").publish("4711").await?;
+    // The queue gets each order exactly once, also while no worker is running.
+    let mut config = SubscriptionSpec::default();
+    config.forward_to = Some("billing".to_owned());
+    coracle.topic("orders.*").subscription("billing").declare(&config).await?;
+    coracle.topic("orders.paid").publish("4711").key("ann").await?;
 
-    // `Ok` acknowledges the message, and `Err` has it redelivered.
-    invoices.worker().run_until(shutdown, |delivery| bill(delivery.message)).await?;
+    // `Ok` acknowledges the message, and `Err` has it retried. The orders of one key run one after another.
+    coracle.queue("billing").worker().with_info().run_until(shutdown, bill).await?;
     // docs:end
 
     // A stream stores nothing on the server. This one starts with the newest message.

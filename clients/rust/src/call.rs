@@ -34,6 +34,8 @@ pub(crate) struct ApiCall {
     pub(crate) wait: Duration,
     /// Whether the call is safe to retry even without an idempotency key.
     pub(crate) is_repeatable: bool,
+    /// Whether the response has no size limit, so that it may take any time for as long as it keeps arriving.
+    pub(crate) has_large_response: bool,
     /// A flag in the query that a cleanup omits if the server does not know it.
     pub(crate) optional_flag: Option<&'static str>,
 }
@@ -54,6 +56,7 @@ impl ApiCall {
             body: None,
             wait: Duration::ZERO,
             is_repeatable: false,
+            has_large_response: false,
             optional_flag: None,
         }
     }
@@ -69,6 +72,10 @@ impl ApiCall {
 
     pub(crate) fn repeatable(self) -> Self {
         Self { is_repeatable: true, ..self }
+    }
+
+    pub(crate) fn large_response(self) -> Self {
+        Self { has_large_response: true, ..self }
     }
 
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {

@@ -179,6 +179,9 @@ impl Put {
     }
 
     /// Keeps the key's current deadline or session. Otherwise a put replaces them.
+    ///
+    /// A key that has just expired would become permanent. To prevent that, add [`Self::expires_in`] or
+    /// [`Self::expires_at`], which then apply only if there is nothing to keep. That requires feature level 11.
     pub fn keep_expiry(self) -> Self {
         // Older servers know only this name for it.
         self.keep_session()

@@ -1,6 +1,7 @@
 //! Sends calls to the cluster, with failover between endpoints, retries and a deadline.
 
 mod affinity;
+mod attempt_deadline;
 mod credentials;
 mod dns;
 mod failure;
@@ -13,6 +14,7 @@ mod route;
 pub(crate) mod tls;
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -25,6 +27,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 pub(crate) use self::affinity::ClusterAffinity;
+use self::attempt_deadline::AttemptDeadline;
 pub(crate) use self::credentials::{CredentialSource, Credentials};
 pub(crate) use self::failure::AttemptError;
 use self::failure::{classify_send_error, interrupted, is_foreign_page, is_unsent, timed_out, tls_failure};
@@ -206,7 +209,7 @@ impl Transport {
                 Err(read_error_response(response).await)
             }
         };
-        Ok(self.attempt(route, call, timeout, Box::pin(exchange)).await)
+        Ok(self.attempt(route, call, &AttemptDeadline::after(timeout), Box::pin(exchange)).await)
     }
 
     /// Makes one attempt on the current route, and fails over if the attempt calls for it.
@@ -217,12 +220,34 @@ impl Transport {
     ) -> Result<Result<ApiResponse, AttemptError>, Error> {
         let (route, request) = self.request(call)?;
         let sent = BootInstant::now();
+        let deadline = AttemptDeadline::after(timeout);
         let exchange = async {
             let response = self.send_authenticated(route, call, request).await?;
-            read_response(response).await
+            if call.has_large_response && response.status().is_success() {
+                self.read_large_response(route, response, &deadline).await
+            } else {
+                read_response(response).await
+            }
         };
-        let received = self.attempt(route, call, timeout, Box::pin(exchange)).await;
+        let received = self.attempt(route, call, &deadline, Box::pin(exchange)).await;
         Ok(received.map(|(status, headers, body)| ApiResponse { status, headers, body, sent }))
+    }
+
+    /// Reads a response of any size. The attempt's timeout applies to each pause instead of the whole body.
+    async fn read_large_response(
+        &self,
+        route: Route,
+        mut response: reqwest::Response,
+        deadline: &AttemptDeadline,
+    ) -> Result<(StatusCode, HeaderMap, Bytes), AttemptError> {
+        let node = self.routes.liveness(route);
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| interrupted(&error))? {
+            node.note_heard();
+            deadline.extend(self.attempt_timeout);
+            body.extend_from_slice(&chunk);
+        }
+        Ok((response.status(), std::mem::take(response.headers_mut()), body.into()))
     }
 
     async fn exchange(
@@ -262,19 +287,19 @@ impl Transport {
         &self,
         route: Route,
         call: &ApiCall,
-        timeout: Duration,
+        deadline: &AttemptDeadline,
         exchange: impl Future<Output = Result<T, AttemptError>>,
     ) -> Result<T, AttemptError> {
         let started = Instant::now();
         let pending = self.routes.start_attempt(route, call);
         let node = self.routes.liveness(route);
-        let result = tokio::time::timeout(timeout, self.while_responsive(&node, exchange)).await;
+        let result = deadline.limit(pin!(self.while_responsive(&node, exchange))).await;
         pending.finish();
 
         let mut result = match result {
-            Ok(Ok(result)) => result,
-            Ok(Err(NodeSilent)) => Err(timed_out(self.routes.endpoint(route), started.elapsed())),
-            Err(_) => Err(timed_out(self.routes.endpoint(route), timeout)),
+            Some(Ok(result)) => result,
+            Some(Err(NodeSilent)) => Err(timed_out(self.routes.endpoint(route), started.elapsed())),
+            None => Err(timed_out(self.routes.endpoint(route), deadline.timeout)),
         };
         if matches!(result, Ok(_) | Err(AttemptError::Problem { .. })) {
             node.note_heard();

@@ -30,6 +30,13 @@ barrier = { contains = ["b", "aa"], signals = ["z", "y"], deadline = "90s", fina
 [topics.table]
 max_per_key = 1
 max_bytes = 0
+[subscriptions."cafe\u0301.>".plain]
+from = "first"
+mode = "exclusive"
+visibility = "90s"
+forward_to = ""
+[subscriptions.table.plain]
+forward_to = "cafe\u0301"
 [schedules.once]
 at = 2200-01-01 12:00:00+02:00
 [services.plain]
@@ -114,6 +121,27 @@ async fn changes_reset_omitted_settings_and_keep_pauses_and_other_objects() {
 }
 
 #[tokio::test]
+async fn a_subscription_starts_at_from_once_and_stops_forwarding_when_that_is_omitted() {
+    let fixture = closed().await;
+    let plain = "[subscriptions.'o.*'.s]\nfrom='first'\n";
+    std::fs::write(fixture.path("plain"), plain).unwrap();
+    std::fs::write(fixture.path("forwarding"), format!("{plain}forward_to='q'\n[queues.q]")).unwrap();
+    prints(
+        &fixture,
+        &[
+            (
+                "quiet admin topic pub o.a 1; admin apply -f forwarding",
+                "queues.q created\n…subscriptions.\"o.*\".s created\n…  + from: \"first\"\n…",
+            ),
+            ("admin queue receive q --wait 1m --ack -o raw", "1"),
+            ("admin apply -f plain", "subscriptions.\"o.*\".s changed\n  - forward_to: \"q\"\n"),
+            ("admin apply -f plain -o ndjson", "…\"result\":\"unchanged\"…\"topic\":\"o.*\"…"),
+            ("quiet admin topic pub o.a 2; admin topic subscription receive 'o.*' s -o raw", "2"),
+        ],
+    );
+}
+
+#[tokio::test]
 async fn a_mistake_names_its_line_and_prevents_every_change() {
     let fixture = example().await;
     let before = revision(&fixture);
@@ -127,6 +155,17 @@ async fn a_mistake_names_its_line_and_prevents_every_change() {
         ("[queues.a]\npaused=false", 2, "cannot be declared"),
         ("[queues.a]\nkind='barrier'\nbarrier.size=0", 3, "size"),
         ("[queues.a]\nkind='barrier'\norder='fair'", 1, "flow control"),
+        ("[subscriptions.a]", 1, "[subscriptions.TOPIC.NAME]"),
+        ("[subscriptions.a]\ntopic='t'", 2, "[subscriptions.TOPIC.NAME]"),
+        ("[subscriptions.a.b.c]", 1, "needs quotes"),
+        ("[subscriptions.a.'*']", 1, "without * and >"),
+        ("[subscriptions.a.b]\nvisibility='1ms'", 2, "out of range"),
+        ("[subscriptions.a.b]\nfrom='soon'", 2, "from"),
+        (
+            "[subscriptions.a.b]\nforward_to='b'\n[queues.b]\nkind='barrier'\nbarrier.size=2",
+            2,
+            "barrier queue",
+        ),
         ("[queues.'valid ']", 1, "also declared in line 1"),
         ("[topics.a.b]", 1, "[topics.\"a.b\"]"),
         ("[topics.'a.*']", 1, "without *"),

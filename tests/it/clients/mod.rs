@@ -3,6 +3,7 @@
 mod bench;
 mod cli;
 mod folders;
+mod messaging;
 mod nesting;
 mod rust;
 mod schedules;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coracle_client::api::{ErrorCode, SubscriptionConfig};
+use coracle_client::api::{ErrorCode, SubscriptionSpec};
 use coracle_client::{Acquire, Coracle, Error, LossReason, Session};
 use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
@@ -174,7 +174,7 @@ async fn a_consumer_whose_calls_are_dropped_gets_each_message_once() {
     let (_cluster, client, _) = start().await;
     let topic = client.topic("t");
     let subscription = client.topic("t").subscription("s");
-    subscription.configure(&SubscriptionConfig::default()).await.unwrap();
+    subscription.declare(&SubscriptionSpec::default()).await.unwrap();
     let mut consume = subscription.receive().visibility(LONG).consume();
     for (number, text) in ["a", "b", "c"].into_iter().enumerate() {
         topic.publish(text).await.unwrap();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use coracle_client::api::{SubscriptionConfig, TopicMessage};
+use coracle_client::api::{SubscriptionSpec, TopicMessage};
 use coracle_client::{Coracle, MessageUpdate};
 use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
@@ -99,13 +99,11 @@ async fn readers_get_each_message_once_and_in_order_across_leader_crashes() {
         Coracle::connect(endpoints).await.expect("a node responds")
     };
     let operator = client(0).await;
-    let config = SubscriptionConfig {
-        from: Some("first".to_owned()),
-        visibility: Some("2s".parse().expect("a span")),
-        max_deliveries: Some(0),
-        ..SubscriptionConfig::default()
-    };
-    operator.topic("p.*").subscription("work").configure(&config).await.expect("a subscription");
+    let mut config = SubscriptionSpec::default();
+    config.from = Some("first".to_owned());
+    config.visibility = Some("2s".parse().expect("a span"));
+    config.max_deliveries = Some(0);
+    operator.topic("p.*").subscription("work").declare(&config).await.expect("a subscription");
 
     let published = Arc::default();
     let stop = Arc::default();
@@ -173,7 +171,7 @@ async fn readers_get_each_message_once_and_in_order_across_leader_crashes() {
     }
     // An acknowledgement whose response was lost was retried with its key, so nothing remains.
     wait::until("all is settled", || async {
-        let it = operator.topic("p.*").subscription("work").show().await?;
+        let it = operator.topic("p.*").subscription("work").info().await?;
         anyhow::ensure!(it.lag + it.in_flight + it.returned == 0, "{it:?}");
         anyhow::ensure!(it.acked == messages + 2 && it.dead == 0 && it.gaps == 0, "{it:?}");
         anyhow::Ok(())

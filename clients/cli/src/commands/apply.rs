@@ -28,11 +28,13 @@ const EXAMPLES: &str = r#"Examples:
   coracle apply -f shop.toml --dry-run
   coracle apply -f shop.toml
 
-The file has a table for each object, in the sections roles, users, tokens, queues, topics, schedules, services and versioning:
+The file has a table for each object, in the sections roles, users, tokens, queues, topics, subscriptions, schedules, services and versioning:
   [roles.web]
   allow = ["read,write queues/mail"]
   [queues.mail]
   visibility = "1m"
+  [subscriptions."orders.*".mailer]
+  forward_to = "mail"
 
 Omitted settings are reset to their defaults. Nothing is deleted or resumed."#;
 
@@ -115,9 +117,7 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
         if is_text {
             print_outcome(entry, &step, outcome, args.dry_run);
         }
-        let section = entry.section;
-        let name = &entry.name;
-        results.push(json!({"section": section, "name": name, "result": outcome, "before": step.before, "after": step.after}));
+        results.push(result_json(entry, &step, outcome));
     }
 
     if is_text {
@@ -140,6 +140,16 @@ async fn run_step(entry: &Entry, step: &mut Step<'_>, args: &ApplyArgs) -> Resul
             Err(error.into())
         }
     }
+}
+
+fn result_json(entry: &Entry, step: &Step<'_>, outcome: Outcome) -> serde_json::Value {
+    let section = entry.section;
+    let name = &entry.name;
+    let mut result = json!({"section": section, "name": name, "result": outcome, "before": step.before, "after": step.after});
+    if let Some(topic) = &entry.topic {
+        result["topic"] = topic.as_str().into();
+    }
+    result
 }
 
 fn print_outcome(entry: &Entry, step: &Step<'_>, outcome: Outcome, is_dry_run: bool) {
@@ -172,6 +182,7 @@ async fn plan_all<'a>(
             Section::Tokens => access::token(client, entry, entries, &mut secrets, &mut txn).await,
             Section::Queues => objects::queue(client, entry).await,
             Section::Topics => objects::topic(client, entry).await,
+            Section::Subscriptions => objects::subscription(client, entry, entries).await,
             Section::Schedules => objects::schedule(client, entry, entries).await,
             Section::Services => objects::service(client, entry).await,
             Section::Versioning => objects::versioning(client, entry, entries).await,

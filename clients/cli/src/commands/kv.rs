@@ -116,8 +116,8 @@ pub struct KvPutArgs {
     /// Time at which the key is deleted, such as 2100-01-01T00:00:00Z
     #[arg(long, value_name = "TIME", group = "lifetime")]
     expires_at: Option<Instant>,
-    /// Keep the key's current deadline or session
-    #[arg(long, group = "lifetime")]
+    /// Keep the key's current deadline or session; if it has neither, --expires-in or --expires-at applies
+    #[arg(long, conflicts_with_all = ["ttl", "session"])]
     keep_expiry: bool,
     /// Time after which the key is deleted, unless its session is renewed; at most 24h, unlike --expires-in
     #[arg(long, value_name = "DURATION", group = "lifetime")]

@@ -128,12 +128,29 @@ pub fn messages<'a>(bodies: impl Iterator<Item = &'a [u8]>, max: u32) -> Result<
     let mut has_lines = false;
     for body in bodies {
         write_value(body, max > 1 || io::stdout().is_terminal())?;
-        has_lines |= body.strip_suffix(b"\n").unwrap_or(body).contains(&b'\n');
+        has_lines |= has_several_lines(body);
     }
     if max > 1 && has_lines {
         report!("coracle: a message contains newlines; use -o ndjson or --max 1 to tell messages apart");
     }
     Ok(())
+}
+
+/// Prints the values of a batch or broadcast, each ending with a newline.
+pub fn items<'a>(values: impl Iterator<Item = &'a [u8]>) -> Result<(), Failure> {
+    let mut has_lines = false;
+    for value in values {
+        write_value(value, true)?;
+        has_lines |= has_several_lines(value);
+    }
+    if has_lines {
+        report!("coracle: an item contains newlines; use -o json or `queue work` to tell items apart");
+    }
+    Ok(())
+}
+
+fn has_several_lines(value: &[u8]) -> bool {
+    value.strip_suffix(b"\n").unwrap_or(value).contains(&b'\n')
 }
 
 fn write_value(bytes: &[u8], as_line: bool) -> Result<(), Failure> {

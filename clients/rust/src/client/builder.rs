@@ -110,7 +110,7 @@ impl Builder {
     }
 
     /// Sets the time limit for one attempt, excluding a requested `wait`. The next node is then tried. The default is 6
-    /// s.
+    /// s. The response to a receive can take longer than this and the deadline, unless it pauses for this long.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = timeout.min(MAX_DURATION);

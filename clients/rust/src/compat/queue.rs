@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coracle_api::SettledMany;
 use coracle_api::queue::{Message, MessageInfo, QueueConfig, QueueInfo};
+use coracle_api::{Deleted, SettledMany};
 use reqwest::Method;
 
 use crate::call::ApiCall;
@@ -72,6 +72,11 @@ impl Queue {
     /// Renamed to [`Self::message_info`].
     pub async fn message_v2(&self, id: &str) -> Result<MessageInfo, Error> {
         self.message_info(id).await
+    }
+
+    /// Superseded by [`Self::cancel_waiting`].
+    pub async fn cancel(&self, dedup_id: &str) -> Result<Deleted, Error> {
+        self.client.request_json(self.cancel_call(dedup_id)).await
     }
 
     /// Superseded by [`Self::watch_info`].

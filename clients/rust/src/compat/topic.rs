@@ -3,13 +3,43 @@
 use std::future::IntoFuture;
 use std::time::Duration;
 
-use coracle_api::{SettledMany, TopicReceived};
+use coracle_api::{SettledMany, Subscription as View, SubscriptionConfig, TopicReceived};
 
+use crate::call::ApiCall;
 use crate::kv::RequestFuture;
-use crate::{Error, Nack, Receive, Subscription};
+use crate::session::all_pages;
+use crate::{Error, Nack, Receive, Subscription, Topic};
+
+#[doc(hidden)]
+impl Topic {
+    /// Superseded by [`Self::list_subscriptions`].
+    pub async fn subscriptions(&self) -> Result<Vec<View>, Error> {
+        all_pages(&self.client, &ApiCall::get(self.path("/subscriptions"))).await
+    }
+}
 
 #[doc(hidden)]
 impl Subscription {
+    /// Superseded by [`Self::set_config`].
+    pub async fn configure(&self, config: &SubscriptionConfig) -> Result<View, Error> {
+        self.topic.client.request_json(self.put_call().json(config)?).await
+    }
+
+    /// Superseded by [`Self::declare`].
+    pub async fn amend(&self, config: &SubscriptionConfig) -> Result<View, Error> {
+        self.topic.client.request_json(self.put_call().flag("merge", true).json(config)?).await
+    }
+
+    /// Superseded by [`Self::info`].
+    pub async fn show(&self) -> Result<View, Error> {
+        self.topic.client.request_json(ApiCall::get(self.path(""))).await
+    }
+
+    /// Superseded by [`Self::seek_to`].
+    pub async fn seek(&self, to: impl ToString) -> Result<View, Error> {
+        self.topic.client.request_json(self.seek_call(to.to_string())).await
+    }
+
     /// Superseded by [`Self::ack_all`].
     pub async fn ack(&self, receipts: Vec<String>) -> Result<SettledMany, Error> {
         self.delivery_source().ack(receipts).await

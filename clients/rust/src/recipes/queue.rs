@@ -1,5 +1,6 @@
 //! Queues: sending, receiving and acknowledging messages, and queue administration.
 
+pub(super) mod generation;
 mod job;
 mod search;
 mod send;
@@ -9,16 +10,16 @@ use std::time::Duration;
 
 use coracle_api::queue::{
     Controlled, Count, Message, MessageInfo, MessageState, OnBreak, QueueFlow, QueueInfo, QueueSpec,
-    Received, ReceivedBatch, RedriveResult, Send, SendMany, SentMany,
+    ReceivedBatch, RedriveResult, Send, SendMany, SentMany,
 };
-use coracle_api::{Deleted, ReceiptResults, Value};
+use coracle_api::{DeleteResult, Deleted, ReceiptResults, Value};
 use reqwest::Method;
 use tokio::time::Instant;
 
 use crate::call::{ApiCall, MAX_LONG_POLL};
 use crate::escape::escape;
 use crate::kv::RequestFuture;
-use crate::recipes::receive::{DeliverySource, Nack, Receive};
+use crate::recipes::receive::{DeliveryBatch, DeliverySource, Nack, Receive};
 use crate::session::all_pages;
 use crate::{Coracle, Error, Fence, WatchBuilder};
 
@@ -57,12 +58,15 @@ impl Queue {
 
     /// Prepares to receive messages. Each resulting [`Job`] renews its visibility timeout until it is finished or
     /// dropped.
+    ///
+    /// A batch has all items of its generation. If some have expired or were deleted, the receive fails with
+    /// `message_not_found`.
     pub fn receive(&self) -> Receive<Self> {
         Receive::new(self.clone())
     }
 
-    /// Returns the released items of a barrier queue with `delivery=broadcast`, from a generation later than `after`.
-    /// Returns `None` if there is none within `wait`. If the result has `more`, [`Self::search`] lists all its items.
+    /// Returns all released items of a barrier queue with `delivery=broadcast`, from a generation later than `after`.
+    /// Returns `None` if there is none within `wait`. Fails with `message_not_found` if some of its items are gone.
     pub async fn receive_broadcast(
         &self,
         after: u64,
@@ -73,9 +77,11 @@ impl Queue {
         loop {
             let call = ApiCall::new(Method::POST, self.path("/receive"))
                 .query("after", after.to_string())
-                .repeatable();
-            let received: ReceivedBatch =
+                .repeatable()
+                .large_response();
+            let mut received: ReceivedBatch =
                 self.client.request_json(call.waiting(left().min(MAX_LONG_POLL))).await?;
+            generation::complete_broadcast(&self.delivery_source(), &mut received).await?;
             if received.generation.is_some() || left().is_zero() {
                 return Ok(received.generation.is_some().then_some(received));
             }
@@ -187,11 +193,17 @@ impl Queue {
         self.client.request_json(ApiCall::write(Method::DELETE, self.message_path(id))).await
     }
 
-    /// Deletes the message that was sent with `dedup_id`, unless it has been delivered. `deleted` is then 0. Requires
-    /// feature level 10.
-    pub async fn cancel(&self, dedup_id: &str) -> Result<Deleted, Error> {
-        let call = ApiCall::write(Method::DELETE, self.path("/messages")).query("dedup_id", dedup_id);
-        self.client.request_json(call).await
+    /// Deletes the waiting messages that were sent with `dedup_id`, including those that wait for a retry. If
+    /// [`DeleteResult::remaining`] is `Some(0)`, no message with this ID will run.
+    ///
+    /// Requires feature level 10. Below 11, it finds only a message that was never delivered, and `remaining` is `None`.
+    #[doc(alias = "cancel")]
+    pub async fn cancel_waiting(&self, dedup_id: &str) -> Result<DeleteResult, Error> {
+        self.client.request_json(self.cancel_call(dedup_id)).await
+    }
+
+    pub(crate) fn cancel_call(&self, dedup_id: &str) -> ApiCall {
+        ApiCall::write(Method::DELETE, self.path("/messages")).query("dedup_id", dedup_id)
     }
 
     /// Deletes all messages that are not in flight.
@@ -338,10 +350,21 @@ impl IntoFuture for Receive<Queue> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let Self { source: queue, options } = self;
-            let (received, since) =
-                queue.delivery_source().receive(&options, Vec::new(), |_: &Received| {}).await?;
+            let source = queue.delivery_source();
+            let (mut received, since) = source.receive(&options, Vec::new(), |_: &ReceivedBatch| {}).await?;
+            generation::complete_broadcast(&source, &mut received).await?;
+
+            let requeue = source.requeue(received.receipts());
             let job = |item| Job::new(queue.clone(), item, received.revision, options.visibility, since);
-            Ok(received.items.into_iter().map(job).collect())
+            let mut jobs: Vec<Job> = received.items.into_iter().map(job).collect();
+            for job in &mut jobs {
+                generation::complete_batch(&source, job.message_mut()).await?;
+            }
+
+            if let Some(requeue) = requeue {
+                requeue.cancel();
+            }
+            Ok(jobs)
         })
     }
 }

@@ -173,6 +173,7 @@ impl DeliverySource {
     fn receive_call(&self, options: &ReceiveOptions, acks: Vec<String>, left: Duration) -> ApiCall {
         let mut call = self
             .write_call("receive")
+            .large_response()
             .query("max", options.max.to_string())
             .query_some("visibility", options.visibility.map(Span::from))
             .query_some("session", options.session)

@@ -29,7 +29,7 @@ pub use subscription::{Consume, Delivery, Subscription};
 /// requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Topic {
-    client: Coracle,
+    pub(crate) client: Coracle,
     name: String,
 }
 
@@ -98,7 +98,8 @@ impl Topic {
     }
 
     /// Lists the durable subscriptions of this topic or pattern.
-    pub async fn subscriptions(&self) -> Result<Vec<coracle_api::Subscription>, Error> {
+    #[doc(alias = "subscriptions")]
+    pub async fn list_subscriptions(&self) -> Result<Vec<coracle_api::SubscriptionInfo>, Error> {
         all_pages(&self.client, &ApiCall::get(self.path("/subscriptions"))).await
     }
 
@@ -123,7 +124,7 @@ impl Topic {
         self.client.request_json(ApiCall::write(Method::DELETE, self.path(""))).await
     }
 
-    fn path(&self, tail: &str) -> String {
+    pub(crate) fn path(&self, tail: &str) -> String {
         format!("/v1/topics/{}{tail}", escape(self.name.as_bytes()))
     }
 }

@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_api::queue::{Message, ReceivedBatch};
+use coracle_api::queue::{Message, MessageInfo, ReceivedBatch};
 use coracle_api::{Effect, ErrorCode, Gap, Span, TopicBatch, TopicDelivery};
 use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture, OptionFuture};
@@ -26,6 +26,7 @@ use self::source::{Settings, WorkBatch};
 use crate::backoff::Backoff;
 use crate::cleanup::wait_for_pending_cleanups;
 use crate::clock::BootInstant;
+use crate::recipes::queue::generation::complete_batch;
 use crate::recipes::receive::{DeliverySource, ReceiveOptions};
 use crate::{Error, Nack, Queue, Session, Subscription};
 
@@ -70,7 +71,8 @@ impl Queue {
 }
 
 impl Subscription {
-    /// Starts building a worker that processes this subscription's messages. The subscription must exist.
+    /// Starts building a worker that processes this subscription's messages. The subscription must exist. If it
+    /// forwards into a queue, the worker fails with `subscription_forwards`.
     pub fn worker(&self) -> Worker<TopicDelivery> {
         Worker::new(self.delivery_source())
     }
@@ -134,7 +136,7 @@ impl<M> Worker<M> {
 
 /// Implements `run` and `run_until` for one type of message, whose batch type stays private.
 macro_rules! run_methods {
-    ($($message:ty, $batch:ty;)*) => {
+    ($($message:ty, $batch:ty, $convert:expr;)*) => {
         $(impl Worker<$message> {
             /// Processes messages until the future is dropped, which cancels the running handlers.
             ///
@@ -153,18 +155,26 @@ macro_rules! run_methods {
             ///
             /// # Errors
             /// See [`Self::run`].
-            pub async fn run_until<F, E>(self, stop: impl Future, handler: impl FnMut($message) -> F) -> Result<(), Error>
+            pub async fn run_until<F, E>(self, stop: impl Future, mut handler: impl FnMut($message) -> F) -> Result<(), Error>
             where
                 F: Future<Output = Result<(), E>>,
                 E: Display,
             {
-                self.run_until_closed::<$batch, F, E>(stop, handler).await
+                self.run_until_closed::<$batch, F, E>(stop, move |message| handler($convert(message))).await
             }
         })*
     };
 }
 
-run_methods! { Message, ReceivedBatch; TopicDelivery, TopicBatch; }
+run_methods! {
+    Message, ReceivedBatch, without_info;
+    MessageInfo, ReceivedBatch, std::convert::identity;
+    TopicDelivery, TopicBatch, std::convert::identity;
+}
+
+fn without_info(info: MessageInfo) -> Message {
+    info.message
+}
 
 impl Worker<Message> {
     /// Sets a human-readable name for this worker, which is shown on its messages while they are in flight. Requires
@@ -172,6 +182,26 @@ impl Worker<Message> {
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.owner = Some(owner.into());
         self
+    }
+
+    /// Gives the handler a [`MessageInfo`], which also has the `topic` and `seq` of a forwarded message.
+    pub fn with_info(self) -> Worker<MessageInfo> {
+        let Self {
+            source, concurrency, visibility, owner, session, time_limit, grace, on_error, on_gap, ..
+        } = self;
+        let messages = std::marker::PhantomData;
+        Worker {
+            source,
+            concurrency,
+            visibility,
+            owner,
+            session,
+            time_limit,
+            grace,
+            on_error,
+            on_gap,
+            messages,
+        }
     }
 }
 
@@ -187,10 +217,10 @@ impl<M> Worker<M> {
     async fn run_until_closed<B, F, E>(
         &self,
         stop: impl Future,
-        handler: impl FnMut(M) -> F,
+        handler: impl FnMut(B::Message) -> F,
     ) -> Result<(), Error>
     where
-        B: WorkBatch<Message = M>,
+        B: WorkBatch,
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
@@ -223,9 +253,13 @@ impl<M> Worker<M> {
         }
     }
 
-    async fn work<B, F, E>(&self, stop: impl Future, mut handler: impl FnMut(M) -> F) -> Result<(), Error>
+    async fn work<B, F, E>(
+        &self,
+        stop: impl Future,
+        mut handler: impl FnMut(B::Message) -> F,
+    ) -> Result<(), Error>
     where
-        B: WorkBatch<Message = M>,
+        B: WorkBatch,
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
@@ -281,12 +315,12 @@ impl<M> Worker<M> {
     }
 
     /// Waits for up to `max` messages, and starts to renew their deliveries.
-    async fn receive<B: WorkBatch<Message = M>>(
+    async fn receive<B: WorkBatch>(
         &self,
         max: usize,
         renewer: &Renewer,
         position: &WorkerPosition,
-    ) -> Result<Vec<(M, OpenDelivery)>, Error> {
+    ) -> Result<Vec<(B::Message, OpenDelivery)>, Error> {
         self.outlast(|| async {
             let own = if self.session.is_some() { None } else { position.own_session().await? };
             let own_lost = OptionFuture::from(own.as_ref().map(|session| session.wait_for_loss(None)));
@@ -317,8 +351,14 @@ impl<M> Worker<M> {
             }
 
             let (batch, since) = received?;
-            let items = batch.into_items()?.into_iter();
-            Ok(items.map(|(message, terms)| (message, renewer.open(terms, since, own.clone()))).collect())
+            let open = |(message, terms)| (message, renewer.open(terms, since, own.clone()));
+            let mut deliveries: Vec<_> = batch.into_items()?.into_iter().map(open).collect();
+            for (message, _) in &mut deliveries {
+                if let Some(message) = B::queue_message(message) {
+                    complete_batch(&self.source, message).await?;
+                }
+            }
+            Ok(deliveries)
         })
         .await
     }
@@ -401,6 +441,8 @@ impl<M> Worker<M> {
     fn survives(&self, error: &Error) -> bool {
         error.is_temporary()
             || error.problem().is_some_and(|problem| problem.status == 429 || problem.status >= 500)
+            // A batch has lost items, and becomes dead letters.
+            || error.error_code() == Some(ErrorCode::MessageNotFound)
             // The next receive has a new session.
             || (self.session.is_none() && error.error_code() == Some(ErrorCode::SessionExpired))
     }

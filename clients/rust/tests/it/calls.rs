@@ -52,7 +52,7 @@ async fn queue_and_topic_calls_match_the_openapi_document() {
         queue.purge(),
         queue.redrive(Some("other")),
         queue.redrive_ids(&["7-0", "8-0"], Some("other")),
-        queue.search().dead().id("7-0").group("g").contains("x").preview(8).limit(3),
+        queue.search().dead().id("7-0").group("g").dedup_id("d").contains("x").preview(8).limit(3),
         queue.close(),
         queue.open(),
         queue.open_with(Some(&fence)),

@@ -53,6 +53,12 @@ async fn superseded_methods_call_the_same_endpoints() {
         queue.ack_all(empty()) => queue.ack(empty());
         queue.nack_all(empty(), &empty()) => queue.nack(empty(), &empty());
         queue.renew_all(empty(), None) => queue.renew(empty(), None), queue.renew_v2(empty(), None);
+        queue.cancel_waiting("d") => queue.cancel("d");
+        client.topic("t").list_subscriptions() => client.topic("t").subscriptions();
+        subscription.info() => subscription.show();
+        subscription.set_config(&empty()) => subscription.configure(&empty());
+        subscription.declare(&empty()) => subscription.amend(&empty());
+        subscription.seek_to("first") => subscription.seek("first");
         subscription.receive().batch() => subscription.receive();
         service.instances() => service.show(), service.show_v2();
         service.healthy_instances() => service.healthy(), service.healthy_v2();

@@ -1,6 +1,7 @@
 //! Tests the client against scripted servers: what it sends, when it retries, and what it returns.
 
 mod access;
+mod batches;
 mod calls;
 mod claims;
 mod close;

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use toml::Spanned;
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeString, DeTable, DeValue};
 
 use crate::support::exit::Failure;
 use crate::support::input;
@@ -23,6 +23,7 @@ use crate::support::output::json_name;
 pub enum Section {
     Queues,
     Topics,
+    Subscriptions,
     Schedules,
     Services,
     Versioning,
@@ -43,6 +44,8 @@ pub struct Entry {
     pub section: Section,
     /// The normalized name, or the prefix.
     pub name: String,
+    /// The topic or pattern of a subscription.
+    pub topic: Option<String>,
     pub fields: Map<String, Value>,
     file: PathBuf,
     line: usize,
@@ -52,11 +55,13 @@ pub struct Entry {
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let section = json_name(self.section);
-        let name = &self.name;
-        let is_bare =
-            !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
-        if is_bare { write!(f, "{section}.{name}") } else { write!(f, "{section}.{name:?}") }
+        f.write_str(&json_name(self.section))?;
+        for name in self.topic.iter().chain([&self.name]) {
+            let is_bare =
+                !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+            if is_bare { write!(f, ".{name}")? } else { write!(f, ".{name:?}")? }
+        }
+        Ok(())
     }
 }
 
@@ -75,7 +80,10 @@ impl Entry {
             serde_path_to_error::deserialize(Value::Object(self.fields.clone())).map_err(|error| {
                 let field = error.path().to_string();
                 let is_table = self.fields.get(&field).is_some_and(Value::is_object);
-                Failure::Usage(if is_table && error.inner().to_string().starts_with("unknown field") {
+                let has_bare_dots = is_table && error.inner().to_string().starts_with("unknown field");
+                Failure::Usage(if has_bare_dots && self.topic.is_some() {
+                    format!("{error}; a name with dots needs quotes, as in [subscriptions.\"orders.paid\".billing]")
+                } else if has_bare_dots {
                     let section = json_name(self.section);
                     let name = &self.name;
                     format!("{error}; a name with dots needs quotes, as in [{section}.\"{name}.{field}\"]")
@@ -142,40 +150,38 @@ pub fn read(file: &Path) -> Result<Vec<Entry>, Failure> {
         let section = Section::deserialize(Value::from(&**key.get_ref())).map_err(|error| {
             source.error(&key.span(), &error.to_string().replace("unknown variant", "unknown section"))
         })?;
-        let no_table = |span| {
-            source.error(&span, &format!("expected a table for each object, as in [{}.NAME]", key.get_ref()))
-        };
 
-        for (given, table) in objects.get_ref().as_table().ok_or_else(|| no_table(key.span()))? {
-            let name = match section {
-                Section::Roles | Section::Users | Section::Tokens => effective::auth_name(given.get_ref()),
-                Section::Versioning => Ok(given.get_ref().to_string()),
-                _ => effective::object_name(key.get_ref(), given.get_ref()),
-            };
-            let name = name.map_err(|why| source.error(&given.span(), &why))?;
-            if let Some(other) = declared(&entries, section, &name) {
-                return Err(
-                    source.error(&given.span(), &format!("{other} is also declared in line {}", other.line))
-                );
+        for (given, table) in source.objects(section, key, objects)? {
+            if section != Section::Subscriptions {
+                source.add_entry(&mut entries, section, None, given, table)?;
+                continue;
             }
 
-            let mut lines = Vec::new();
-            let Value::Object(fields) = source.to_json("", table, &mut lines)? else {
-                return Err(no_table(given.span()));
-            };
-            entries.push(Entry {
-                section,
-                name,
-                fields,
-                file: file.to_owned(),
-                line: source.line(&given.span()),
-                lines,
-            });
+            let subscriptions = source.objects(section, given, table)?;
+            if subscriptions.is_empty() {
+                return Err(source.no_table(section, &given.span()));
+            }
+            for (name, table) in subscriptions {
+                source.add_entry(&mut entries, section, Some(given.get_ref()), name, table)?;
+            }
         }
     }
 
     entries.sort_by_key(|it| (it.section, it.line));
     Ok(entries)
+}
+
+/// Returns an object's topic and name as the server stores them.
+fn normalize(section: Section, topic: Option<&str>, name: &str) -> Result<(Option<String>, String), String> {
+    if let Some(topic) = topic {
+        return effective::subscription_name(topic, name).map(|(topic, name)| (Some(topic), name));
+    }
+    let name = match section {
+        Section::Roles | Section::Users | Section::Tokens => effective::auth_name(name)?,
+        Section::Versioning => name.to_owned(),
+        _ => effective::object_name(&json_name(section), name)?,
+    };
+    Ok((None, name))
 }
 
 struct Source<'a> {
@@ -190,6 +196,58 @@ impl Source<'_> {
 
     fn error(&self, span: &Range<usize>, message: &str) -> Failure {
         Failure::Usage(format!("{}:{}: {message}", self.file.display(), self.line(span)))
+    }
+
+    fn no_table(&self, section: Section, span: &Range<usize>) -> Failure {
+        let topic = if section == Section::Subscriptions { ".TOPIC" } else { "" };
+        self.error(
+            span,
+            &format!("expected a table for each object, as in [{}{topic}.NAME]", json_name(section)),
+        )
+    }
+
+    /// Returns the table below `key`, which has an item for each object.
+    fn objects<'v, 't>(
+        &self,
+        section: Section,
+        key: &Spanned<DeString<'_>>,
+        value: &'v Spanned<DeValue<'t>>,
+    ) -> Result<&'v DeTable<'t>, Failure> {
+        value.get_ref().as_table().ok_or_else(|| self.no_table(section, &key.span()))
+    }
+
+    /// Adds the object that `table` declares. Only a subscription has a `topic`.
+    fn add_entry(
+        &self,
+        entries: &mut Vec<Entry>,
+        section: Section,
+        topic: Option<&str>,
+        given: &Spanned<DeString<'_>>,
+        table: &Spanned<DeValue<'_>>,
+    ) -> Result<(), Failure> {
+        let span = given.span();
+        let (topic, name) =
+            normalize(section, topic, given.get_ref()).map_err(|why| self.error(&span, &why))?;
+        if let Some(other) =
+            entries.iter().find(|it| it.section == section && it.topic == topic && it.name == name)
+        {
+            return Err(self.error(&span, &format!("{other} is also declared in line {}", other.line)));
+        }
+
+        let mut lines = Vec::new();
+        let Value::Object(fields) = self.to_json("", table, &mut lines)? else {
+            return Err(self.no_table(section, &span));
+        };
+        entries.push(Entry {
+            section,
+            name,
+            topic,
+            fields,
+            file: self.file.to_owned(),
+            line: self.line(&span),
+            lines,
+        });
+        Ok(())
     }
 
     fn parse<'t>(&self, text: &'t str) -> Result<Spanned<DeTable<'t>>, Failure> {

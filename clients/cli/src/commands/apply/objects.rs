@@ -1,10 +1,13 @@
-//! Plans the queues, topics, schedules, services and versioned prefixes of `apply`.
+//! Plans the queues, topics, subscriptions, schedules, services and versioned prefixes of `apply`.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use coracle_client::Coracle;
 use coracle_client::api::queue::{QueueDedup, QueueKind, QueueOrder, QueueSpec};
-use coracle_client::api::{Instant, Limit, Overflow, ScheduleConfig, ServiceSpec, Span, TopicConfig};
+use coracle_client::api::{
+    Instant, Limit, Overflow, ScheduleConfig, ServiceSpec, Span, SubscriptionInfo, SubscriptionSpec,
+    TopicConfig,
+};
 use coracle_server::effective::{self, Versioning};
 
 use super::file::{Entry, Section, declared};
@@ -82,6 +85,49 @@ pub async fn topic<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
 
     let before = stored.filter(|it| it.configured).and_then(|it| it.config);
     Step::new(before, after, async move { topic.configure(&wanted).await.map(|_| true) })
+}
+
+pub async fn subscription<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {
+    let mut wanted: SubscriptionSpec = entry.parse()?;
+    let topic = entry.topic.as_deref().unwrap_or_default();
+    let subscription = client.topic(topic).subscription(&entry.name);
+    let mut after = effective::subscription(topic, &entry.name, wanted.clone()).map_err(Usage)?;
+
+    if let Some(queue) = &after.forward_to
+        && queue_kind(client, queue, entries).await == Some(QueueKind::Barrier)
+    {
+        return Err(Usage("forward_to: a subscription cannot forward into a barrier queue".into()));
+    }
+
+    let before = found(subscription.info().await)?.map(subscription_settings);
+    if before.is_some() {
+        wanted.from = None;
+    }
+    after.from.clone_from(&wanted.from);
+    // The server keeps a queue that is omitted. Older servers reject the field, even if it is empty.
+    let is_forwarding = before.as_ref().is_some_and(|it| it.forward_to.is_some());
+    wanted.forward_to = after.forward_to.clone().or(is_forwarding.then(String::new));
+
+    Step::new(before, after, async move { subscription.set_config(&wanted).await.map(|_| true) })
+}
+
+fn subscription_settings(stored: SubscriptionInfo) -> SubscriptionSpec {
+    let mut settings = SubscriptionSpec::default();
+    settings.mode = Some(stored.mode);
+    settings.filter = stored.filter;
+    settings.visibility = Some(stored.visibility);
+    settings.max_deliveries = Some(stored.max_deliveries);
+    settings.dead_letter = Some(stored.dead_letter);
+    settings.forward_to = stored.forward_to;
+    settings
+}
+
+/// Returns the kind that a queue has once the file is applied, or `None` if it cannot be read.
+async fn queue_kind(client: &Coracle, name: &str, entries: &[Entry]) -> Option<QueueKind> {
+    match declared(entries, Section::Queues, name) {
+        Some(entry) => entry.parse().ok().map(|it: QueueSpec| it.kind),
+        None => client.queue(name).info().await.ok().map(|it| it.full_config().kind),
+    }
 }
 
 pub async fn schedule<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {

@@ -1,22 +1,20 @@
 //! The `queue` command, which sends, receives and acknowledges messages, and manages queues. The commands that only
-//! read are in the `inspect` submodule, `queue config` is in `config`, and `queue work` is in `worker`.
+//! read are in the `inspect` submodule, and `queue work` is in `worker`. The other submodules have one command each.
 
+mod cancel;
 mod config;
 mod inspect;
+mod receive;
 pub(super) mod worker;
 
 use clap::Subcommand;
-use coracle_client::api::queue::{Message, OnBreak, SkipReason};
+use coracle_client::api::queue::{OnBreak, SkipReason};
 use coracle_client::api::{ReceiptResults, Span};
-use coracle_client::{Fence, Nack, Queue, Receive, SendMessage};
+use coracle_client::{Fence, Nack, SendMessage};
 
-use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
-use crate::support::curl::CurlRequest;
-use crate::support::exit::{CONDITION_FAILED, Failure, NOT_FOUND, WAIT_TIMED_OUT};
-use crate::support::interrupt::undo_on_signal;
+use crate::support::exit::{CONDITION_FAILED, Failure, NOT_FOUND};
 use crate::support::list_args::AttentionListArgs;
-use crate::support::output::{self, OutputFormat};
 use crate::support::value_arg::{ValueArg, parse_header};
 
 #[derive(Debug, Subcommand)]
@@ -29,9 +27,8 @@ pub enum QueueCommand {
     )]
     Send(QueueSendArgs),
     /// Receive messages, each with a receipt for acknowledging it
-    #[command(after_help = "Examples:\n  coracle queue receive mail --wait 20s\n  \
-                            coracle queue receive mail --ack -o raw      print only the value; with --max, one per line")]
-    Receive(QueueReceiveArgs),
+    #[command(after_help = receive::EXAMPLES)]
+    Receive(receive::QueueReceiveArgs),
     /// Acknowledge messages, so that they are not delivered again
     #[command(after_help = "Example:\n  coracle queue ack mail r1:812-0.830")]
     Ack {
@@ -60,14 +57,9 @@ pub enum QueueCommand {
         /// ID of the message
         id: String,
     },
-    /// Cancel a message that has not been delivered yet, by its deduplication ID
-    #[command(after_help = "Example:\n  coracle queue cancel mail reminder-7")]
-    Cancel {
-        /// Name of the queue
-        queue: String,
-        /// The --dedup-id with which the message was sent
-        dedup_id: String,
-    },
+    /// Cancel the messages with a deduplication ID that wait for delivery or for a retry
+    #[command(after_help = cancel::EXAMPLES)]
+    Cancel(cancel::QueueCancelArgs),
     /// List queues
     #[command(after_help = "Examples:\n  coracle queue ls mail.\n  \
                             coracle queue ls --attention      only queues that have a problem or are paused")]
@@ -176,7 +168,7 @@ impl GuardArgs {
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 pub enum OnBreakArg {
-    /// Move them to the next generation
+    /// Move them to the next generation; those that were sent with --generation become dead letters
     CarryOver,
     /// Make them dead letters
     DeadLetter,
@@ -215,7 +207,7 @@ pub struct QueueSendArgs {
     /// Deduplication ID; sends with the same ID count as one message for as long as the queue's `dedup` says
     #[arg(long, value_name = "ID")]
     dedup_id: Option<String>,
-    /// Replace the undelivered message with the same --dedup-id, if there is one
+    /// Replace the messages with the same --dedup-id that wait for delivery or for a retry
     #[arg(long, requires = "dedup_id")]
     replace: bool,
     /// Item ID in a barrier queue; each ID counts once per generation
@@ -230,27 +222,6 @@ pub struct QueueSendArgs {
     /// Header to attach to the message; can be repeated
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
-}
-
-#[derive(Debug, clap::Args)]
-pub struct QueueReceiveArgs {
-    /// Name of the queue
-    queue: String,
-    /// Maximum number of messages to receive
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
-    max: u32,
-    /// How long to wait for the first message [default: do not wait]
-    #[arg(long, value_name = "DURATION")]
-    wait: Option<Span>,
-    /// Visibility timeout: how long the messages are hidden from other receivers [default: the queue's setting]
-    #[arg(long, value_name = "DURATION")]
-    visibility: Option<Span>,
-    /// Acknowledge the messages after printing them
-    #[arg(long)]
-    ack: bool,
-    /// Name of this receiver, shown on its messages while they are in flight
-    #[arg(long, value_name = "TEXT")]
-    owner: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -294,7 +265,7 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
 
     match queue {
         QueueCommand::Send(args) => send(connection, args).await,
-        QueueCommand::Receive(args) => receive(connection, args).await,
+        QueueCommand::Receive(args) => receive::run(connection, args).await,
         QueueCommand::Ack { queue, receipts } => {
             print_settled(connection, &named(&queue)?.ack_all(receipts).await?)
         }
@@ -307,7 +278,7 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
             let done = named(&queue)?.remove(&id).await?;
             output.item(&done, &[("deleted", done.deleted.to_string())])
         }
-        QueueCommand::Cancel { queue, dedup_id } => cancel(connection, &queue, &dedup_id).await,
+        QueueCommand::Cancel(args) => cancel::run(connection, args).await,
         QueueCommand::Ls(args) => inspect::list(connection, args).await,
         QueueCommand::Show { queue } => inspect::show(connection, &queue).await,
         QueueCommand::Config(args) => config::run(connection, args).await,
@@ -378,64 +349,12 @@ async fn send(connection: &Connection, args: QueueSendArgs) -> Result<(), Failur
     connection.output().item(&sent, &fields)
 }
 
-async fn cancel(connection: &Connection, queue: &str, dedup_id: &str) -> Result<(), Failure> {
-    let done = connection.client()?.queue(queue).cancel(dedup_id).await?;
-    if done.deleted == 0 {
-        report!("coracle: no undelivered message has this ID dedup_id={dedup_id:?}");
-        return Err(Failure::Exit(crate::support::exit::NOT_FOUND));
-    }
-    connection.output().item(&done, &[("deleted", done.deleted.to_string())])
-}
-
 /// Applies an optional argument to a request builder, if it was given.
 fn apply_if_some<B, T>(builder: B, given: Option<T>, apply: fn(B, T) -> B) -> B {
     match given {
         Some(given) => apply(builder, given),
         None => builder,
     }
-}
-
-async fn receive(connection: &Connection, args: QueueReceiveArgs) -> Result<(), Failure> {
-    if connection.curl {
-        return CurlRequest::new("POST", &["queues", &args.queue, "receive"])
-            .with("max", Some(args.max))
-            .with("visibility", args.visibility.filter(|_| !args.ack))
-            .with("ack", args.ack.then_some(true))
-            .with("owner", args.owner)
-            .wait(args.wait)
-            .show(connection);
-    }
-
-    let client = connection.client()?;
-    let queue = client.queue(&args.queue);
-    let mut receive = queue.receive().max(args.max).wait(args.wait.unwrap_or_default().into());
-    if let Some(visibility) = args.visibility {
-        receive = receive.visibility(visibility.into());
-    }
-    let jobs = undo_on_signal(&client, apply_if_some(receive, args.owner, Receive::<Queue>::owner)).await??;
-
-    if jobs.is_empty() {
-        report!("coracle: no message is available");
-        return Err(Failure::Exit(WAIT_TIMED_OUT));
-    }
-
-    let messages: Vec<Message> = jobs.iter().map(|job| job.message().clone()).collect();
-    let output = connection.output();
-    if output.format() == OutputFormat::Raw {
-        // Print only the bodies, as they were sent. The other formats include the receipts.
-        output::messages(messages.iter().map(|message| &*message.value.bytes), args.max)?;
-    } else {
-        output.list(&messages, &["RECEIPT", "TRIES", "VALUE"], |message| {
-            let receipt = message.receipt.clone().unwrap_or_default();
-            vec![receipt, message.deliveries.to_string(), readable(&message.value.bytes)]
-        })?;
-    }
-
-    if args.ack {
-        let receipts = jobs.iter().map(|job| job.receipt().to_owned()).collect();
-        queue.ack_all(receipts).await?;
-    }
-    Ok(())
 }
 
 /// Redrives the given dead letters, and fails if any of them was not moved.

@@ -5,8 +5,11 @@ while :; do
   receipt=$(header coracle-receipt); tries=$(header coracle-deliveries);
   [ -n "$receipt" ] || continue;
   code=0;
-  CORACLE_URL=$url CORACLE_QUEUE=$name CORACLE_MESSAGE_ID=$(header coracle-message-id) CORACLE_DELIVERIES=$tries
-    CORACLE_RECEIPT=$receipt env "$@" <"$tmp/body" || code=$?;
+  case $(header coracle-warning) in
+    *batch*) echo 'this script cannot process a batch; run coracle queue work without --curl' >&2; code=126;;
+    *) CORACLE_URL=$url CORACLE_QUEUE=$name CORACLE_MESSAGE_ID=$(header coracle-message-id) CORACLE_DELIVERIES=$tries
+      CORACLE_RECEIPT=$receipt env "$@" <"$tmp/body" || code=$?;;
+  esac;
   case $code in
     0) how=ack;;
     126|127) how='nack?count=false&delay=0s'; once=true;;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::queue::{Message, MessageState, Received};
+use coracle_api::queue::{Message, MessageInfo, MessageState, ReceivedBatch};
 use coracle_api::{ReceiptResults, Span};
 use futures::StreamExt;
 use tokio::sync::watch;
@@ -26,6 +26,8 @@ const DEFAULT_VISIBILITY: Duration = Duration::from_secs(30);
 pub struct Job {
     queue: Queue,
     message: Message,
+    topic: Option<String>,
+    seq: Option<u64>,
     /// The revision of the response that delivered it.
     revision: u64,
     lost: watch::Receiver<Option<LossReason>>,
@@ -39,7 +41,7 @@ pub struct Job {
 impl Job {
     pub(super) fn new(
         queue: Queue,
-        message: Message,
+        MessageInfo { message, topic, seq, .. }: MessageInfo,
         revision: u64,
         requested: Option<Duration>,
         since: BootInstant,
@@ -81,7 +83,18 @@ impl Job {
             _ => None,
         };
 
-        Self { queue, message, revision, lost, until, refusal, renewal_task: keeper, is_settled: false }
+        Self {
+            queue,
+            message,
+            topic,
+            seq,
+            revision,
+            lost,
+            until,
+            refusal,
+            renewal_task: keeper,
+            is_settled: false,
+        }
     }
 
     #[must_use]
@@ -89,7 +102,23 @@ impl Job {
         &self.message
     }
 
-    /// Returns the message's payload.
+    pub(super) fn message_mut(&mut self) -> &mut Message {
+        &mut self.message
+    }
+
+    /// Returns the topic to which the message was published, if a subscription has forwarded it.
+    #[must_use]
+    pub fn topic(&self) -> Option<&str> {
+        self.topic.as_deref()
+    }
+
+    /// Returns the message's sequence number in its [topic](Self::topic).
+    #[must_use]
+    pub fn seq(&self) -> Option<u64> {
+        self.seq
+    }
+
+    /// Returns the message's payload. That of a batch has only its counts, and the values are in [`Message::items`].
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.message.value.bytes
@@ -206,21 +235,24 @@ impl Drop for Job {
     }
 }
 
-impl DeliveryBatch for Received {
+impl DeliveryBatch for ReceivedBatch {
     fn ends_wait(&self) -> bool {
         !self.items.is_empty()
     }
 
     fn receipts(&self) -> Vec<String> {
-        self.items.iter().filter_map(|message| message.receipt.clone()).collect()
+        self.items.iter().filter_map(|item| item.message.receipt.clone()).collect()
     }
 
     fn retain_renewed(&mut self, is_renewed: impl Fn(&str) -> bool) {
-        self.items.retain(|message| message.receipt.as_deref().is_none_or(&is_renewed));
+        self.items.retain_mut(|item| {
+            item.valid_for = None;
+            item.message.receipt.as_deref().is_none_or(&is_renewed)
+        });
     }
 
     fn visibility(&self, requested: Option<Duration>) -> Option<Duration> {
-        visibility(self.items.first()?, requested)
+        requested.or_else(|| visibility(&self.items.first()?.message, None))
     }
 }
 

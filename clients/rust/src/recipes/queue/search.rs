@@ -11,7 +11,7 @@ use crate::call::ApiCall;
 use crate::kv::RequestFuture;
 
 /// The most messages that the server returns in one page.
-const MAX_PAGE: u64 = 1_000;
+pub(super) const MAX_PAGE: u64 = 1_000;
 
 /// A search of a queue's messages. Awaiting it returns those that meet all conditions, as of one revision.
 ///
@@ -33,6 +33,7 @@ pub struct MessageSearch {
     generation: Option<u64>,
     id: Option<String>,
     group: Option<String>,
+    dedup_id: Option<String>,
     contains: Option<String>,
     preview: Option<u64>,
     limit: u64,
@@ -46,6 +47,7 @@ impl MessageSearch {
             generation: None,
             id: None,
             group: None,
+            dedup_id: None,
             contains: None,
             preview: None,
             limit: u64::MAX,
@@ -82,6 +84,13 @@ impl MessageSearch {
         self
     }
 
+    /// Selects the messages that were sent with this deduplication ID. Servers before 0.1.6 reject this with
+    /// `unknown_parameter`.
+    pub fn dedup_id(mut self, id: impl Into<String>) -> Self {
+        self.dedup_id = Some(id.into());
+        self
+    }
+
     /// Selects the messages with this text, ignoring case, in the value, an ID, the group, a header or the failure
     /// reason.
     pub fn contains(mut self, text: impl Into<String>) -> Self {
@@ -107,6 +116,7 @@ impl MessageSearch {
             .query_some("generation", self.generation.map(|generation| generation.to_string()))
             .query_some("id", self.id)
             .query_some("group", self.group)
+            .query_some("dedup_id", self.dedup_id)
             .query_some("contains", self.contains)
             .query_some("preview", self.preview.map(|bytes| bytes.to_string()));
 

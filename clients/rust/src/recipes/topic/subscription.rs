@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use coracle_api::{
-    Deleted, Gap, ReceiptResults, Subscription as View, SubscriptionConfig, TopicBatch, TopicDelivery,
+    Deleted, Gap, ReceiptResults, SubscriptionInfo, SubscriptionSpec, TopicBatch, TopicDelivery,
     TopicMessage, TopicReceived,
 };
 use reqwest::Method;
@@ -19,7 +19,7 @@ use crate::{Error, Nack};
 /// A handle to a durable subscription of a topic or pattern. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Subscription {
-    topic: Topic,
+    pub(crate) topic: Topic,
     name: String,
 }
 
@@ -34,21 +34,23 @@ impl Subscription {
         &self.name
     }
 
-    /// Creates the subscription or replaces its settings. An existing subscription keeps its position.
-    pub async fn configure(&self, config: &SubscriptionConfig) -> Result<View, Error> {
-        self.topic.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
+    /// Creates the subscription, or changes only the settings that are not `None`. It keeps its position and what an
+    /// operator has set, so use this in code that runs at every start.
+    #[doc(alias = "amend", alias = "amend_config")]
+    pub async fn declare(&self, config: &SubscriptionSpec) -> Result<SubscriptionInfo, Error> {
+        self.topic.client.request_json(self.put_call().flag("merge", true).json(config)?).await
     }
 
-    /// Like [`Self::configure`], but settings that are `None` stay as they are.
-    pub async fn amend(&self, config: &SubscriptionConfig) -> Result<View, Error> {
-        self.topic
-            .client
-            .request_json(ApiCall::write(Method::PUT, self.path("")).flag("merge", true).json(config)?)
-            .await
+    /// Like [`Self::declare`], but settings that are `None` return to their defaults. Only `forward_to` keeps its value,
+    /// and an empty name stops the forwarding.
+    #[doc(alias = "configure")]
+    pub async fn set_config(&self, config: &SubscriptionSpec) -> Result<SubscriptionInfo, Error> {
+        self.topic.client.request_json(self.put_call().json(config)?).await
     }
 
-    /// Returns the subscription's position and lag.
-    pub async fn show(&self) -> Result<View, Error> {
+    /// Returns the subscription's settings, position and lag.
+    #[doc(alias = "show")]
+    pub async fn info(&self) -> Result<SubscriptionInfo, Error> {
         self.topic.client.request_json(ApiCall::get(self.path(""))).await
     }
 
@@ -59,11 +61,9 @@ impl Subscription {
 
     /// Moves the position to `new`, `first`, `last`, a sequence number or a timestamp. Outstanding deliveries are
     /// discarded.
-    pub async fn seek(&self, to: impl ToString) -> Result<View, Error> {
-        self.topic
-            .client
-            .request_json(self.delivery_source().write_call("seek").query("to", to.to_string()))
-            .await
+    #[doc(alias = "seek")]
+    pub async fn seek_to(&self, position: impl ToString) -> Result<SubscriptionInfo, Error> {
+        self.topic.client.request_json(self.seek_call(position.to_string())).await
     }
 
     /// Prepares to receive messages, with [`Receive::batch`] or [`Receive::consume`].
@@ -94,7 +94,15 @@ impl Subscription {
         DeliverySource { client: self.topic.client.clone(), path: self.path("") }
     }
 
-    fn path(&self, tail: &str) -> String {
+    pub(crate) fn put_call(&self) -> ApiCall {
+        ApiCall::write(Method::PUT, self.path(""))
+    }
+
+    pub(crate) fn seek_call(&self, position: String) -> ApiCall {
+        self.delivery_source().write_call("seek").query("to", position)
+    }
+
+    pub(crate) fn path(&self, tail: &str) -> String {
         self.topic.path(&format!("/subscriptions/{}{tail}", escape(self.name.as_bytes())))
     }
 }

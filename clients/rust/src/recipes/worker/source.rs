@@ -86,10 +86,15 @@ pub(super) trait WorkBatch: DeliveryBatch + 'static {
     fn gap(&self) -> Option<Gap>;
 
     fn into_items(self) -> Result<Vec<(Self::Message, DeliveryTerms)>, Error>;
+
+    /// Returns the queue message, which may be a batch.
+    fn queue_message(_message: &mut Self::Message) -> Option<&mut Message> {
+        None
+    }
 }
 
 impl WorkBatch for ReceivedBatch {
-    type Message = Message;
+    type Message = MessageInfo;
 
     const KEEPS_POSITION: bool = true;
 
@@ -105,36 +110,23 @@ impl WorkBatch for ReceivedBatch {
         None
     }
 
-    fn into_items(self) -> Result<Vec<(Message, DeliveryTerms)>, Error> {
-        let item = |MessageInfo { message, valid_for, .. }| {
+    fn into_items(self) -> Result<Vec<(MessageInfo, DeliveryTerms)>, Error> {
+        let item = |info: MessageInfo| {
             let broadcast =
                 "a worker cannot process a barrier queue with delivery=broadcast, which has no receipts";
-            let receipt = message.receipt.clone().ok_or_else(|| Error::Invalid(broadcast.to_owned()))?;
-            let terms = DeliveryTerms { receipt, deliveries: message.deliveries.into(), valid_for };
-            Ok((message, terms))
+            let receipt = info.message.receipt.clone().ok_or_else(|| Error::Invalid(broadcast.to_owned()))?;
+            let terms = DeliveryTerms {
+                receipt,
+                deliveries: info.message.deliveries.into(),
+                valid_for: info.valid_for,
+            };
+            Ok((info, terms))
         };
         self.items.into_iter().map(item).collect()
     }
-}
 
-impl DeliveryBatch for ReceivedBatch {
-    fn ends_wait(&self) -> bool {
-        !self.items.is_empty()
-    }
-
-    fn receipts(&self) -> Vec<String> {
-        self.items.iter().filter_map(|item| item.message.receipt.clone()).collect()
-    }
-
-    fn retain_renewed(&mut self, is_renewed: impl Fn(&str) -> bool) {
-        self.items.retain_mut(|item| {
-            item.valid_for = None;
-            item.message.receipt.as_deref().is_none_or(&is_renewed)
-        });
-    }
-
-    fn visibility(&self, requested: Option<Duration>) -> Option<Duration> {
-        requested
+    fn queue_message(info: &mut MessageInfo) -> Option<&mut Message> {
+        Some(&mut info.message)
     }
 }
 

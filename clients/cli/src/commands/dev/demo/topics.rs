@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coracle_client::api::{PublishItem, SubscriptionConfig, TopicConfig};
+use coracle_client::api::{PublishItem, SubscriptionSpec, TopicConfig};
 use coracle_client::{Coracle, Error, Topic};
 use serde_json::json;
 
@@ -87,9 +87,10 @@ impl Feed {
 /// Consumes a subscription. With a `lag`, it is slower than the publisher until it is that far behind.
 async fn consume(topic: &Topic, name: &str, lag: u64) -> Result<(), Error> {
     let subscription = topic.subscription(name);
-    subscription
-        .configure(&SubscriptionConfig { from: Some("first".to_owned()), ..SubscriptionConfig::default() })
-        .await?;
+    let mut config = SubscriptionSpec::default();
+    config.from = Some("first".to_owned());
+    subscription.declare(&config).await?;
+
     loop {
         let mut max = BATCH;
         if lag > 0 {

@@ -26,6 +26,9 @@ pub struct QueuePeekArgs {
     /// Group of the messages to list
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
+    /// Deduplication ID with which the messages were sent
+    #[arg(long, value_name = "ID")]
+    dedup_id: Option<String>,
     /// Text to find, ignoring case, in the value, ID, group, headers or failure reason
     #[arg(long, value_name = "TEXT")]
     contains: Option<String>,
@@ -69,16 +72,43 @@ pub async fn peek(connection: &Connection, args: QueuePeekArgs) -> Result<(), Fa
     search = apply_if_some(search, args.state, with_state);
     search = apply_if_some(search, args.id, MessageSearch::id);
     search = apply_if_some(search, args.group, MessageSearch::group);
+    search = apply_if_some(search, args.dedup_id, MessageSearch::dedup_id);
     search = apply_if_some(search, args.contains, MessageSearch::contains);
     search = apply_if_some(search, args.preview, MessageSearch::preview);
     let value_bytes = if args.preview.is_some() { usize::MAX } else { TABLE_VALUE_BYTES };
     let messages = search.await?;
-    let has_limit = messages.iter().any(|found| found.waiting_for.is_some_and(is_flow_limit));
+
+    let optional: Vec<_> = OPTIONAL_COLUMNS.iter().filter(|it| messages.iter().any(it.is_needed)).collect();
     let mut header = vec!["ID", "STATE", "TRIES", "SENT", "GROUP", "OWNER", "REASON"];
-    header.extend(has_limit.then_some("WAITING FOR"));
+    header.extend(optional.iter().map(|column| column.title));
     header.push("VALUE");
-    connection.output().list(&messages, &header, |found| message_row(found, has_limit, value_bytes))
+    connection.output().list(&messages, &header, |found| message_row(found, &optional, value_bytes))
 }
+
+/// A column that a table has only if one of its messages needs it.
+struct OptionalColumn {
+    title: &'static str,
+    is_needed: fn(&MessageInfo) -> bool,
+    cell: fn(&MessageInfo) -> Option<String>,
+}
+
+const OPTIONAL_COLUMNS: &[OptionalColumn] = &[
+    OptionalColumn {
+        title: "WAITING FOR",
+        is_needed: |found| found.waiting_for.is_some_and(is_flow_limit),
+        cell: |found| found.waiting_for.map(json_name),
+    },
+    OptionalColumn {
+        title: "DEDUP ID",
+        is_needed: |found| found.dedup_id.is_some(),
+        cell: |found| found.dedup_id.as_ref().map(|id| readable(id.as_bytes())),
+    },
+    OptionalColumn {
+        title: "TOPIC",
+        is_needed: |found| found.topic.is_some(),
+        cell: |found| found.topic.as_ref().map(|topic| readable(topic.as_bytes())),
+    },
+];
 
 /// Whether the reason is a limit of flow control. Tables show `waiting_for` only then, so that scripts can rely on
 /// the output for other queues.
@@ -87,7 +117,7 @@ fn is_flow_limit(reason: WaitingFor) -> bool {
 }
 
 /// Builds a message's table row. A dead letter shows the deliveries, group and reason from its original queue.
-fn message_row(found: &MessageInfo, with_waiting_for: bool, value_bytes: usize) -> Vec<String> {
+fn message_row(found: &MessageInfo, optional: &[&OptionalColumn], value_bytes: usize) -> Vec<String> {
     let message = &found.message;
     let dead = found.message.dead.as_ref();
     let text = |text: Option<&String>| text.map(|text| readable(text.as_bytes())).unwrap_or_default();
@@ -100,7 +130,7 @@ fn message_row(found: &MessageInfo, with_waiting_for: bool, value_bytes: usize) 
         text(found.owner.as_ref()),
         text(message.reason.as_ref().or(dead.map(|dead| &dead.reason))),
     ];
-    row.extend(with_waiting_for.then(|| found.waiting_for.map(json_name).unwrap_or_default()));
+    row.extend(optional.iter().map(|column| (column.cell)(found).unwrap_or_default()));
     row.push(readable(&message.value.bytes[..message.value.bytes.len().min(value_bytes)]));
     row
 }

@@ -2,6 +2,7 @@
 //! uses the same worker.
 
 mod acks;
+mod batch;
 mod environment;
 mod job;
 mod position;
@@ -41,7 +42,15 @@ CORACLE_DELIVERIES and CORACLE_RECEIPT. The delivery is renewed while the comman
 anyway, the command gets SIGKILL.
 
 CORACLE_MESSAGE_GROUP has the message's group, and CORACLE_MESSAGE_HEADERS its headers as a JSON object. Each \
-header also has a variable, such as CORACLE_MESSAGE_HEADER_TRACE_ID for trace-id.
+header also has a variable, such as CORACLE_MESSAGE_HEADER_TRACE_ID for trace-id. A message that a subscription has \
+forwarded also has CORACLE_MESSAGE_TOPIC and CORACLE_MESSAGE_SEQ.
+
+For a batch of a barrier queue, standard input has the values of all items in order, each ending with a newline. \
+To get binary or multi-line values unchanged, read the temporary files:
+  CORACLE_BATCH_DIR          directory with one file per item; the names sort in the order of the items
+  CORACLE_BATCH_INDEX        file with a line of JSON per item: its file, id, name (the --id), content_type, headers
+  CORACLE_BATCH_SIZE         number of items
+  CORACLE_BATCH_GENERATION   number of the generation
 
 The command's exit code determines what happens to the message:
   0          acknowledged
@@ -237,7 +246,7 @@ fn print_curl(connection: &Connection, work: &Work) -> Result<(), Failure> {
         ));
     }
     report!(
-        "coracle: the printed command processes one message at a time, does not renew its delivery, and passes neither its group nor its headers"
+        "coracle: the printed command processes one message at a time, does not renew its delivery, passes neither its group, topic nor headers, and cannot process a batch"
     );
 
     let queue = coracle_client::curl::escape(&work.queue);

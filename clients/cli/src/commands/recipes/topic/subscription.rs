@@ -1,9 +1,8 @@
 //! The `topic subscription` command, which manages durable subscriptions and receives their messages.
 
 use clap::Subcommand;
-use coracle_client::api::{
-    SessionId, Span, Subscription as SubscriptionInfo, SubscriptionConfig, SubscriptionMode,
-};
+use clap::builder::NonEmptyStringValueParser;
+use coracle_client::api::{SessionId, Span, SubscriptionInfo, SubscriptionMode, SubscriptionSpec};
 
 use crate::commands::kv::list::truncate_value;
 use crate::commands::recipes::queue::{NackOptionArgs, print_settled};
@@ -12,13 +11,16 @@ use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{Failure, WAIT_TIMED_OUT};
 use crate::support::interrupt::undo_on_signal;
-use crate::support::output::{self, OutputFormat};
+use crate::support::output::{self, OutputFormat, json_name};
 
 #[derive(Debug, Subcommand)]
 pub enum SubscriptionCommand {
     /// Create a subscription, or change the specified settings; an existing subscription keeps its position
-    #[command(after_help = "Examples:\n  coracle topic subscription set orders.paid mailer --from first\n  \
-                            coracle topic subscription set 'orders.*' ship --exclusive --visibility 1m")]
+    #[command(
+        after_help = "Examples:\n  coracle topic subscription set 'orders.*' billing --forward-to billing\n  \
+                            coracle topic subscription set orders.paid mailer --from first\n  \
+                            coracle topic subscription set 'orders.*' ship --exclusive --visibility 1m"
+    )]
     Set(SubscriptionSetArgs),
     /// List the subscriptions of a topic or pattern
     #[command(after_help = "Example:\n  coracle topic subscription ls orders.paid")]
@@ -86,6 +88,12 @@ pub struct SubscriptionSetArgs {
     /// Starting position of a new subscription: new, first, last, a sequence number, or a time
     #[arg(long, value_name = "POSITION")]
     from: Option<String>,
+    /// Queue that gets each matching message exactly once, with its key as the group; process them with `queue work`
+    #[arg(long, value_name = "QUEUE", value_parser = NonEmptyStringValueParser::new())]
+    forward_to: Option<String>,
+    /// Stop forwarding, and keep later messages for receivers
+    #[arg(long, conflicts_with = "forward_to")]
+    no_forward: bool,
     /// Allow only one session at a time to receive
     #[arg(long)]
     exclusive: bool,
@@ -104,7 +112,7 @@ pub struct SubscriptionSetArgs {
     /// Topic to which dead letters are published
     #[arg(long, value_name = "TOPIC")]
     dead_letter: Option<String>,
-    /// Reset the settings that you do not specify to their defaults
+    /// Reset the settings that you do not specify to their defaults, except --forward-to
     #[arg(long)]
     reset: bool,
 }
@@ -151,22 +159,9 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
 
     match subscription {
         SubscriptionCommand::Set(args) => set(connection, args).await,
-        SubscriptionCommand::Ls { topic } => {
-            let subscriptions = connection.client()?.topic(topic).subscriptions().await?;
-            let header = ["NAME", "MODE", "LAG", "IN FLIGHT", "RETURNED", "DEAD"];
-            connection.output().list(&subscriptions, &header, |it| {
-                vec![
-                    readable(it.name.as_bytes()),
-                    mode(it.mode).to_owned(),
-                    lag(it),
-                    it.in_flight.to_string(),
-                    it.returned.to_string(),
-                    it.dead.to_string(),
-                ]
-            })
-        }
+        SubscriptionCommand::Ls { topic } => list(connection, topic).await,
         SubscriptionCommand::Show { topic, name } => {
-            print_subscription(connection, &named(&topic, &name)?.show().await?)
+            print_subscription(connection, &named(&topic, &name)?.info().await?)
         }
         SubscriptionCommand::Delete { topic, name } => {
             let done = named(&topic, &name)?.delete().await?;
@@ -181,26 +176,50 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
             print_settled(connection, &named(&topic, &name)?.nack_all(receipts, &how.into()).await?)
         }
         SubscriptionCommand::Seek { topic, name, to } => {
-            print_subscription(connection, &named(&topic, &name)?.seek(to).await?)
+            print_subscription(connection, &named(&topic, &name)?.seek_to(to).await?)
         }
     }
 }
 
+async fn list(connection: &Connection, topic: String) -> Result<(), Failure> {
+    let subscriptions = connection.client()?.topic(topic).list_subscriptions().await?;
+    let has_forwarding = subscriptions.iter().any(|it| it.forward_to.is_some());
+    let mut header = vec!["NAME", "MODE", "LAG", "IN FLIGHT", "RETURNED", "DEAD"];
+    if has_forwarding {
+        header.extend(["FORWARD TO", "HELD BACK"]);
+    }
+
+    connection.output().list(&subscriptions, &header, |it| {
+        let mut row = vec![
+            readable(it.name.as_bytes()),
+            mode(it.mode).to_owned(),
+            lag(it),
+            it.in_flight.to_string(),
+            it.returned.to_string(),
+            it.dead.to_string(),
+        ];
+        row.extend(it.forward_to.as_ref().map(|queue| readable(queue.as_bytes())));
+        row.extend(it.held_back.map(json_name));
+        row
+    })
+}
+
 async fn set(connection: &Connection, args: SubscriptionSetArgs) -> Result<(), Failure> {
-    let config = SubscriptionConfig {
-        from: args.from,
-        mode: args
-            .exclusive
-            .then_some(SubscriptionMode::Exclusive)
-            .or(args.shared.then_some(SubscriptionMode::Shared)),
-        filter: args.filter,
-        visibility: args.visibility,
-        max_deliveries: args.max_deliveries,
-        dead_letter: args.dead_letter,
-    };
+    let mut config = SubscriptionSpec::default();
+    config.from = args.from;
+    config.mode = args
+        .exclusive
+        .then_some(SubscriptionMode::Exclusive)
+        .or(args.shared.then_some(SubscriptionMode::Shared));
+    config.filter = args.filter;
+    config.visibility = args.visibility;
+    config.max_deliveries = args.max_deliveries;
+    config.dead_letter = args.dead_letter;
+    config.forward_to = args.forward_to.or(args.no_forward.then(String::new));
 
     let it = connection.client()?.topic(&args.topic).subscription(&args.name);
-    let subscription_info = if args.reset { it.configure(&config).await? } else { it.amend(&config).await? };
+    let subscription_info =
+        if args.reset { it.set_config(&config).await? } else { it.declare(&config).await? };
     print_subscription(connection, &subscription_info)
 }
 
@@ -274,6 +293,8 @@ fn print_subscription(connection: &Connection, it: &SubscriptionInfo) -> Result<
         ("gaps", it.gaps.to_string()),
         ("visibility", it.visibility.to_string()),
     ]);
+    fields.extend(it.forward_to.as_ref().map(|queue| ("forward to", readable(queue.as_bytes()))));
+    fields.extend(it.held_back.map(|reason| ("held back", json_name(reason))));
     fields.extend(it.filter.as_ref().map(|filter| ("filter", readable(filter.as_bytes()))));
     fields.extend(it.consumer.map(|session| ("consumer", session.to_string())));
     fields.extend(it.last_read.map(|time| ("last read", time.to_string())));

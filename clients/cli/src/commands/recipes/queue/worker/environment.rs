@@ -1,15 +1,18 @@
-//! Passes a message's group and headers to its command as environment variables.
+//! Passes a message's group, topic and headers to its command as environment variables.
 
-use coracle_client::api::queue::Message;
+use coracle_client::Job;
 
+use super::batch;
 use crate::supervisor::SupervisedCommand;
 
 const PREFIX: &str = "CORACLE_MESSAGE_";
 
-pub fn describe<'a>(mut command: SupervisedCommand<'a>, message: &Message) -> SupervisedCommand<'a> {
+pub fn describe<'a>(mut command: SupervisedCommand<'a>, job: &Job) -> SupervisedCommand<'a> {
+    let message = job.message();
+
     // A worker that another worker's command has started must not pass on that message's variables.
     let inherited = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    for name in inherited.filter(|name| name.starts_with(PREFIX)) {
+    for name in inherited.filter(|name| name.starts_with(PREFIX) || name.starts_with(batch::PREFIX)) {
         command = command.env_remove(&name);
     }
 
@@ -17,9 +20,9 @@ pub fn describe<'a>(mut command: SupervisedCommand<'a>, message: &Message) -> Su
         let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_").to_ascii_uppercase();
         (format!("{PREFIX}HEADER_{name}"), value.as_str())
     });
-    for (name, value) in
-        headers.chain([(format!("{PREFIX}GROUP"), message.group.as_deref().unwrap_or_default())])
-    {
+    let group = (format!("{PREFIX}GROUP"), message.group.as_deref().unwrap_or_default());
+    let topic = job.topic().map(|topic| (format!("{PREFIX}TOPIC"), topic));
+    for (name, value) in headers.chain([group]).chain(topic) {
         if value.contains('\0') {
             report!(
                 "coracle: warning: {name} is not set, because its value has a zero byte message={}",
@@ -30,5 +33,8 @@ pub fn describe<'a>(mut command: SupervisedCommand<'a>, message: &Message) -> Su
         }
     }
 
+    if let Some(seq) = job.seq() {
+        command = command.env(format!("{PREFIX}SEQ"), seq.to_string());
+    }
     command.env(format!("{PREFIX}HEADERS"), serde_json::json!(message.headers).to_string())
 }

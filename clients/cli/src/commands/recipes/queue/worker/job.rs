@@ -8,6 +8,7 @@ use coracle_client::{Error, Job, LossReason, Nack, Queue, Session};
 use tokio::sync::watch;
 
 use super::acks::Acks;
+use super::batch::BatchFiles;
 use super::{Work, WorkerStage, environment, scheduled};
 use crate::supervisor::{CommandExit, RunLease, Signal, SupervisedCommand};
 use crate::support::connection::{may_pass, retry_while};
@@ -62,7 +63,7 @@ pub async fn process(
         return Ok(());
     }
 
-    let (end, is_over_time) = match run(queue, job, session.as_ref(), work, &mut stages).await {
+    let (end, is_over_time) = match Box::pin(run(queue, job, session.as_ref(), work, &mut stages)).await {
         Ok(Some(ended)) => ended,
         Ok(None) => return report_lost(job, work, "the message was deleted"),
         Err(failure) => {
@@ -123,9 +124,26 @@ async fn run(
     work: &Work,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Result<Option<(CommandExit, bool)>, Failure> {
+    let command = command_for(queue, job, work);
+    let Some(files) = BatchFiles::write(job.message()).await? else {
+        return supervise(command.input(job.bytes().to_vec()), job, session, work, stages).await;
+    };
+
+    let ended = supervise(files.pass_to(command, job.message()), job, session, work, stages).await;
+    files.remove().await;
+    ended
+}
+
+/// Starts the command, and stops it if the delivery, the time limit or the worker ends.
+async fn supervise(
+    command: SupervisedCommand<'_>,
+    job: &Job,
+    session: Option<&Session>,
+    work: &Work,
+    stages: &mut watch::Receiver<WorkerStage>,
+) -> Result<Option<(CommandExit, bool)>, Failure> {
     let valid_for = || job.valid_for().min(session.map_or(Duration::MAX, Session::valid_for));
-    let mut running = command_for(queue, job, work)
-        .input(job.bytes().to_vec())
+    let mut running = command
         .lease(RunLease { valid_for: &valid_for, ttl: valid_for(), warning: Duration::ZERO })
         .grace(work.options.grace.into())
         .start()
@@ -163,7 +181,7 @@ async fn run(
 
 /// Returns the worker's command, with the environment variables that describe `job`.
 fn command_for<'a>(queue: &Queue, job: &Job, work: &Work) -> SupervisedCommand<'a> {
-    let mut command = environment::describe(SupervisedCommand::new(&work.options.command), job.message());
+    let mut command = environment::describe(SupervisedCommand::new(&work.options.command), job);
     if work.schedule.is_some() {
         for (name, value) in scheduled::variables(job.message()) {
             command = command.env(name, value);
