@@ -1,7 +1,7 @@
 //! The `queue receive` command. Every output format has all items of a batch or broadcast.
 
-use coracle_client::api::Span;
 use coracle_client::api::queue::{Message, MessageInfo};
+use coracle_client::api::{ErrorCode, Span};
 use coracle_client::{Job, Queue, Receive};
 
 use super::apply_if_some;
@@ -16,7 +16,8 @@ pub const EXAMPLES: &str = "Examples:
   coracle queue receive mail --wait 20s
   coracle queue receive mail --ack -o raw      print only the value; with --max, one per line
 
-A batch or broadcast of a barrier queue is printed with all of its items. With -o raw, each value is on a line.";
+A batch or broadcast of a barrier queue is printed with all of its items. With -o raw, each value is on a line. \
+A broadcast is the latest generation, and needs no acknowledgement.";
 
 #[derive(Debug, clap::Args)]
 pub struct QueueReceiveArgs {
@@ -52,18 +53,26 @@ pub async fn run(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
 
     let client = connection.client()?;
     let queue = client.queue(&args.queue);
-    let mut receive = queue.receive().max(args.max).wait(args.wait.unwrap_or_default().into());
+    let wait = args.wait.unwrap_or_default().into();
+    let mut receive = queue.receive().max(args.max).wait(wait);
     if let Some(visibility) = args.visibility {
         receive = receive.visibility(visibility.into());
     }
-    let jobs = undo_on_signal(&client, apply_if_some(receive, args.owner, Receive::<Queue>::owner)).await??;
+    let receive = apply_if_some(receive, args.owner, Receive::<Queue>::owner);
 
-    if jobs.is_empty() {
-        report!("coracle: no message is available");
-        return Err(Failure::Exit(WAIT_TIMED_OUT));
-    }
+    let jobs = match undo_on_signal(&client, receive).await? {
+        // A broadcast has no deliveries, so the server rejects their parameters.
+        Err(rejected) if rejected.error_code() == Some(ErrorCode::UnknownParameter) => {
+            let items = match undo_on_signal(&client, queue.receive_broadcast(0, wait)).await? {
+                Err(error) if error.error_code() == Some(ErrorCode::QueueKindMismatch) => Err(rejected),
+                received => received.map(|found| found.unwrap_or_default().items),
+            };
+            return print(connection.output(), &items?, args.max);
+        }
+        jobs => jobs?,
+    };
 
-    print(connection.output(), &jobs, args.max)?;
+    print(connection.output(), &jobs.iter().map(with_topic).collect::<Vec<_>>(), args.max)?;
     if args.ack {
         let receipts = jobs.iter().map(|job| job.receipt().to_owned()).collect();
         queue.ack_all(receipts).await?;
@@ -71,8 +80,14 @@ pub async fn run(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
     Ok(())
 }
 
-fn print(output: Output, jobs: &[Job], max: u32) -> Result<(), Failure> {
-    let messages = jobs.iter().map(Job::message);
+/// Prints the messages, and fails if there are none.
+fn print(output: Output, received: &[MessageInfo], max: u32) -> Result<(), Failure> {
+    if received.is_empty() {
+        report!("coracle: no message is available");
+        return Err(Failure::Exit(WAIT_TIMED_OUT));
+    }
+
+    let messages = received.iter().map(|info| &info.message);
     match output.format() {
         // Print only the bodies, as they were sent. The other formats include the receipts.
         OutputFormat::Raw if messages.clone().any(is_whole_generation) => {
@@ -88,15 +103,13 @@ fn print(output: Output, jobs: &[Job], max: u32) -> Result<(), Failure> {
                 vec![receipt, message.deliveries.to_string(), readable(&message.value.bytes)]
             })
         }
-        OutputFormat::Json | OutputFormat::Ndjson => {
-            output.list(&jobs.iter().map(with_topic).collect::<Vec<_>>(), &[], |_| Vec::new())
-        }
+        OutputFormat::Json | OutputFormat::Ndjson => output.list(received, &[], |_| Vec::new()),
     }
 }
 
-/// Whether the message is a batch, or one of several items of a broadcast, which have no receipts.
+/// Whether the message is a batch, or an item of a broadcast, which has no receipt.
 fn is_whole_generation(message: &Message) -> bool {
-    message.items.is_some() || (message.receipt.is_none() && message.size.is_some_and(|size| size > 1))
+    message.items.is_some() || message.receipt.is_none()
 }
 
 fn with_topic(job: &Job) -> MessageInfo {
