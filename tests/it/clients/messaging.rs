@@ -67,7 +67,7 @@ async fn a_subscription_forwards_until_it_is_told_to_stop() {
         &[
             (r#"quiet queue config q '{"max_length":1}'"#, ""),
             (&format!("{set} --forward-to q | grep ^forward | xargs"), "forward to q\n"),
-            (&format!("quiet topic pub o.a 1 --key k; quiet topic pub o.b 2; {held_back}"), ""),
+            (&format!("quiet topic pub o.a 1 --about k; quiet topic pub o.b 2; {held_back}"), ""),
             (&format!("{set} --reset | grep ^held | xargs"), "held back queue_full\n"),
             ("c queue peek q -o table | grep -c 'TOPIC  *VALUE\\|o.a  *1'", "2\n"),
             (work, "o.a\n1\nk\n"),
