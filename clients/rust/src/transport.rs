@@ -233,7 +233,7 @@ impl Transport {
         Ok(received.map(|(status, headers, body)| ApiResponse { status, headers, body, sent }))
     }
 
-    /// Reads a response of any size. The attempt's timeout applies to each pause instead of the whole body.
+    /// Reads a response of any size. The attempt's timeout applies to each MiB instead of the whole body.
     async fn read_large_response(
         &self,
         route: Route,
@@ -244,8 +244,11 @@ impl Transport {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| interrupted(&error))? {
             node.note_heard();
-            deadline.extend(self.attempt_timeout);
+            let mebibytes = body.len() >> 20;
             body.extend_from_slice(&chunk);
+            if body.len() >> 20 > mebibytes {
+                deadline.extend(self.attempt_timeout);
+            }
         }
         Ok((response.status(), std::mem::take(response.headers_mut()), body.into()))
     }

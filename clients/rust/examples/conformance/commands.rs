@@ -85,6 +85,12 @@ impl Driver {
                 let (entries, _) = self.client()?.kv().list(&command.prefix).entries().await?;
                 json!({ "items": entries.iter().map(entry_json).collect::<Vec<_>>() })
             }
+            "broadcast" => {
+                let queue = self.client()?.queue(command.queue.as_deref().context("queue is missing")?);
+                let received = queue.receive_broadcast(0, Duration::ZERO).await?.context("no broadcast")?;
+                let values = received.items.iter().map(|item| &item.message.value);
+                with_items(json!({ "generation": received.generation }), values)
+            }
             "add" => json!({ "value": self.client()?.counter(&command.name).add(1).await?.value }),
             "session" => {
                 let session = self.client()?.session().ttl(ttl(command)?).open().await?;
@@ -249,7 +255,14 @@ impl Target {
             if let Some(visibility) = visibility {
                 worker = worker.visibility(visibility);
             }
-            return worker.run_until(stop, |it| self.handle(client, command, it.value, it.headers)).await;
+            let handle = |message: api::queue::Message| {
+                let mut event = job_event(&message.value, &message.headers);
+                if let Some(items) = &message.items {
+                    event = with_items(event, items.iter().map(|item| &item.value));
+                }
+                self.handle(client, command, event)
+            };
+            return worker.run_until(stop, handle).await;
         }
         let subscription = client.topic(&command.topic).subscription(&command.subscription);
         let mut worker =
@@ -257,16 +270,14 @@ impl Target {
         if let Some(visibility) = visibility {
             worker = worker.visibility(visibility);
         }
-        worker.run_until(stop, |it| self.handle(client, command, it.message.value, it.message.headers)).await
+        worker
+            .run_until(stop, |it| {
+                self.handle(client, command, job_event(&it.message.value, &it.message.headers))
+            })
+            .await
     }
 
-    async fn handle(
-        &self,
-        client: &Coracle,
-        command: &Command,
-        value: Value,
-        headers: BTreeMap<String, String>,
-    ) -> Result<()> {
+    async fn handle(&self, client: &Coracle, command: &Command, mut event: Json) -> Result<()> {
         if !command.key.is_empty() {
             client.kv().put(&command.key, command.value()?).await.context("no result")?;
         }
@@ -276,12 +287,24 @@ impl Target {
             jobs.push(Some(finish));
             jobs.len()
         };
-        command.emit("job", with_value(json!({ "job": job, "headers": headers }), Some(&value)));
+        event["job"] = job.into();
+        command.emit("job", event);
         let mut notice = CancellationNotice { command, job: Some(job) };
         let failure = finished.await?;
         notice.job.take();
         failure.map_or(Ok(()), |message| Err(anyhow::Error::msg(message)))
     }
+}
+
+fn job_event(value: &Value, headers: &BTreeMap<String, String>) -> Json {
+    with_value(json!({ "headers": headers }), Some(value))
+}
+
+/// Adds the number and the total size of the items of a batch or broadcast.
+fn with_items<'v>(mut object: Json, values: impl ExactSizeIterator<Item = &'v Value>) -> Json {
+    object["items"] = values.len().into();
+    object["item_bytes"] = values.map(|value| value.bytes.len()).sum::<usize>().into();
+    object
 }
 
 /// Reports that a handler's future was dropped before it finished.

@@ -19,7 +19,7 @@ fn main() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     let _context = runtime.enter();
     let driver = Arc::new(Driver::default());
-    emit(&json!({ "hello": "rust", "capabilities": ["cancel_acquire", "health_check"] }));
+    emit(&json!({ "hello": "rust", "capabilities": ["cancel_acquire", "fan_in", "health_check"] }));
     for line in std::io::stdin().lines() {
         let command: Command = serde_json::from_str(&line?)?;
         let driver = Arc::clone(&driver);
