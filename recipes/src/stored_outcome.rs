@@ -63,7 +63,7 @@ pub(crate) fn complete(view: View<'_>, stored: &[u8]) -> Option<Outcome> {
                 match topic::message(view, &delivery.topic, position.seq).filter(|it| it.position == position)
                 {
                     Some(found) => {
-                        received.deliveries.push(topic::Delivery { message: found.message, ..delivery })
+                        received.deliveries.push(topic::Delivery { message: found.message, ..delivery });
                     }
                     None => received.missing.get_or_insert_default().push(delivery.receipt),
                 }

@@ -258,7 +258,7 @@ impl From<MessageInfo> for MessageWire {
 
         // The beginning of a value must not be mistaken for the whole text or JSON document.
         let wire = if truncated { ValueEncoding::Base64.scope(|| message.into()) } else { message.into() };
-        Self { waiting_for, value_size, truncated, valid_for, owner, dedup_id, topic, seq, ..wire }
+        Self { waiting_for, value_size, truncated, dedup_id, topic, seq, valid_for, owner, ..wire }
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
     for (target, record) in &letters {
         let body: MessageBody<'_> = decoded(&record.value);
         txn.check_quota(Purpose::Send, 1)?;
-        let draft = NewMessage::copy_of(body, &record);
+        let draft = NewMessage::copy_of(body, record);
         let mut queue_txn = QueueTxn::open(txn, target);
         queue_txn.add_unchecked(draft, None, EventCause::Redriven, "");
         queue_txn.finish();

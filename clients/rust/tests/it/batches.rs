@@ -69,11 +69,11 @@ fn text<'a>(items: impl IntoIterator<Item = &'a Message>) -> String {
 /// Runs a worker until its second receive, and returns the values of the batches that it handled.
 async fn work(queue: &Queue) -> Vec<String> {
     let handled = Mutex::new(Vec::new());
-    let handler = async |batch: Message| {
+    let record = async |batch: Message| {
         handled.lock().unwrap().push(text(batch.items.iter().flatten()));
         Ok::<_, Error>(())
     };
-    let error = queue.worker().run(handler).await.unwrap_err();
+    let error = queue.worker().run(record).await.unwrap_err();
     assert_eq!(error.error_code(), Some(ErrorCode::PermissionDenied));
     handled.into_inner().unwrap()
 }
@@ -122,10 +122,11 @@ async fn a_partial_broadcast_is_completed_or_fails() {
 
 #[tokio::test]
 async fn a_batch_may_outlast_the_attempt_timeout_unless_it_stalls() {
-    // One chunk takes 2 ms.
+    // One chunk takes at least 2 ms, so the response takes over a second and each MiB far less.
     let slowly = |then| {
-        let padded = format!("{:1500}", batch_text(&["a", "b", "c"]));
-        Reply::Stream { chunks: padded.chars().map(String::from).collect(), then }
+        let mut chunks = vec![" ".repeat(32 * 1024); 600];
+        chunks[0] = batch_text(&["a", "b", "c"]);
+        Reply::Stream { chunks, then }
     };
     let impatient = |fake: &Fake| {
         let second = Duration::from_secs(1);

@@ -37,8 +37,8 @@ impl FanIn {
             Message { value: value.as_bytes().into(), item: Some(id.into()), ..message() }
         };
         let messages = values.iter().map(item).collect();
-        let send = Send { queue: "q".into(), messages, attach: Attach::None, generation, replaces: None };
-        let Outcome::Sent(sent) = self.run(Operation::Send(send)) else { panic!("not sent") };
+        let request = Send { queue: "q".into(), messages, attach: Attach::None, generation, replaces: None };
+        let Outcome::Sent(sent) = self.run(Operation::Send(request)) else { panic!("not sent") };
         sent
     }
 

@@ -159,7 +159,7 @@ fn retention_waits_for_forwarding_and_then_applies() {
 
         driver.wait(5);
         assert_eq!([retained(&driver, "t"), retained(&driver, "unrelated")], [20, left]);
-        assert_eq!(drain(&mut driver, "q"), Vec::from_iter(0..20));
+        assert_eq!(drain(&mut driver, "q"), (0..20).collect::<Vec<_>>());
         assert_eq!(retained(&driver, "t"), left);
         assert_eq!(subscription(&driver, "t").gaps, 0);
     }
@@ -182,7 +182,7 @@ fn every_value_of_a_table_is_forwarded_and_none_displaces_another_key() {
         for number in [1, 3, 5] {
             try_publish(&mut driver, "t", vec![keyed(number, "busy"), keyed(number + 1, "busy")]).unwrap();
         }
-        assert_eq!(drain(&mut driver, "q"), Vec::from_iter(1..7));
+        assert_eq!(drain(&mut driver, "q"), (1..7).collect::<Vec<_>>());
         let seqs = [1, 7].map(|seq| topic::message(driver.store.view(), "t", seq).is_some());
         assert_eq!((seqs, retained(&driver, "t")), ([true, true], 2));
     }
@@ -205,7 +205,7 @@ fn a_full_queue_holds_the_cursor_back_without_writes_through_a_restart_and_a_res
         driver.restart();
         driver.restore();
         publish(&mut driver, "t", 10..12);
-        assert_eq!(drain(&mut driver, "q"), Vec::from_iter(0..12), "{subject}");
+        assert_eq!(drain(&mut driver, "q"), (0..12).collect::<Vec<_>>(), "{subject}");
     }
 }
 
@@ -307,7 +307,7 @@ fn a_backlog_takes_turns_with_other_subscriptions_in_entries_of_bounded_size() {
     driver.action(Action::Advance).unwrap();
     assert_eq!(subscription(&driver, "quiet").acked, 1);
     assert!((256..2_000).contains(&subscription(&driver, "busy").acked));
-    assert_eq!(drain(&mut driver, "q"), Vec::from_iter(0..3_000));
+    assert_eq!(drain(&mut driver, "q"), (0..3_000).collect::<Vec<_>>());
 }
 
 #[test]

@@ -28,6 +28,7 @@ pub struct DeferredJson {
     encoding: ValueEncoding,
 }
 
+#[allow(clippy::large_enum_variant, reason = "nearly all pieces are items")]
 enum Piece {
     Text(Vec<u8>),
     /// An item, and whether a comma precedes it.

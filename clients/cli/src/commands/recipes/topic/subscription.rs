@@ -80,6 +80,7 @@ pub enum SubscriptionCommand {
 }
 
 #[derive(Debug, clap::Args)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub struct SubscriptionSetArgs {
     /// Name of the topic, or a pattern
     topic: String,

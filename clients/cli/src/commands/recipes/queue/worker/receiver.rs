@@ -101,9 +101,13 @@ impl<'a> Receiver<'a> {
         let should_retry = |error: &Error| match error.error_code() {
             // Servers before 0.1.4 report the end of the session that they opened for the wait.
             // A session is required if the queue has just become `single_active`.
-            Some(ErrorCode::SessionExpired | ErrorCode::EpochChanged | ErrorCode::SessionRequired) => true,
-            // A batch has lost items, and becomes dead letters.
-            Some(ErrorCode::MessageNotFound) => true,
+            // A batch that has lost a message becomes dead letters.
+            Some(
+                ErrorCode::SessionExpired
+                | ErrorCode::EpochChanged
+                | ErrorCode::SessionRequired
+                | ErrorCode::MessageNotFound,
+            ) => true,
             // No node has responded to the first receive, so the URL may be wrong.
             None | Some(ErrorCode::Unrecognised) if wait.is_none() => false,
             _ => may_pass(error),
