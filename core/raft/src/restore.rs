@@ -147,7 +147,8 @@ async fn write_restored_member(
     let operations = amend.plan(&store);
     let arguments =
         minicbor::to_vec((nominal, &predecessors, &operations)).expect("writing to memory cannot fail");
-    store.prepare_restore(epoch::earliest(nominal, options.epoch.is_some()), predecessors, operations);
+    let earliest = epoch::earliest(nominal, options.epoch.is_some());
+    store.prepare_restore_at(runtime::newest_level(), earliest, predecessors, operations);
 
     let hash = store.hash();
     let whole = store.live_bytes();

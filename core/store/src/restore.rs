@@ -62,6 +62,17 @@ impl Store {
         &mut self,
         earliest: Epoch,
         predecessors: Vec<Predecessor>,
+        operations: Vec<Operation>,
+    ) {
+        self.prepare_restore_at(FeatureLevel::NEWEST, earliest, predecessors, operations);
+    }
+
+    /// Like [`Self::prepare_restore`], for a build whose newest feature level is `level`, such as a simulated older one.
+    pub fn prepare_restore_at(
+        &mut self,
+        level: FeatureLevel,
+        earliest: Epoch,
+        predecessors: Vec<Predecessor>,
         mut operations: Vec<Operation>,
     ) {
         let state = &mut self.state;
@@ -76,8 +87,8 @@ impl Store {
         state.lineage.predecessors = predecessors;
         state.lineage.pending = Some(PendingRestore { earliest, operations, may_be_short });
 
-        state.settings.upgrade_defaults(state.level, FeatureLevel::NEWEST);
-        state.level = FeatureLevel::NEWEST;
+        state.settings.upgrade_defaults(state.level, level);
+        state.level = level;
         // A backup has no archive.
         state.compact(state.history.start());
         // The first leader of the new cluster commits another one.
