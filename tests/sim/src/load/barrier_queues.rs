@@ -189,7 +189,7 @@ async fn read(load_context: &LoadContext, client: &Client, notes: &RefCell<Obser
         let request = async move |app, caller| {
             let (found, _) =
                 awaited(app::read_generation(&app, &caller, NAME.into(), after, wait).await?).await?;
-            Ok(found.map(|it| (it.number, it.items.into_iter().map(|item| item.value).collect::<Vec<_>>())))
+            Ok(found.map(|it| (it.number, it.items.iter().map(|item| item.read().value).collect::<Vec<_>>())))
         };
         if let Some(Some(found)) =
             attempt(client, NAME, format!("read after={after} wait={wait}"), wait, request).await.success()

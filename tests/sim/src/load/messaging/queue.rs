@@ -107,13 +107,7 @@ fn jobs(QueueReceived { delivered, batches, .. }: QueueReceived) -> Vec<Job<Queu
     let job = |it: queue::Delivery| Job {
         receipt: Receipt { id: it.id, delivery: it.delivery },
         body: it.value,
-        items: it
-            .generation_info
-            .iter()
-            .filter_map(|place| batches.get(&place.generation))
-            .flatten()
-            .map(|item| item.value.clone())
-            .collect(),
+        items: batches.get(&it.id).into_iter().flatten().map(|item| item.read().value).collect(),
         is_plain: it.until.is_some() && delivered.session.is_none(),
     };
     delivered.messages.into_iter().map(job).collect()

@@ -35,7 +35,8 @@ impl Subscription {
         let it = Self { subject: rng.pick(&SUBJECTS), max_deliveries, mode };
         let request = async move |app, caller| {
             let settings = Settings { mode, visibility: VISIBILITY, max_deliveries, ..Settings::default() };
-            app::subscribe(&app, caller, it.full_name(), settings, TopicStart::First).await.map(drop)
+            let change = topic::SettingsChange::replacing(settings);
+            app::subscribe(&app, caller, it.full_name(), change, TopicStart::First).await.map(drop)
         };
         call_until_success(client, NAME, format!("{it:?}"), request).await;
         it
