@@ -11,7 +11,7 @@ gate=(
 	lint_scripts:20m lint_python:20m lint_typescript:20m lint_console:20m lint_go:30m lint_java:20m lint_etcd:30m dependencies:15m
 	client_compatibility:30m openapi_compatibility:20m'
 	'round_trips:10m'
-	'fast_tests:20m'
+	'fast_tests:20m message_matrix:20m'
 )
 extended=(
 	'release:30m old_binaries:30m simulation_build:30m'
@@ -107,6 +107,12 @@ step_build() { readme_command 'Run the tests' --no-run --locked; }
 step_api_compatibility() { tests/api-compat/run; }
 step_round_trips() { need_maven && with_quick_go clients/round-trips; }
 step_fast_tests() { some_test_passes with_test_times readme_command 'Run the tests' --no-fail-fast; }
+
+# The fast tier's build has no simulator. Selecting `coracle` too reuses the third-party libraries. The slow tier runs all cells.
+step_message_matrix() {
+	cargo build -p coracle -p coracle-sim --features simulation --locked --bin coracle-sim
+	"${CARGO_TARGET_DIR:-target}/debug/coracle-sim" matrix --sample 80
+}
 
 # --- The extended checks
 

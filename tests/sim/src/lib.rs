@@ -2,7 +2,7 @@
 //!
 //! A [`Plan`] is generated from the seed. [`simulate`] builds a `world`, starts a `cluster` of real nodes in it, and
 //! runs each `fault` and each `load` (workload) of the plan. Workloads check their clients' responses against the
-//! `ledger`.
+//! `ledger`. The message [`Matrix`] runs short scripts in the same world.
 
 #![cfg(feature = "simulation")]
 
@@ -15,6 +15,7 @@ mod history_query;
 mod ledger;
 mod load;
 mod load_context;
+mod matrix;
 pub mod minimize;
 mod plan;
 mod rng;
@@ -26,6 +27,7 @@ mod trace;
 mod verdict;
 mod world;
 
+pub use matrix::{Build, Matrix, MatrixCell, OLD_FAULTS, OldFault};
 pub use minimize::minimize;
 pub use plan::{Plan, PlanOverrides};
 pub use run::{RunResult, simulate, simulate_with_trace};

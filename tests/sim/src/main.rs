@@ -1,4 +1,5 @@
-//! The `cargo sim` command: runs simulations, prints the trace of one seed, or runs the mutation check.
+//! The `cargo sim` command: runs simulations, prints the trace of one seed, or runs the mutation check or the
+//! message matrix.
 
 use std::io::Write as _;
 use std::num::NonZeroUsize;
@@ -8,7 +9,10 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Parser};
 use coracle_api::Span;
-use coracle_sim::{Plan, PlanOverrides, Search, Totals, minimize, simulate, simulate_with_trace};
+use coracle_sim::{
+    Build, Matrix, OLD_FAULTS, OldFault, Plan, PlanOverrides, Search, Totals, minimize, simulate,
+    simulate_with_trace,
+};
 use coracle_store::InjectedBug;
 
 #[global_allocator]
@@ -37,6 +41,26 @@ enum Command {
         #[arg(long, default_value_t = 1000)]
         runs: u64,
     },
+    /// Cross the steps of queues, subscriptions, barriers and deadlines with disturbances, and account for every message
+    Matrix(MatrixOptions),
+}
+
+#[derive(Args)]
+struct MatrixOptions {
+    /// Run only the cells whose description contains all of these phrases
+    phrases: Vec<String>,
+    /// Run only this many random cells
+    #[arg(long)]
+    sample: Option<usize>,
+    /// The seed for the sample and the timing
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Print the trace of each cell that fails
+    #[arg(long)]
+    trace: bool,
+    /// Instead, check that the matrix detects the faults of earlier releases
+    #[arg(long, conflicts_with_all = ["phrases", "sample", "seed", "trace"])]
+    old_faults: bool,
 }
 
 #[derive(Args)]
@@ -73,6 +97,8 @@ fn main() -> ExitCode {
             print_trace(Plan::generate(seed, &overrides), whole)
         }
         Command::Mutations { runs } => check_mutations(runs),
+        Command::Matrix(options) if options.old_faults => detect_all(OLD_FAULTS.iter()),
+        Command::Matrix(options) => run_matrix(&options),
     };
     if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -128,6 +154,11 @@ fn print_trace(plan: Plan, is_whole: bool) -> bool {
 
 fn check_mutations(runs: u64) -> bool {
     let is_found = |bug: &&InjectedBug| {
+        let mut in_matrix = OLD_FAULTS.iter().filter(|fault| fault.build == Build::WithBug(**bug)).peekable();
+        if in_matrix.peek().is_some() {
+            return detect_all(in_matrix);
+        }
+
         let mut overrides = PlanOverrides::default();
         overrides.bug = Some(**bug);
         let search =
@@ -143,6 +174,38 @@ fn check_mutations(runs: u64) -> bool {
         is_its_own
     };
     InjectedBug::ALL.iter().filter(is_found).count() == InjectedBug::ALL.len()
+}
+
+fn run_matrix(options: &MatrixOptions) -> bool {
+    let began = Instant::now();
+    let mut matrix = Matrix::matching(&options.phrases);
+    let applicable = matrix.cells.len();
+    matrix.sample(options.sample.unwrap_or(usize::MAX), options.seed);
+
+    let failures = matrix.run(options.seed, cores().get(), |cell, violation| {
+        if options.trace {
+            println!("{cell}\n{}\n", cell.simulate(options.seed, Build::Current, true).trace(true));
+        } else {
+            println!("{cell}: {violation}");
+        }
+    });
+
+    for (reason, count) in &matrix.inapplicable {
+        println!("{count:>6} combinations do not apply, because {reason}");
+    }
+    let seconds = began.elapsed().as_secs();
+    println!("{} of {applicable} cells ran in {seconds} s, {failures} failed", matrix.cells.len());
+    failures == 0 && !matrix.cells.is_empty()
+}
+
+fn detect_all<'a>(faults: impl Iterator<Item = &'a OldFault>) -> bool {
+    let mut are_detected = true;
+    for result in faults.map(OldFault::detect) {
+        are_detected &= result.is_ok();
+        let (Ok(line) | Err(line)) = result;
+        println!("{line}");
+    }
+    are_detected
 }
 
 fn stop_if(is_over: bool) -> ControlFlow<()> {

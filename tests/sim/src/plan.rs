@@ -171,6 +171,32 @@ impl Plan {
         }
     }
 
+    /// A cluster on fast hardware that keeps its history, and to which nothing happens. The seed determines the timing.
+    pub(crate) fn quiet(seed: u64, members: usize) -> Self {
+        let plan = Self::generate(seed, &PlanOverrides::default());
+        let setup = Setup {
+            network_millis: 1,
+            disk_millis: 2,
+            segment_bytes: 256 << 10,
+            history_count: None,
+            history_bytes: None,
+            history_age: None,
+            quota_bytes: None,
+            ..plan.setup
+        };
+        Self {
+            initial_members: members,
+            may_join: false,
+            build: FeatureLevel::NEWEST,
+            setup,
+            loads: Vec::new(),
+            faults: Vec::new(),
+            fork: None,
+            drill: None,
+            ..plan
+        }
+    }
+
     /// Keeps the hardware and the settings, and replaces everything that happens with one drill.
     pub(crate) fn with_only(self, drill: Drill, members: usize) -> Self {
         Self {

@@ -12,7 +12,7 @@ use crate::run::{RunResult, simulate, simulate_with_trace};
 use crate::verdict::Violation;
 
 /// Futures of a build without optimisation are large.
-const STACK: usize = 32 << 20;
+pub const STACK: usize = 32 << 20;
 
 /// The seeds to run, and how to run them.
 pub struct Search {

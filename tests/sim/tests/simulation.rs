@@ -1,10 +1,10 @@
-//! Performs a few simulation runs with debug assertions enabled in all crates. `.ci/run --full` performs more, and
-//! the mutation check.
+//! Performs a few simulation runs and the whole message matrix, with debug assertions enabled in all crates.
+//! `.ci/run --full` performs more runs, and the mutation check.
 
 use std::ops::ControlFlow;
 use std::process::Command;
 
-use coracle_sim::{PlanOverrides, Search};
+use coracle_sim::{OLD_FAULTS, PlanOverrides, Search};
 
 /// The exit code and the output of `cargo sim`.
 fn sim(arguments: &str) -> (Option<i32>, String) {
@@ -45,4 +45,17 @@ fn unknown_fault_name_lists_valid_names() {
     let (code, output) = sim("run --faults kil");
     assert_eq!(code, Some(2), "{output}");
     assert!(output.contains("kill, restart"), "{output}");
+}
+
+#[test]
+fn matrix_accounts_for_every_message() {
+    let (code, output) = sim("matrix");
+    assert_eq!(code, Some(0), "`cargo sim matrix --trace CELL` prints a trace:\n{output}");
+}
+
+#[test]
+fn matrix_detects_old_faults() {
+    let (code, output) = sim("matrix --old-faults");
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(output.lines().count(), OLD_FAULTS.len(), "{output}");
 }

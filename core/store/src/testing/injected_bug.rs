@@ -159,6 +159,16 @@ injected_bugs! {
     ClocksOnlyGoForward,
     /// A due time fires again after the clocks were set back.
     FiredTimesForgotten,
+
+    // Where two features meet. The message matrix detects these.
+    /// A batch or broadcast ends at 1,000 items or 1 MiB.
+    GenerationTruncated,
+    /// A retried receive from a subscription omits the messages that are gone, and reports no gap.
+    RetryOmitsRemoved,
+    /// A seek wakes only the receivers of a subscription with a filter.
+    SeekWithoutWaking,
+    /// A kept position whose receiver does not return stays until the queue evicts all receivers of its node.
+    KeptPositionUnwatched,
 }
 
 impl InjectedBug {

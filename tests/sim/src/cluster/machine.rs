@@ -38,6 +38,8 @@ pub struct Machine {
     pub host: Rc<Host>,
     /// How the node starts, or `None` if it joins an existing cluster.
     pub start: Option<StartMode>,
+    /// `--data`, from its next start on.
+    pub directory: Cell<&'static str>,
     /// How much unsynced data is lost when the process next ends.
     pub loss: Cell<DataLoss>,
     /// `--hold-level`, from its next start on.
@@ -75,6 +77,7 @@ impl Machine {
             name,
             host,
             start,
+            directory: Cell::new(DATA),
             loss,
             holds_level,
             replaces: Cell::new(false),
@@ -242,7 +245,8 @@ impl Machine {
         let start =
             self.start.clone().unwrap_or(StartMode::Bootstrap { members: Vec::new(), token: String::new() });
         let listen = SocketAddr::new(self.host.address.get(), PEER_PORT);
-        let options = cluster.plan.setup.of(Options::new(DATA.into(), self.member(), listen, start));
+        let directory = Path::new(self.directory.get());
+        let options = cluster.plan.setup.of(Options::new(directory.into(), self.member(), listen, start));
         let may_join = cluster.plan.may_join;
         let mut options = Options {
             holds_feature_level: self.holds_level.get(),
@@ -250,7 +254,7 @@ impl Machine {
             may_join,
             ..options
         };
-        if (may_join || self.start.is_none()) && NodeIdentity::read(Path::new(DATA))?.is_none() {
+        if (may_join || self.start.is_none()) && NodeIdentity::read(directory)?.is_none() {
             let empty =
                 EmptyNode::new(options.clone(), self.replaces.get()).map_err(|error| error.to_string())?;
             tokio::select! {
@@ -264,7 +268,9 @@ impl Machine {
 
     /// Imitates `--join`: requests admission from random nodes until one grants it.
     async fn admitted(&self, cluster: &Cluster) -> Result<StartMode, String> {
-        let key = MemberKey::read_or_generate(Path::new(DATA)).map_err(|error| error.to_string())?.public();
+        let key = MemberKey::read_or_generate(Path::new(self.directory.get()))
+            .map_err(|error| error.to_string())?
+            .public();
         let time_limit = Duration::from_secs(5);
         loop {
             let member = Member { key: Some(key), ..self.member() };

@@ -12,7 +12,7 @@ use coracle_recipes::queue::{
     self, BarrierMessageRole, Delivered, Delivery, Generation, GenerationInfo, MessageHandle, MessageId,
     Rejection,
 };
-use coracle_store::{HistoryError, Revision, Store, View};
+use coracle_store::{HistoryError, InjectedBug, Revision, Store, View};
 use tokio::time::Instant;
 
 use super::item::has_delivery_mode;
@@ -104,7 +104,7 @@ async fn find(
 
     let items = read_items(&mut reader, queue, slot).await?;
     check_whole(&items, number, release.size)?;
-    Ok((Some(ReleasedGeneration { number, items }), revision))
+    Ok((Some(ReleasedGeneration { number, items: with_injected_bug(items) }), revision))
 }
 
 /// Reads the items of the batch messages that the entry at `revision` has delivered. This node must have applied it.
@@ -130,7 +130,7 @@ pub(super) async fn read_batches(
         if app.node.read(Store::level).delivers_whole_batches() {
             check_whole(&items, info.generation, info.size)?;
         }
-        batches.insert(message.id, items);
+        batches.insert(message.id, with_injected_bug(items));
     }
     Ok(batches)
 }
@@ -168,6 +168,20 @@ async fn read_items(
         }
         tokio::task::yield_now().await;
     }
+}
+
+/// Returns all items, unless the simulator has injected [`InjectedBug::GenerationTruncated`].
+fn with_injected_bug(mut items: Vec<MessageHandle>) -> Vec<MessageHandle> {
+    if InjectedBug::GenerationTruncated.is_on() {
+        let mut bytes = 0;
+        items.truncate(1_000);
+        items.retain(|item| {
+            let fits = bytes < queue::MAX_RECEIVE_BYTES;
+            bytes += item.stored_size();
+            fits
+        });
+    }
+    items
 }
 
 fn check_whole(items: &[MessageHandle], generation: u64, size: u64) -> Result<(), ApiError> {

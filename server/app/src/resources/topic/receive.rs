@@ -13,7 +13,7 @@ use coracle_recipes::topic::{
     self, Nack, Operation, Outcome, Receipt, Receive, Received, Settle, SubscriptionName,
 };
 use coracle_store::command::OpenSession;
-use coracle_store::{Attach, Revision, SessionId};
+use coracle_store::{Attach, InjectedBug, Revision, SessionId};
 use tokio::time::Instant;
 
 use super::receiver_scan::{ReceiveReadiness, ReceiverScan};
@@ -227,7 +227,7 @@ impl SubscriptionReceiver {
         let mut missing = got.missing.take().unwrap_or_default();
         self.app.node.read(|store| {
             let is_open = |receipt: Receipt| *ack || topic::is_current(store.view(), from, receipt);
-            missing.retain(|receipt| is_open(*receipt));
+            missing.retain(|receipt| is_open(*receipt) && !InjectedBug::RetryOmitsRemoved.is_on());
             got.deliveries.retain(|it| is_open(it.receipt));
             // The delivery may have been renewed since the first request.
             for delivery in &mut got.deliveries {

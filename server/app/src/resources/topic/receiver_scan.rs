@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coracle_raft::node::Watch;
 use coracle_recipes::topic::{self, MessagePosition, Subscription, SubscriptionName};
-use coracle_store::{Attach, View};
+use coracle_store::{Attach, InjectedBug, View};
 use tokio::time::Instant;
 
 use crate::App;
@@ -49,7 +49,10 @@ impl ReceiverScan {
     /// Starts to watch. Call [`Self::check`] before [`Self::changed`], because earlier changes were not observed.
     pub fn new(app: &App, name: &SubscriptionName) -> Self {
         let filter = app.node.read(|store| topic::subscription(store.view(), name)?.settings.filter);
-        let selections = vec![topic::wake_selection(name), topic::settings_selection(name)];
+        let mut selections = vec![topic::wake_selection(name)];
+        if filter.is_some() || !InjectedBug::SeekWithoutWaking.is_on() {
+            selections.push(topic::settings_selection(name));
+        }
         let mut subscription_watches = WaiterWatches::default();
         subscription_watches.set(&app.node, selections);
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use coracle_raft::runtime;
 use coracle_recipes as recipes;
 use coracle_recipes::queue::{self, COLLECT_TIMEOUT, Operation, ReceiverState, Ticket};
-use coracle_store::Selection;
+use coracle_store::{InjectedBug, Selection};
 
 use crate::request::undo::Undo;
 use crate::wait::wakeup::WakeReason;
@@ -32,7 +32,7 @@ impl KeptPositions {
 
 /// Watches a position until it leaves the wait queue, unless this node already does.
 pub(super) fn watch(app: &App, caller: Caller, queue: Box<str>, ticket: Ticket) {
-    if !app.kept_positions.lock().insert(ticket) {
+    if InjectedBug::KeptPositionUnwatched.is_on() || !app.kept_positions.lock().insert(ticket) {
         return;
     }
 

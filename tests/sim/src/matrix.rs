@@ -1,0 +1,146 @@
+//! The message matrix crosses every step of every subject's script with every disturbance.
+//!
+//! Each cell is one short simulation. Its clients report what they see to one `ledger`, which checks that an accepted
+//! message is handled in full, dead-lettered, canceled, or reported as lost, and that nothing else happens to it.
+
+mod disturbances;
+mod ledger;
+mod machines;
+mod old_faults;
+mod operations;
+mod operator;
+mod scene;
+mod steps;
+mod subjects;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use coracle_store::{FeatureLevel, InjectedBug};
+
+use disturbances::{Disturbance, Timing};
+pub use old_faults::{OLD_FAULTS, OldFault};
+use scene::Scene;
+use subjects::Subject;
+
+use crate::plan::Plan;
+use crate::rng::SeededRng;
+use crate::run::{self, RunResult};
+use crate::search::STACK;
+use crate::verdict::Violation;
+
+/// One disturbance at one step of a subject's script.
+#[derive(Clone, Copy)]
+pub struct MatrixCell {
+    subject: &'static Subject,
+    step: usize,
+    disturbance: &'static Disturbance,
+    timing: Timing,
+}
+
+/// The code that a cell runs on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Build {
+    Current,
+    Older(FeatureLevel),
+    WithBug(InjectedBug),
+}
+
+/// A selection of cells.
+#[derive(Default)]
+pub struct Matrix {
+    pub cells: Vec<MatrixCell>,
+    /// The number of combinations that do not apply, by the reason that their disturbance declares.
+    pub inapplicable: BTreeMap<&'static str, usize>,
+}
+
+impl Matrix {
+    /// Generates the cells whose description contains all of these phrases.
+    #[must_use]
+    pub fn matching(phrases: &[impl AsRef<str>]) -> Self {
+        let mut matrix = Self::default();
+        for cell in subjects::ALL.iter().flat_map(MatrixCell::all_of) {
+            let description = cell.to_string();
+            if !phrases.iter().all(|phrase| description.contains(phrase.as_ref())) {
+                continue;
+            }
+            match cell.disturbance.obstacle(cell.subject, &cell.subject.steps[cell.step]) {
+                Some(reason) => *matrix.inapplicable.entry(reason).or_default() += 1,
+                None => matrix.cells.push(cell),
+            }
+        }
+        matrix
+    }
+
+    /// Keeps `count` random cells.
+    pub fn sample(&mut self, count: usize, seed: u64) {
+        let rng = SeededRng::new(seed);
+        while self.cells.len() > count {
+            self.cells.remove(rng.draw(0..self.cells.len()));
+        }
+    }
+
+    /// Runs the cells on the current code, and calls `report` for each that fails. Returns their number.
+    ///
+    /// # Panics
+    /// If a thread cannot be spawned.
+    pub fn run(&self, seed: u64, threads: usize, report: impl Fn(MatrixCell, &Violation) + Sync) -> usize {
+        let cells = Mutex::new(self.cells.iter());
+        let failures = AtomicUsize::new(0);
+        let next = || cells.lock().unwrap().next();
+        let work = || {
+            for cell in std::iter::from_fn(next) {
+                if let Some(violation) = cell.simulate(seed, Build::Current, false).violation() {
+                    failures.fetch_add(1, Ordering::Relaxed);
+                    report(*cell, violation);
+                }
+            }
+        };
+
+        thread::scope(|scope| {
+            for _ in 0..threads {
+                thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work).expect("a thread");
+            }
+        });
+        failures.into_inner()
+    }
+}
+
+impl MatrixCell {
+    fn all_of(subject: &'static Subject) -> impl Iterator<Item = Self> {
+        (0..subject.steps.len()).flat_map(move |step| {
+            disturbances::ALL.iter().flat_map(move |disturbance| {
+                disturbance.timings.iter().map(move |&timing| Self { subject, step, disturbance, timing })
+            })
+        })
+    }
+
+    /// Runs the cell on this thread. The seed and the cell's description determine the timing.
+    #[must_use]
+    pub fn simulate(self, seed: u64, build: Build, is_traced: bool) -> RunResult {
+        let rng = SeededRng::new(seed).derive(&self.to_string());
+        let mut plan = Plan::quiet(rng.any(), self.disturbance.members);
+        match build {
+            Build::Current => {}
+            Build::Older(level) => plan.build = level,
+            Build::WithBug(bug) => plan.bug = Some(bug),
+        }
+
+        run::run(&plan, is_traced, async move |cluster| {
+            machines::start(&cluster).await?;
+            Scene::new(cluster.clone(), self, rng).play().await?;
+            machines::check_invariants(&cluster)
+        })
+    }
+}
+
+impl fmt::Display for MatrixCell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { subject, step, disturbance, timing } = self;
+        let step_name = subject.steps[*step].name;
+        write!(f, "{} / step {} {step_name} / {} / {timing:?}", subject.name, step + 1, disturbance.name)
+    }
+}

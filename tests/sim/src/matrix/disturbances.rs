@@ -1,0 +1,94 @@
+//! The table of disturbances. A row says what happens, at which moments of a step, and what it needs to apply.
+
+use super::steps::{Action, Step, StepKind};
+use super::subjects::Subject;
+use super::{machines, operator};
+
+pub struct Disturbance {
+    pub name: &'static str,
+    /// Each of these makes a cell.
+    pub timings: &'static [Timing],
+    /// The size of the cluster.
+    pub members: usize,
+    needs: Need,
+    /// It fails the cell if it does not take effect.
+    pub event: Action,
+}
+
+/// When the event of a disturbance happens, and what happens to the step's request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Timing {
+    /// Before the step, or while it waits.
+    Before,
+    /// After a response that the client never gets, and before the retry with the same idempotency key.
+    LostResponse,
+    /// Like `LostResponse`, but the node notices that the client is gone.
+    Disconnect,
+    /// The request is sent twice at once, with one idempotency key.
+    HedgedRequest,
+    /// Two clients perform the step at once.
+    Twin,
+}
+
+#[derive(Clone, Copy)]
+enum Need {
+    Nothing,
+    Queue,
+    BarrierQueue,
+    Topic,
+    DoubleBarrier,
+    SendingStep,
+}
+
+const fn event(name: &'static str, needs: Need, event: Action) -> Disturbance {
+    Disturbance { name, timings: &[Timing::Before, Timing::LostResponse], members: 1, needs, event }
+}
+
+const fn calm(timings: &'static [Timing]) -> Disturbance {
+    Disturbance { timings, members: 3, ..event("no event", Need::Nothing, |_| Box::pin(async {})) }
+}
+
+pub static ALL: &[Disturbance] = &[
+    calm(&[Timing::LostResponse, Timing::Disconnect, Timing::HedgedRequest, Timing::Twin]),
+    event("restart", Need::Nothing, |scene| Box::pin(machines::restart(scene))),
+    Disturbance {
+        members: 3,
+        ..event("failover", Need::Nothing, |scene| Box::pin(machines::fail_over(scene)))
+    },
+    event("restore", Need::Nothing, |scene| Box::pin(machines::restore(scene))),
+    event("break", Need::BarrierQueue, |scene| Box::pin(operator::break_generation(scene))),
+    event("purge", Need::Queue, |scene| Box::pin(operator::purge(scene))),
+    event("redrive all", Need::Queue, |scene| Box::pin(operator::redrive(scene))),
+    event("seek", Need::Topic, |scene| Box::pin(operator::seek(scene))),
+    event("recreate the queue", Need::Queue, |scene| Box::pin(operator::recreate_queue(scene))),
+    event("recreate the topic", Need::Topic, |scene| Box::pin(operator::recreate_topic(scene))),
+    event("recreate the barrier", Need::DoubleBarrier, |scene| Box::pin(operator::recreate_barrier(scene))),
+    event("retention by count", Need::Topic, |scene| Box::pin(operator::displace(scene))),
+    event("expiry", Need::Nothing, |scene| Box::pin(operator::expire(scene))),
+    event("full quota", Need::Nothing, |scene| Box::pin(operator::fill_quota(scene))),
+    // More than the 1 MiB of a page.
+    Disturbance {
+        timings: &[Timing::Before],
+        ..event("large values", Need::SendingStep, |scene| Box::pin(async { scene.add_bulk(7, 200_000) }))
+    },
+    // More than a receive (100), a forwarding batch (256), a page (1,000), and the lost keys of a topic (1,024).
+    Disturbance {
+        timings: &[Timing::Before],
+        ..event("many messages", Need::SendingStep, |scene| Box::pin(async { scene.add_bulk(1200, 0) }))
+    },
+];
+
+impl Disturbance {
+    /// Returns why the disturbance does not apply to a step, if it does not.
+    pub fn obstacle(&self, subject: &Subject, step: &Step) -> Option<&'static str> {
+        let (applies, reason) = match self.needs {
+            Need::Nothing => return None,
+            Need::Queue => (subject.queue.is_some(), "the subject has no queue"),
+            Need::BarrierQueue => (subject.delivery().is_some(), "the subject has no barrier queue"),
+            Need::Topic => (!subject.subscriptions.is_empty(), "the subject has no topic"),
+            Need::DoubleBarrier => (subject.has_double_barrier, "the subject has no double barrier"),
+            Need::SendingStep => (step.kind == StepKind::Sends, "the step adds no messages"),
+        };
+        (!applies).then_some(reason)
+    }
+}

@@ -1,0 +1,84 @@
+//! The disturbances that act on machines: a restart, a failover and a restore.
+
+use std::path::Path;
+use std::rc::Rc;
+
+use coracle_raft::restore::{RestoreOptions, RestoreSource, restore_cluster};
+use coracle_raft::runtime::files::sim::DataLoss;
+use coracle_recipes::Recipes;
+use coracle_store::Store;
+
+use super::ledger::Rule;
+use super::scene::Scene;
+use crate::cluster::{Cluster, DATA, Machine, until};
+use crate::rng::SeededRng;
+use crate::verdict::Verdict;
+use crate::world::Process;
+use crate::{ledger, trace};
+
+const RESTORED: &str = "/restored";
+
+/// Waits until all members serve at the feature level of their build.
+pub async fn start(cluster: &Cluster) -> Verdict {
+    cluster.recovers().await?;
+    let is_raised = |it: &Rc<Machine>| it.inspect(|node| node.read(Store::level)) == Some(cluster.plan.build);
+    until(|| cluster.machines().iter().all(is_raised)).await;
+    Ok(())
+}
+
+pub fn check_invariants(cluster: &Cluster) -> Verdict {
+    let check =
+        |it: &Machine| it.inspect(|node| node.read(|store| ledger::check_invariants(&it.name, store)));
+    cluster.machines().iter().try_for_each(|machine| check(machine).unwrap_or(Ok(())))
+}
+
+/// Cuts the power of all machines.
+pub async fn restart(scene: &Scene) {
+    for machine in scene.cluster.machines() {
+        machine.loss.set(DataLoss::Some);
+        machine.hold_down();
+        machine.allow_start();
+    }
+    recover(scene).await;
+}
+
+/// Kills the leader, and restarts it once another member leads.
+pub async fn fail_over(scene: &Scene) {
+    let leader = scene.cluster.leader().expect("a healthy cluster has a leader");
+    leader.hold_down();
+    until(|| scene.cluster.leader().is_some()).await;
+    leader.allow_start();
+    recover(scene).await;
+}
+
+/// Replaces a cluster of one member by a new one that is restored from its directory, so no write is undone.
+pub async fn restore(scene: &Scene) {
+    let cluster = &scene.cluster;
+    let machine = cluster.machine_at(0);
+    let epoch = || machine.inspect(|node| node.read(Store::epoch));
+    let old_epoch = epoch();
+    machine.hold_down();
+    cluster.world.ledger.borrow_mut().abandon();
+
+    let process = Process::new(cluster.world.clone(), machine.host.clone(), SeededRng::new(0));
+    let restored = process.run(async {
+        let source = RestoreSource::Directory(Path::new(DATA));
+        let options = RestoreOptions::default();
+        let report =
+            restore_cluster(source, Path::new(RESTORED), options, || Box::new(Recipes), &mut ()).await;
+        report.map(drop).map_err(|error| error.to_string())
+    });
+    let restored = restored.await;
+    Rule::Script.require(restored == Ok(Ok(())), || format!("the restore failed: {restored:?}"));
+    process.kill();
+    machine.disk().restart(DataLoss::Nothing);
+
+    machine.directory.set(RESTORED);
+    machine.allow_start();
+    recover(scene).await;
+    Rule::Script.require(epoch() > old_epoch, || "the restored cluster has no new epoch".into());
+}
+
+async fn recover(scene: &Scene) {
+    scene.cluster.recovers().await.unwrap_or_else(trace::report_violation);
+}
