@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 
 use coracle_store::{FeatureLevel, InjectedBug};
 
@@ -29,7 +28,7 @@ use subjects::Subject;
 use crate::plan::Plan;
 use crate::rng::SeededRng;
 use crate::run::{self, RunResult};
-use crate::search::STACK;
+use crate::search::on_threads;
 use crate::verdict::Violation;
 
 /// One disturbance at one step of a subject's script.
@@ -100,11 +99,7 @@ impl Matrix {
             }
         };
 
-        thread::scope(|scope| {
-            for _ in 0..threads {
-                thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work).expect("a thread");
-            }
-        });
+        on_threads(threads, work);
         failures.into_inner()
     }
 }

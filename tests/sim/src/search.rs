@@ -12,7 +12,16 @@ use crate::run::{RunResult, simulate, simulate_with_trace};
 use crate::verdict::Violation;
 
 /// Futures of a build without optimisation are large.
-pub const STACK: usize = 32 << 20;
+const STACK: usize = 32 << 20;
+
+/// Runs `work` on each of several threads that can hold a simulation, and waits for them.
+pub fn on_threads(threads: usize, work: impl Fn() + Sync) {
+    thread::scope(|scope| {
+        for _ in 0..threads {
+            thread::Builder::new().stack_size(STACK).spawn_scoped(scope, &work).expect("a thread");
+        }
+    });
+}
 
 /// The seeds to run, and how to run them.
 pub struct Search {
