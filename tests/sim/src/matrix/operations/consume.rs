@@ -127,6 +127,9 @@ impl Consumer {
         while idle_rounds < PATIENCE * 10 {
             if let Some(jobs) = self.receive(scene, Duration::ZERO).await {
                 self.settle(scene, &jobs, Settlement::Ack).await;
+                let is_settled = |part: &Part| !scene.ledger().book(self.name()).is_open(part.label);
+                let are_settled = jobs.iter().flat_map(|job| &job.parts).all(is_settled);
+                Rule::Accounted.require(are_settled, || format!("a new receipt is not accepted: {jobs:?}"));
                 idle_rounds = 0;
                 continue;
             }
