@@ -3,8 +3,9 @@
 //! All of these ended with their epoch, and none could be mistaken for a current one. The check exists so that the
 //! client learns why its request failed.
 
-use coracle_store::{Rejection as StoreRejection, Revision, SessionId, View};
+use coracle_store::{Epoch, Rejection as StoreRejection, Revision, SessionId, View};
 
+use crate::queue::barrier::DeliveryMode;
 use crate::{Operation, barrier, election, fence, group, lock, queue, semaphore, topic};
 
 /// Rejects a fencing token from an earlier epoch.
@@ -43,6 +44,7 @@ pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRe
         )
         | Operation::Group(group::Operation::Leave(group::Leave { session: Some(session), .. }))
         | Operation::Queue(queue::Operation::Transfer { from: session, .. }) => claim(*session, None),
+        Operation::Queue(queue::Operation::Ack(it)) if has_lasting_receipts(view, &it.queue) => Ok(()),
         Operation::Queue(
             queue::Operation::Ack(it) | queue::Operation::Nack(it, _) | queue::Operation::Renew(it, _),
         ) => receipts(it.receipts.iter().map(|receipt| receipt.delivery).max()),
@@ -54,4 +56,12 @@ pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRe
         Operation::Fence(fence::Operation::Check(_, token)) => check_token(view, *token),
         _ => Ok(()),
     }
+}
+
+/// Returns whether a queue delivers items to their producers. Such a receipt names the release, which a restore keeps, and
+/// the item never gets another.
+fn has_lasting_receipts(view: View<'_>, name: &str) -> bool {
+    view.level().keeps_producer_receipts()
+        && view.epoch() != Epoch::FIRST
+        && queue::config(view, name).barrier.is_some_and(|barrier| barrier.delivery == DeliveryMode::Own)
 }

@@ -341,6 +341,8 @@ rules! {
         /// An item that names its generation stays out of all others after a break, a restore or a redrive. Below, these
         /// move it to the generation that is filling.
         binds_named_items,
+        /// A producer can acknowledge its own item after a restore. Below, the receipt is rejected for its epoch.
+        keeps_producer_receipts,
         /// A batch that has lost an item since its release is dead-lettered. Below, the rest is delivered.
         delivers_whole_batches,
         /// A dedup ID names all of its messages for as long as they exist. Below, it names the latest one, until that is
