@@ -9,7 +9,7 @@ use coracle_app::resources::topic::TopicStart;
 use coracle_app::resources::{barrier, queue, topic};
 use coracle_raft::node::PartialSettings;
 use coracle_recipes::barrier::{Config as BarrierConfig, Create, Kind};
-use coracle_recipes::queue::barrier::ControlAction;
+use coracle_recipes::queue::barrier::{ControlAction, DeliveryMode};
 use coracle_recipes::queue::{Config, FlowChange, Send};
 use coracle_recipes::topic::{Retention, SettingsChange};
 use coracle_store::command::Settings;
@@ -122,6 +122,10 @@ pub async fn seek(scene: &Scene) {
 }
 
 pub async fn recreate_queue(scene: &Scene) {
+    // The deletion resets `dropped`, which counts a superseded broadcast only once its items are gone.
+    if scene.subject.delivery() == Some(DeliveryMode::Broadcast) {
+        sleep(Duration::from_millis(200)).await;
+    }
     queues::record_dropped(scene).await;
     queues::expect_removal(scene).await;
     let request = async |app, caller| Ok(queue::delete(&app, caller, QUEUE).await?.outcome);
