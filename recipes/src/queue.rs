@@ -76,8 +76,8 @@ use crate::shared::names;
 use crate::stored_outcome::shorten_delivered;
 pub use backlog::{Backlog, ReadyAge, backlog, longest_ready};
 pub use barrier::progress::{
-    BarrierProgress, OwnItemState, broadcast, is_sweeping, items, own_item_state, own_item_watch_keys,
-    progress, release_selections, slot_of,
+    BarrierProgress, OwnItemState, broadcast, items, own_item_state, own_item_watch_keys, progress,
+    release_selections, slot_of,
 };
 pub use barrier::{BarrierQueueConfig, Generation};
 pub(crate) use events::{describe, event_owner};

@@ -345,6 +345,8 @@ rules! {
         keeps_producer_receipts,
         /// A batch that has lost an item since its release is dead-lettered. Below, the rest is delivered.
         delivers_whole_batches,
+        /// A purge or deletion first settles the items of generations that have ended. Below, it counts and discards them.
+        sweeps_before_removal,
         /// A dedup ID names all of its messages for as long as they exist. Below, it names the latest one, until that is
         /// delivered.
         indexes_all_dedup_ids,

@@ -46,6 +46,11 @@ impl Purpose {
     }
 }
 
+/// Returns by how many bytes the draining of a backlog may exceed a quota.
+fn max_excess(quota: u64) -> u64 {
+    quota.saturating_add(reserve_bytes(quota))
+}
+
 /// The space that one entry has asked for and not found.
 #[derive(Default)]
 pub(crate) struct Shortage {
@@ -197,7 +202,7 @@ impl Txn<'_> {
             None => true,
             Some(_) if excess == 0 => true,
             // A job that sends itself again could otherwise keep the bytes of each of its deliveries, without a bound.
-            Some(_) if is_messaging && excess > quota.saturating_add(reserve_bytes(quota)) => false,
+            Some(_) if is_messaging && excess > max_excess(quota) => false,
             Some(_) if growth == 0 => !InjectedBug::ShrinkingWriteRejected.is_on(),
             Some(Purpose::Keys) if growth > SMALL_WRITE_BYTES => false,
             Some(Purpose::Send) => false,
@@ -252,6 +257,13 @@ impl View<'_> {
     pub fn has_reserve_for_messaging(self) -> bool {
         let quota = self.state.settings.quota_bytes;
         self.state.keys.live_bytes < quota.saturating_add(Purpose::Messaging.share(reserve_bytes(quota)))
+    }
+
+    /// Returns whether the state is smaller than the most that draining a backlog may make it.
+    #[must_use]
+    pub fn is_below_ceiling(self) -> bool {
+        let quota = self.state.settings.quota_bytes;
+        self.state.keys.live_bytes.saturating_sub(quota) < max_excess(quota)
     }
 
     /// Returns whether one of a principal's roles has used up its byte limit.

@@ -46,8 +46,12 @@ pub(super) fn purge(
     }
 
     let mut gone = 0;
+    let mut count = 0;
     for id in &ids {
-        queue_txn.remove(*id, ItemOutcome::Dropped, EventCause::Purged);
+        if !queue_txn.sweep_if_ended(*id) {
+            queue_txn.remove(*id, ItemOutcome::Dropped, EventCause::Purged);
+            count += 1;
+        }
         gone += 1;
         if queue_txn.is_over_budget() {
             break;
@@ -55,7 +59,7 @@ pub(super) fn purge(
     }
 
     queue_txn.finish();
-    Ok(Outcome::Moved { count: gone as u64, has_more: gone == MAX_MESSAGES_PER_ENTRY || gone < ids.len() })
+    Ok(Outcome::Moved { count, has_more: gone == MAX_MESSAGES_PER_ENTRY || gone < ids.len() })
 }
 
 fn last_id(key: &Key) -> Option<MessageId> {

@@ -25,6 +25,7 @@ pub(crate) mod generation;
 pub(crate) mod progress;
 pub(super) mod rerun;
 mod resend;
+mod sweep;
 
 use coracle_store::{ContentType, Millis, Revision, Timestamp, Value, View};
 use minicbor::{Decode, Encode};
@@ -237,9 +238,6 @@ pub enum SweepReason {
     Dead(#[n(0)] Box<str>),
     #[n(2)]
     Dropped,
-    /// Those that named the generation are dead-lettered with this reason, and the others move to the filling one.
-    #[n(3)]
-    CarriedOver(#[n(0)] Box<str>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

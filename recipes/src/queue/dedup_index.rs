@@ -1,7 +1,8 @@
 //! Finds the messages that were sent with a dedup ID, to cancel or replace them.
 //!
 //! Each such message has an index key for as long as it exists. Below feature level 11, one key named the latest message
-//! with the ID until it was delivered. Those keys stay valid for the messages that were sent then.
+//! with the ID until it was delivered. Those keys stay valid, and a cancellation or replacement indexes the other
+//! messages from that time when it needs them.
 
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{Rejection as StoreRejection, Txn, Value};
@@ -63,6 +64,7 @@ impl QueueTxn<'_, '_> {
 
     /// Removes the waiting messages with this dedup ID, and ends its window, so that a new one can take their place.
     pub fn remove_for_replacement(&mut self, dedup_id: &str) -> Result<(), StoreRejection> {
+        self.index_legacy_messages(dedup_id);
         let (waiting, _) = self.waiting_and_in_flight(dedup_id);
         check_bounds("replaced_messages", waiting.len(), 0, MAX_MESSAGES_PER_ENTRY)?;
 
@@ -75,6 +77,7 @@ impl QueueTxn<'_, '_> {
 
     /// Removes one batch of the waiting messages with this dedup ID.
     fn remove_waiting(&mut self, dedup_id: &str) -> Canceled {
+        self.index_legacy_messages(dedup_id);
         let (waiting, in_flight) = self.waiting_and_in_flight(dedup_id);
         let mut canceled = Canceled { removed: 0, remaining: (waiting.len() + in_flight.len()) as u64 };
 
@@ -102,6 +105,31 @@ impl QueueTxn<'_, '_> {
             }
             Some((MessageId::from_end(key.as_bytes())?, *record.value == *DELIVERED))
         })
+    }
+
+    /// Lets a dedup ID find its messages from below feature level 11, which are the oldest of the queue.
+    fn index_legacy_messages(&mut self, dedup_id: &str) {
+        if !self.txn.level().indexes_all_dedup_ids() || self.head.is_fully_indexed.is_some() {
+            return;
+        }
+
+        let mut is_fully_indexed = true;
+        let mut matching = Vec::new();
+        for (key, record) in self.txn.view().forward_from_prefix(self.keys.bodies()).take(MAX_EXAMINED) {
+            let body: MessageBody<'_> = decoded(&record.value);
+            let Some(id) = MessageId::from_end(key.as_bytes()) else { continue };
+            if body.dedup_id.is_some() && !self.is_indexed(id, &body) {
+                is_fully_indexed = false;
+                if body.dedup_id == Some(dedup_id) && self.legacy_message(dedup_id) != Some(id) {
+                    matching.push(id);
+                }
+            }
+        }
+
+        for id in matching {
+            self.put(self.keys.dedup_index(dedup_id, id), Value::from(DELIVERED));
+        }
+        self.head.is_fully_indexed = is_fully_indexed.then_some(true);
     }
 
     /// Frees the key from below feature level 11 that names a message, which no longer waits.
@@ -138,9 +166,12 @@ pub(super) fn cancel(txn: &mut Txn<'_>, queue: &str, dedup_id: &str) -> Result<O
         return Err(Rejection::WrongKind(Kind::Barrier, "canceling by dedup_id".into()).into());
     }
 
+    let was_fully_indexed = queue_txn.head.is_fully_indexed;
     let canceled = queue_txn.remove_waiting(dedup_id);
     if canceled.removed > 0 {
         queue_txn.forget_dedup_id(dedup_id);
+        queue_txn.finish();
+    } else if queue_txn.head.length() > 0 && queue_txn.head.is_fully_indexed != was_fully_indexed {
         queue_txn.finish();
     }
 

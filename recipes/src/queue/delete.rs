@@ -23,6 +23,11 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRej
         return Err(Rejection::NotFound.into());
     }
 
+    if !queue_txn.finish_sweeps() {
+        queue_txn.finish();
+        return Ok(Outcome::Moved { count: 0, has_more: true });
+    }
+
     let length = queue_txn.head.length();
     queue_txn.invalidate_dedup_ids();
     queue_txn.reset_dropped();

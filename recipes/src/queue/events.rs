@@ -21,7 +21,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let record = event.record.as_ref().or(event.previous.as_ref())?;
 
     let (op, item) = match (part, event.record.is_some()) {
-        (QueueKeyKind::Body(id), true) => ("sent", Some(id)),
+        (QueueKeyKind::Body(id), true) if event.previous.is_none() => ("sent", Some(id)),
         (QueueKeyKind::Body(id), false) => ("removed", Some(id)),
         (QueueKeyKind::Delayed(id), true) => ("delayed", Some(id)),
         (QueueKeyKind::InFlight(id), true) if is_delivery(record, event.previous.as_deref()) => {

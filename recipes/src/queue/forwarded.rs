@@ -12,6 +12,7 @@ use super::{Header, Kind, Rejection, TopicSource, check_queue, read};
 use crate::topic::LocatedMessage;
 
 /// An empty queue takes this many messages from the reserve of a full quota, so that its workers can make progress.
+/// It takes the first one even if others have used up the reserve, because only that can shrink the topics.
 const MAX_MESSAGES_FROM_RESERVE: u64 = 100;
 
 /// Why a queue cannot take a subscription's next message.
@@ -58,7 +59,7 @@ impl ForwardTarget<'_> {
             return Err(HeldBack::QueueFull);
         }
 
-        self.check_space(view, length == 0)?;
+        self.check_space(view, length == 0, length)?;
         Ok(room)
     }
 
@@ -73,9 +74,9 @@ impl ForwardTarget<'_> {
         let mut added = 0;
         for message in messages {
             let length = queue_txn.head.length();
-            let may_use_reserve = was_empty && length < MAX_MESSAGES_FROM_RESERVE;
+
             if queue_txn.config.max_length.is_some_and(|most| length >= most)
-                || self.check_space(queue_txn.txn.view(), may_use_reserve).is_err()
+                || self.check_space(queue_txn.txn.view(), was_empty, length).is_err()
             {
                 break;
             }
@@ -91,11 +92,18 @@ impl ForwardTarget<'_> {
         added
     }
 
-    fn check_space(self, view: View<'_>, may_use_reserve: bool) -> Result<(), HeldBack> {
+    fn check_space(self, view: View<'_>, was_empty: bool, length: u64) -> Result<(), HeldBack> {
         if view.is_at_byte_limit(self.principal) {
             return Err(HeldBack::RoleLimit);
         }
-        let fits = view.is_below_quota() || (may_use_reserve && view.has_reserve_for_messaging());
+
+        let fits = if length == 0 {
+            view.is_below_ceiling()
+        } else if was_empty && length < MAX_MESSAGES_FROM_RESERVE {
+            view.has_reserve_for_messaging()
+        } else {
+            view.is_below_quota()
+        };
         if fits { Ok(()) } else { Err(HeldBack::Quota) }
     }
 }

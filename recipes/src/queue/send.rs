@@ -92,6 +92,9 @@ pub(super) fn send_one(
         return Ok(Sent { id, duplicate: true, generation: None, session: None });
     }
     if let Some(known) = queue_txn.existing_item(message, session)? {
+        if names_generation {
+            queue_txn.bind_item(known.id);
+        }
         return Ok(known);
     }
 

@@ -79,9 +79,12 @@ pub(super) struct QueueHead {
     /// When the timer for the next token fires.
     #[n(21)]
     pub rate_timer: Option<Timestamp>,
+    /// Set once the queue is known to have no message from below feature level 11 that its dedup ID does not find.
+    #[n(22)]
+    pub is_fully_indexed: Option<bool>,
 }
 
-/// A message as it was sent. It is never rewritten, so a delivery does not copy it. The content type is on the record.
+/// A message as it was sent. A delivery does not rewrite it, and so does not copy it. The content type is on the record.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct MessageBody<'b> {
     #[n(0)]

@@ -181,6 +181,11 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         (id, body)
     }
 
+    /// Stores the changed place of an item that has not been released. `record` is its present body.
+    pub fn rewrite_body(&mut self, id: MessageId, body: &MessageBody<'_>, record: &Record) {
+        self.txn.put(self.keys.body(id), encoded(body), record.content_type.clone(), None);
+    }
+
     /// Sets the timer that next checks the age of the oldest message.
     pub fn set_retention_timer(&mut self, at: Timestamp) {
         if let Some(before) = self.head.retention.replace(at) {

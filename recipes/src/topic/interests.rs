@@ -28,10 +28,15 @@ struct Interest {
     number: u64,
 }
 
+/// Returns whether a subscription needs an interest and has none.
+pub(super) fn is_unregistered(view: View<'_>, name: &SubscriptionName, subscription: &Subscription) -> bool {
+    let is_selective = subject::is_pattern(&name.subject) || subscription.settings.filter.is_some();
+    view.level().records_losses_by_interest() && is_selective && subscription.has_interest.is_none()
+}
+
 /// Starts to record the losses that concern a subscription, if it needs that and does not have it yet.
 pub(super) fn register(txn: &mut Txn<'_>, name: &SubscriptionName, subscription: &mut Subscription) {
-    let is_selective = subject::is_pattern(&name.subject) || subscription.settings.filter.is_some();
-    if !txn.level().records_losses_by_interest() || !is_selective || subscription.has_interest.is_some() {
+    if !is_unregistered(txn.view(), name, subscription) {
         return;
     }
 

@@ -124,6 +124,7 @@ pub fn is_idle(view: View<'_>, wanted: &Receive, now: Timestamp) -> bool {
         // Before losses were numbered, only the receive itself could find a gap.
         && subscription.last_loss_seen.is_some()
         && !is_last_read_due(&subscription, now)
+&& !interests::is_unregistered(view, from, &subscription)
         && subscription.in_flight < MAX_IN_FLIGHT
         && !ahead.ready
         && ahead.end
@@ -143,14 +144,18 @@ fn save_subscription(
     mut now: Subscription,
 ) {
     if txn.level().numbers_losses() {
-        if now == *before && !is_last_read_due(before, txn.now()) {
+        let name = keys.subscription_name();
+        if now == *before
+            && !is_last_read_due(before, txn.now())
+            && !interests::is_unregistered(txn.view(), &name, before)
+        {
             return;
         }
         // This receive has just checked for losses after the cursor.
         now.last_loss_seen = Some(losses::latest_loss_number(txn.view()));
         now.last_read = Some(txn.now());
         // The subscription may date from a lower feature level.
-        interests::register(txn, &keys.subscription_name(), &mut now);
+        interests::register(txn, &name, &mut now);
     }
     if now != *before {
         keys.store(txn, &now);

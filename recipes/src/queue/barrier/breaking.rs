@@ -2,14 +2,18 @@
 //!
 //! The next generation has another number, so an item that named this one must not stay.
 
-use super::{Generation, MAX_ITEMS, OnBreak, SweepReason};
+use coracle_store::Cause;
+
+use super::{Generation, OnBreak, SweepReason};
 use crate::EventCause;
 use crate::event_detail::explain;
-use crate::queue::barrier::ItemOutcome;
-use crate::queue::decoded;
-use crate::queue::keys::MessageId;
-use crate::queue::state::MessageBody;
-use crate::queue::txn::{NewMessage, QueueTxn};
+use crate::queue::keys::{MessageId, ReadyPosition};
+use crate::queue::state::{BarrierMessageRole, MessageBody};
+use crate::queue::txn::QueueTxn;
+use crate::queue::{MAX_MESSAGES_PER_ENTRY, decoded};
+
+/// Maximum total size of the values that are carried over from a generation that also has named items.
+const MAX_CARRIED_BYTES: usize = 16 * 1024 * 1024;
 
 impl QueueTxn<'_, '_> {
     /// Renumbers the filling generation after a restore, because the old cluster may already have released it.
@@ -34,21 +38,19 @@ impl QueueTxn<'_, '_> {
             OnBreak::CarryOver if !self.has_named_items(&generation) => {
                 return self.continue_as_next(slot, generation, reason);
             }
-            OnBreak::CarryOver => SweepReason::CarriedOver(dead_letter_reason.into()),
-            OnBreak::DeadLetter => SweepReason::Dead(dead_letter_reason.into()),
+            OnBreak::CarryOver | OnBreak::DeadLetter => SweepReason::Dead(dead_letter_reason.into()),
             OnBreak::Drop => SweepReason::Dropped,
         };
 
         self.save_generation(slot, &generation);
         self.head.filling += 1;
+        if how == OnBreak::CarryOver {
+            self.carry_over(slot, &mut generation, reason);
+        }
+
         self.start_sweep(slot, generation, sweep);
         if self.head.front == slot {
             self.head.front += 1;
-        }
-
-        if how == OnBreak::CarryOver {
-            let next = Generation { broken: Some(reason.into()), ..self.generation(self.head.filling) };
-            self.save_generation(self.head.filling, &next);
         }
     }
 
@@ -66,27 +68,50 @@ impl QueueTxn<'_, '_> {
         self.save_generation(slot, &generation);
     }
 
-    /// Moves an item of a broken generation to the filling one, or dead-letters it if it may not count there.
-    pub fn carry_over(&mut self, id: MessageId, reason: &str) {
-        let Some(record) = self.record(id) else { return };
-        let body: MessageBody<'_> = decoded(&record.value);
-        let Some(arrival) = body.item.clone() else { return };
+    /// Moves the items that did not name a broken generation to the filling one, as far as the limits allow. They keep
+    /// their IDs and sessions. This cannot be left to later entries, because the next generation might be released first.
+    fn carry_over(&mut self, slot: u64, broken: &mut Generation, reason: &str) {
+        let next = Generation { broken: Some(reason.into()), ..self.generation(self.head.filling) };
+        self.save_generation(self.head.filling, &next);
 
-        let filling = self.head.filling;
-        let is_taken = |item: &str| self.txn.get(&self.keys.named_item(filling, item)).is_some();
-        if arrival.is_portable.is_none()
-            || arrival.id.is_some_and(is_taken)
-            || self.generation(filling).live >= MAX_ITEMS
-        {
-            return self.dead_letter_waiting(id, reason);
+        for id in self.portable_items(slot) {
+            let record = self.record(id).expect("an item must have a body");
+            let mut body: MessageBody<'_> = decoded(&record.value);
+            let state = self.txn.take(&self.keys.ready(Self::ready_position(id, &body)), Cause::Command);
+            self.head.held -= 1;
+            broken.live -= 1;
+
+            let item = body.item.as_ref().and_then(|arrival| arrival.id);
+            if let Some(item) = item {
+                self.delete(&self.keys.named_item(slot, item));
+            }
+
+            let arrival = self.next_arrival(item, false);
+            body.item = Some(arrival.clone());
+            self.rewrite_body(id, &body, &record);
+            self.hold_item(id, &arrival, state.and_then(|state| state.session()));
         }
+    }
 
-        let state = self.txn.get(&self.keys.ready(Self::ready_position(id, &body)));
-        let session = state.and_then(|record| record.session());
-        self.remove(id, ItemOutcome::Dropped, EventCause::Broken);
+    /// Returns the oldest items in a slot that may count in another generation.
+    fn portable_items(&self, slot: u64) -> Vec<MessageId> {
+        let states = self.txn.view().with_prefix(self.keys.order(slot, BarrierMessageRole::Item.order()));
+        let mut portable = Vec::new();
+        let mut bytes = 0;
 
-        let draft = NewMessage { expires: body.expires, ..NewMessage::copy_of(body, &record) };
-        let added = self.add_item(draft, arrival.id, session);
-        debug_assert!(added.is_ok(), "the session has just lost a key, so it has space for one");
+        for ReadyPosition { id, .. } in states.filter_map(|(key, _)| ReadyPosition::from_key(key)) {
+            let record = self.record(id).expect("an item must have a body");
+            let body: MessageBody<'_> = decoded(&record.value);
+            if body.item.is_none_or(|arrival| arrival.is_portable.is_none()) {
+                continue;
+            }
+
+            bytes += body.value.len();
+            if portable.len() == MAX_MESSAGES_PER_ENTRY || bytes > MAX_CARRIED_BYTES {
+                break;
+            }
+            portable.push(id);
+        }
+        portable
     }
 }

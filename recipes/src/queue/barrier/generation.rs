@@ -1,7 +1,7 @@
 //! The lifecycle of a barrier queue's generation: items arrive or are withdrawn, and it is released and ends.
 
 use coracle_store::command::Attach;
-use coracle_store::{ContentType, Millis, Record, Rejection as StoreRejection, SessionId, Value};
+use coracle_store::{ContentType, Record, Rejection as StoreRejection, SessionId, Value};
 
 use super::{
     BarrierQueueConfig, DeliveryMode, Generation, GenerationRelease, GenerationStage, ItemOutcome, MAX_ITEMS,
@@ -12,9 +12,7 @@ use crate::EventCause;
 use crate::queue::keys::{MessageId, ReadyPosition};
 use crate::queue::state::{BarrierMessageRole, DeliveryHistory, ItemArrival, MessageBody};
 use crate::queue::txn::{NewMessage, QueueTxn};
-use crate::queue::{
-    Kind, MAX_MESSAGES_PER_ENTRY, Message, Receipt, Rejection, Sent, decoded, encoded, timers,
-};
+use crate::queue::{Kind, Message, Receipt, Rejection, Sent, decoded, encoded, timers};
 
 /// The slot for the finalizers of generations that are not drained in order.
 pub(crate) const UNORDERED_SLOT: u64 = u64::MAX;
@@ -114,14 +112,32 @@ impl QueueTxn<'_, '_> {
         item: Option<&str>,
         session: Option<SessionId>,
     ) -> Result<Sent, StoreRejection> {
-        let slot = self.head.filling;
-        let mut generation = self.generation(slot);
         self.check_holds(session)?;
 
-        let is_portable = (self.txn.level().binds_named_items() && !draft.names_generation).then_some(true);
-        let role = BarrierMessageRole::Item;
-        let arrival = ItemArrival { slot, number: generation.arrivals, id: item, role, is_portable };
-        let (id, _) = self.write_body(draft, Some(arrival));
+        let arrival = self.next_arrival(item, draft.names_generation);
+        let (id, _) = self.write_body(draft, Some(arrival.clone()));
+        let generation = self.hold_item(id, &arrival, session);
+
+        self.release_if_ready();
+        Ok(Sent { id, duplicate: false, generation: Some(generation), session })
+    }
+
+    /// Returns the place of the next item in the filling generation.
+    pub fn next_arrival<'i>(&self, item: Option<&'i str>, names_generation: bool) -> ItemArrival<'i> {
+        let slot = self.head.filling;
+        ItemArrival {
+            slot,
+            number: self.generation(slot).arrivals,
+            id: item,
+            role: BarrierMessageRole::Item,
+            is_portable: (self.txn.level().binds_named_items() && !names_generation).then_some(true),
+        }
+    }
+
+    /// Counts an item in the filling generation, whose number it returns. The item's body must be stored.
+    pub fn hold_item(&mut self, id: MessageId, arrival: &ItemArrival<'_>, session: Option<SessionId>) -> u64 {
+        let slot = arrival.slot;
+        let mut generation = self.generation(slot);
         let position = ReadyPosition { slot, order: BarrierMessageRole::Item.order(), id };
         self.txn.put(
             self.keys.ready(position),
@@ -133,7 +149,7 @@ impl QueueTxn<'_, '_> {
         self.head.held += 1;
         generation.arrivals += 1;
         generation.live += 1;
-        if let Some(item) = item {
+        if let Some(item) = arrival.id {
             self.put(self.keys.named_item(slot, item), encoded(id));
             if self.txn.get(&self.keys.declared(item)).is_some() {
                 generation.missing = generation.missing.saturating_sub(1);
@@ -145,10 +161,8 @@ impl QueueTxn<'_, '_> {
             self.start_deadline(slot, &mut generation);
         }
 
-        let number = generation.number;
         self.save_generation(slot, &generation);
-        self.release_if_ready();
-        Ok(Sent { id, duplicate: false, generation: Some(number), session })
+        generation.number
     }
 
     pub fn start_deadline(&mut self, slot: u64, generation: &mut Generation) {
@@ -294,7 +308,7 @@ impl QueueTxn<'_, '_> {
         let live = generation.live;
         match sweep {
             SweepReason::Acked => generation.acked += live,
-            SweepReason::Dead(_) | SweepReason::CarriedOver(_) => generation.dead += live,
+            SweepReason::Dead(_) => generation.dead += live,
             SweepReason::Dropped => generation.dropped += live,
         }
         if live == 0 {
@@ -306,61 +320,20 @@ impl QueueTxn<'_, '_> {
         }
     }
 
-    /// Schedules the removal of all items in a slot.
-    pub fn start_sweep(&mut self, slot: u64, mut generation: Generation, sweep: SweepReason) {
-        self.uncount_queued_generation(&generation);
-        self.clear_holes(slot);
-        if generation.live == 0 {
-            return self.end_generation(slot);
-        }
-        generation.stage = GenerationStage::Sweeping(sweep);
-        self.save_generation(slot, &generation);
-        timers::set_sweep(self.txn, &self.keys, slot, self.txn.now().after(Millis(1)));
-    }
-
-    /// Removes the next batch of items of a generation that is being swept.
-    pub fn sweep(&mut self, slot: u64) {
-        let Some(generation) = self.stored_generation(slot) else { return };
-        let GenerationStage::Sweeping(sweep) = &generation.stage else { return };
-
-        let items = self.keys.order(slot, BarrierMessageRole::Item.order());
-        let found = self.txn.view().with_prefix(items).take(MAX_MESSAGES_PER_ENTRY);
-        let ids: Vec<MessageId> =
-            found.filter_map(|(key, _)| ReadyPosition::from_key(key)).map(|position| position.id).collect();
-
-        let mut swept = 0;
-        for id in &ids {
-            if self.is_over_budget() {
-                break;
-            }
-            swept += 1;
-            match sweep {
-                SweepReason::Dead(reason) => self.dead_letter_waiting(*id, reason),
-                SweepReason::CarriedOver(reason) => self.carry_over(*id, reason),
-                SweepReason::Acked => {
-                    self.remove(*id, ItemOutcome::Dropped, EventCause::Acked);
-                }
-                SweepReason::Dropped => self.drop_counted(*id, EventCause::Deleted),
-            }
-        }
-
-        if swept == MAX_MESSAGES_PER_ENTRY || swept < ids.len() {
-            timers::set_sweep(self.txn, &self.keys, slot, self.txn.now().after(Millis(1)));
-        } else if self.stored_generation(slot).is_some_and(|generation| !generation.finalizing) {
-            self.end_generation(slot);
-        }
-    }
-
     /// Deletes the records of a generation that has no messages left.
     pub fn end_generation(&mut self, slot: u64) {
         self.delete(&self.keys.generation(slot));
         self.delete(&self.keys.released(slot));
     }
 
-    /// Releases or breaks the filling generation if its deadline has passed.
+    /// Releases or breaks the filling generation, or abandons an incomplete rerun, if its deadline has passed.
     pub fn on_deadline(&mut self, slot: u64) {
         let Some(mut generation) = self.stored_generation(slot) else { return };
         let due = generation.deadline.is_some_and(|at| at <= self.txn.now());
+        if due && generation.is_rerun.is_some() {
+            return self.abandon_rerun(slot, generation);
+        }
+
         if !due || generation.stage != GenerationStage::Filling || slot != self.head.filling {
             return;
         }

@@ -205,18 +205,6 @@ pub fn slot_of(view: View<'_>, queue: &str, number: u64) -> Option<u64> {
     rerun.and_then(|(key, _)| QueueKeys::slot_of(key)).or(original)
 }
 
-/// Returns whether the items of a generation that has ended are still being removed. Only the oldest generations are
-/// examined, because generations end in order.
-#[must_use]
-pub fn is_sweeping(view: View<'_>, queue: &str) -> bool {
-    const MAX_EXAMINED: usize = 100;
-
-    let oldest = view.with_prefix(QueueKeys::current(view, queue).generations()).take(MAX_EXAMINED);
-    oldest
-        .map(|(_, record)| decoded::<Generation>(&record.value))
-        .any(|generation| matches!(generation.stage, GenerationStage::Sweeping(_)) && generation.live > 0)
-}
-
 /// Finds a generation's slot by binary search. Slots and numbers increase together, and the number is the greater.
 pub(super) fn original_slot(view: View<'_>, keys: &QueueKeys, number: u64) -> Option<u64> {
     let mut from = 0;

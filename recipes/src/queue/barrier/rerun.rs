@@ -2,23 +2,28 @@
 //!
 //! Such items would otherwise count in the generation that is filling. They form a *rerun* instead: a copy of their
 //! released generation in a slot of its own, which is delivered ahead of the others. With `work` delivery, each item is
-//! ready at once. With `batch` delivery, the items are held until all are back.
+//! ready at once. With `batch` delivery, the items are held until all are back, and become dead letters again if the rest
+//! does not follow. A redriven finalizer has a rerun of its own, without items.
 
-use coracle_store::View;
+use coracle_store::{Millis, View};
 use minicbor::{Decode, Encode};
 
 use super::generation::UNORDERED_SLOT;
-use super::{DeliveryMode, Generation, GenerationRelease, GenerationStage, ordinal};
+use super::{DeliveryMode, Generation, GenerationRelease, GenerationStage, SweepReason, ordinal};
 use crate::EventCause;
 use crate::event_detail::explain;
 use crate::queue::keys::QueueKeys;
 use crate::queue::state::{BarrierMessageRole, DeliveryHistory, ItemArrival, QueueHead};
 use crate::queue::txn::{NewMessage, QueueTxn};
-use crate::queue::{SkipReason, decoded, read};
+use crate::queue::{SkipReason, decoded, read, timers};
 
 /// The slot of a rerun is this number plus the revision of the release. Unlike the generation's number, that revision
 /// is unique even if the queue was deleted and created again.
 pub(in crate::queue) const FIRST_RERUN_SLOT: u64 = 1 << 63;
+/// The reruns of finalizers are this far after those of items.
+const FINALIZER_SLOT_OFFSET: u64 = 1 << 62;
+/// How long the redriven items of a batch wait for the next one.
+const INCOMPLETE_RERUN_TIMEOUT: Millis = Millis(10_000);
 
 /// The generation of a dead letter that must not count in another.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -30,6 +35,8 @@ pub struct ItemBinding {
     /// `None` if the generation cannot be delivered again: it was broken, or its batch was incomplete.
     #[n(2)]
     release: Option<GenerationRelease>,
+    #[n(3)]
+    is_finalizer: bool,
 }
 
 impl ItemBinding {
@@ -37,12 +44,19 @@ impl ItemBinding {
     pub(in crate::queue) fn needs_rerun(&self, view: View<'_>, queue: &str) -> Result<bool, SkipReason> {
         let keys = QueueKeys::current(view, queue);
         let Some(barrier) = read::config(view, &keys, queue).barrier else { return Ok(false) };
+        if self.is_finalizer {
+            return Ok(true);
+        }
+
         let is_received = matches!(barrier.delivery, DeliveryMode::Work | DeliveryMode::Batch);
         let release = self.release.as_ref().filter(|_| is_received).ok_or(SkipReason::NoOrigin)?;
 
         let earlier =
             view.get(&keys.generation(rerun_slot(release))).map(|it| decoded::<Generation>(&it.value));
-        let is_closed = |rerun: Generation| barrier.delivery == DeliveryMode::Batch && rerun.is_whole_rerun();
+        let is_closed = |rerun: Generation| {
+            rerun.stage != GenerationStage::Released
+                || (barrier.delivery == DeliveryMode::Batch && rerun.is_whole_rerun())
+        };
         if earlier.is_some_and(is_closed) { Err(SkipReason::NotReady) } else { Ok(true) }
     }
 }
@@ -74,19 +88,33 @@ impl QueueTxn<'_, '_> {
     /// Returns what binds an item to its generation once it is a dead letter, if anything does. The items of a released
     /// generation stay together if any of them named it.
     pub fn binding_of(&self, arrival: &ItemArrival<'_>) -> Option<ItemBinding> {
-        if !self.txn.level().binds_named_items() || arrival.role != BarrierMessageRole::Item {
+        if !self.txn.level().binds_named_items() {
             return None;
         }
+        if arrival.role == BarrierMessageRole::Finalizer {
+            let Generation { number, released, .. } = self.stored_generation(arrival.number)?;
+            return Some(ItemBinding {
+                generation: number,
+                ordinal: 0,
+                release: Some(released?),
+                is_finalizer: true,
+            });
+        }
+
         let generation = self.stored_generation(arrival.slot).filter(|it| it.remembers_items.is_some())?;
         if generation.released.is_none() && arrival.is_portable.is_some() {
             return None;
         }
 
         let is_batch = self.barrier().delivery == DeliveryMode::Batch;
+        let is_abandoned = generation.is_rerun.is_some() && !generation.is_whole_rerun();
+        let can_run_again =
+            |release: &GenerationRelease| !is_batch || is_abandoned || generation.dead == release.size;
         Some(ItemBinding {
             generation: generation.number,
             ordinal: ordinal(self.txn.view(), &self.keys, arrival.slot, arrival.number),
-            release: generation.released.filter(|release| !is_batch || generation.dead == release.size),
+            release: generation.released.filter(can_run_again),
+            is_finalizer: false,
         })
     }
 
@@ -94,29 +122,66 @@ impl QueueTxn<'_, '_> {
     pub fn add_to_rerun(&mut self, draft: NewMessage<'_>, item: Option<&str>, binding: &ItemBinding) {
         let release = binding.release.as_ref().expect("only a released generation has a rerun");
         let slot = rerun_slot(release);
-        let mut rerun = self.stored_generation(slot).unwrap_or_else(|| Generation {
+        let empty = Generation {
             number: binding.generation,
             stage: GenerationStage::Released,
             released: Some(release.clone()),
             remembers_items: Some(true),
             is_rerun: Some(true),
             ..Generation::default()
-        });
+        };
+        if binding.is_finalizer {
+            return self.add_redriven_finalizer(draft, slot + FINALIZER_SLOT_OFFSET, empty);
+        }
+        let mut rerun = self.stored_generation(slot).unwrap_or(empty);
 
         // The ordinals of a batch were forgotten when it failed, but its items return in order.
         let is_batch = self.barrier().delivery == DeliveryMode::Batch;
         let number = if is_batch { rerun.arrivals } else { binding.ordinal };
-        let arrival =
-            ItemArrival { slot, number, id: item, role: BarrierMessageRole::Item, is_portable: None };
-        let (id, body) = self.write_body(draft, Some(arrival));
-        self.make_ready(id, &body, &DeliveryHistory::default());
-        explain(self.txn, &self.keys.body(id), EventCause::Redriven, "");
-
+        let role = BarrierMessageRole::Item;
+        self.add_redriven(draft, ItemArrival { slot, number, id: item, role, is_portable: None });
         rerun.arrivals += 1;
         rerun.live += 1;
+
+        self.stop_deadline(slot, &mut rerun);
+        if is_batch && rerun.arrivals < release.size {
+            let at = self.txn.now().after(INCOMPLETE_RERUN_TIMEOUT);
+            timers::set_deadline(self.txn, &self.keys, slot, at);
+            rerun.deadline = Some(at);
+        }
+
         self.save_generation(slot, &rerun);
         if is_batch && rerun.arrivals == release.size {
             self.add_system_message(UNORDERED_SLOT, slot, BarrierMessageRole::Batch, &rerun);
         }
+    }
+
+    /// Returns the items of an incomplete batch to the dead-letter queue, where they need attention.
+    pub fn abandon_rerun(&mut self, slot: u64, rerun: Generation) {
+        self.start_sweep(
+            slot,
+            Generation { deadline: None, ..rerun },
+            SweepReason::Dead("incomplete_batch".into()),
+        );
+    }
+
+    fn add_redriven_finalizer(&mut self, draft: NewMessage<'_>, mut slot: u64, rerun: Generation) {
+        // A generation whose batch was delivered again has several finalizers.
+        while self.stored_generation(slot).is_some() {
+            slot += 1;
+        }
+        self.save_generation(slot, &Generation { finalizing: true, ..rerun });
+
+        let role = BarrierMessageRole::Finalizer;
+        self.add_redriven(
+            draft,
+            ItemArrival { slot: UNORDERED_SLOT, number: slot, id: None, role, is_portable: None },
+        );
+    }
+
+    fn add_redriven(&mut self, draft: NewMessage<'_>, arrival: ItemArrival<'_>) {
+        let (id, body) = self.write_body(draft, Some(arrival));
+        self.make_ready(id, &body, &DeliveryHistory::default());
+        explain(self.txn, &self.keys.body(id), EventCause::Redriven, "");
     }
 }

@@ -7,6 +7,7 @@ use coracle_store::Rejection as StoreRejection;
 
 use super::{Generation, progress};
 use crate::queue::keys::MessageId;
+use crate::queue::state::MessageBody;
 use crate::queue::txn::QueueTxn;
 use crate::queue::{Message, Rejection, Sent, decoded};
 
@@ -31,6 +32,15 @@ impl QueueTxn<'_, '_> {
             self.save_generation(slot, &Generation { remembers_items: Some(true), ..filling });
         }
         Ok(None)
+    }
+
+    /// Keeps an item of the filling generation out of all others, because a resend has named the generation.
+    pub fn bind_item(&mut self, id: MessageId) {
+        let Some(record) = self.record(id) else { return };
+        let mut body: MessageBody<'_> = decoded(&record.value);
+        if body.item.as_mut().and_then(|arrival| arrival.is_portable.take()).is_some() {
+            self.rewrite_body(id, &body, &record);
+        }
     }
 
     /// Returns the number of the generation that is filling.

@@ -5,7 +5,7 @@ use coracle_recipes::queue::{
     self, BarrierMessageRole, BarrierQueueConfig, Config, Delivery, Kind, Message, MessageQuery, Nack,
     Operation, Outcome, QueueReceiveOptions, Receipt, Receipts, Receive, Send,
 };
-use coracle_store::{Attach, ContentType, Millis};
+use coracle_store::{Attach, ContentType, Millis, Revision};
 
 use crate::driver::{Driver, attach, message};
 
@@ -24,8 +24,13 @@ impl FanIn {
     }
 
     fn run(&mut self, operation: Operation) -> Outcome {
-        let outcome = self.0.run(&operation.into()).unwrap();
+        let outcome = self.run_without_timers(operation);
         self.0.wait(10);
+        outcome
+    }
+
+    fn run_without_timers(&mut self, operation: Operation) -> Outcome {
+        let outcome = self.0.run(&operation.into()).unwrap();
         let coracle_recipes::Outcome::Queue(outcome) = outcome else { panic!("{outcome:?}") };
         outcome
     }
@@ -67,8 +72,7 @@ impl FanIn {
     }
 
     fn break_filling(&mut self) {
-        let act = ControlAction::Break("late".into(), None);
-        self.run(Operation::Control(Control { queue: "q".into(), token: None, act }));
+        self.run(break_operation());
     }
 
     fn redrive(&mut self, limit: u32) -> u64 {
@@ -90,6 +94,11 @@ impl FanIn {
         let statistics = queue::read(self.0.store.view(), "q").unwrap();
         assert_eq!([statistics.ready, statistics.held, statistics.in_flight, statistics.dropped], [0; 4]);
     }
+}
+
+fn break_operation() -> Operation {
+    let act = ControlAction::Break("late".into(), None);
+    Operation::Control(Control { queue: "q".into(), token: None, act })
 }
 
 fn receive_one() -> Receive {
@@ -251,4 +260,121 @@ fn a_broadcast_stays_readable_until_the_next_release_although_a_generation_is_br
     fan_in.send(&["wed-a", "wed-b"], Some(3));
     assert_eq!(newest(&fan_in), Some(3));
     assert_eq!(queue::read(fan_in.0.store.view(), "q").unwrap().held, 2);
+}
+
+#[test]
+fn an_item_is_carried_over_in_the_entry_of_the_break_and_keeps_its_id() {
+    let conditions = BarrierQueueConfig { absent: vec!["hold".into()], ..of_size(1, DeliveryMode::Batch) };
+    let mut fan_in = FanIn::new(conditions);
+    let hold = fan_in.send(&["any-hold"], None)[0].id;
+    fan_in.send(&["mon-a"], Some(1));
+    fan_in.run_without_timers(break_operation());
+
+    let sent = fan_in.send(&["tue-a", "any-hold"], Some(2));
+    assert_eq!((sent[1].id, sent[1].duplicate), (hold, true));
+    assert_eq!(fan_in.receive(), None);
+
+    fan_in.run(Operation::Remove("q".into(), hold));
+    assert_eq!(fan_in.take_batch(), (2, vec!["tue-a".into()]));
+    assert_eq!(fan_in.dead_letters(), ["mon-a"]);
+}
+
+#[test]
+fn the_unnamed_items_past_the_limit_of_a_carry_over_become_dead_letters() {
+    let mut fan_in = FanIn::new(of_size(2_000, DeliveryMode::Batch));
+    let values: Vec<_> = (0..1_000).map(|number| format!("any-{number}")).collect();
+    fan_in.send(&["mon-a"], Some(1));
+    fan_in.send(&values.iter().map(String::as_str).collect::<Vec<_>>(), None);
+    fan_in.send(&["any-last"], None);
+    fan_in.break_filling();
+
+    assert_eq!(fan_in.dead_letters(), ["mon-a", "any-last"]);
+    assert_eq!(fan_in.redrive(10), 1);
+    assert_eq!(queue::progress(fan_in.0.store.view(), "q").unwrap().filling.live, 1_001);
+}
+
+#[test]
+fn a_resend_that_names_the_generation_binds_the_item() {
+    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Batch));
+    fan_in.send(&["mon-a"], None);
+    fan_in.send(&["mon-a"], Some(1));
+    fan_in.break_filling();
+
+    fan_in.send(&["tue-a", "tue-b"], Some(2));
+    assert_eq!(fan_in.take_batch().1, ["tue-a", "tue-b"]);
+    assert_eq!(fan_in.dead_letters(), ["mon-a"]);
+}
+
+#[test]
+fn a_partly_redriven_batch_returns_to_the_dead_letters_and_can_still_be_redriven_whole() {
+    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Batch));
+    fan_in.send(&["mon-a", "mon-b"], Some(1));
+    fan_in.fail_next();
+    assert_eq!(fan_in.redrive(1), 1);
+
+    fan_in.0.wait(10_000);
+    fan_in.0.wait(10);
+    assert_eq!(fan_in.dead_letters(), ["mon-b", "mon-a"]);
+    fan_in.assert_empty();
+
+    assert_eq!(fan_in.redrive(10), 2);
+    fan_in.0.wait(20_000);
+    assert_eq!(fan_in.take_batch(), (1, vec!["mon-b".into(), "mon-a".into()]));
+}
+
+#[test]
+fn a_redriven_finalizer_finalizes_its_own_generation() {
+    for generation in [None, Some(1)] {
+        let finalizer = Some(Finalizer { value: None, content_type: ContentType::Json });
+        let mut fan_in = FanIn::new(BarrierQueueConfig { finalizer, ..of_size(2, DeliveryMode::Batch) });
+        fan_in.send(&["mon-a", "mon-b"], generation);
+        fan_in.take_batch();
+        fan_in.send(&["tue-a"], Some(2));
+        for _ in 0..2 {
+            fan_in.fail_next();
+            assert_eq!(fan_in.redrive(10), 1);
+        }
+
+        let again = fan_in.receive().unwrap();
+        let info = again.generation_info.as_ref().unwrap();
+        assert_eq!((info.role, info.generation), (BarrierMessageRole::Finalizer, 1));
+        fan_in.run(Operation::Ack(receipts(&again)));
+        assert_eq!(fan_in.receive(), None);
+
+        fan_in.send(&["tue-b"], Some(2));
+        assert_eq!(fan_in.take_batch(), (2, vec!["tue-a".into(), "tue-b".into()]));
+    }
+}
+
+#[test]
+fn a_purge_or_deletion_neither_counts_nor_discards_the_items_of_a_settled_batch() {
+    let purge = Operation::Purge { queue: "q".into(), until: Revision(u64::MAX), in_flight: false };
+    let values: Vec<_> = (0..1_000).map(|number| format!("mon-{number}")).collect();
+    for removal in [purge, Operation::Delete("q".into())] {
+        for has_failed in [false, true] {
+            let mut fan_in = FanIn::new(of_size(1_000, DeliveryMode::Batch));
+            fan_in.send(&values.iter().map(String::as_str).collect::<Vec<_>>(), None);
+            fan_in.send(&["tue-a"], None);
+
+            let batch = receipts(&fan_in.receive().unwrap());
+            let fatal = Nack { fatal: true, ..Nack::default() };
+            fan_in.run_without_timers(if has_failed {
+                Operation::Nack(batch, fatal)
+            } else {
+                Operation::Ack(batch)
+            });
+
+            let mut removed = 0;
+            while let Outcome::Moved { count, has_more } = fan_in.run_without_timers(removal.clone()) {
+                removed += count;
+                if !has_more {
+                    break;
+                }
+            }
+
+            fan_in.0.wait(10);
+            let dead = queue::read(fan_in.0.store.view(), "q.dead").map_or(0, |it| it.ready);
+            assert_eq!([removed, dead], [1, if has_failed { 1_000 } else { 0 }]);
+        }
+    }
 }

@@ -174,3 +174,18 @@ fn messages_from_before_level_11_are_canceled_while_they_wait_or_after_a_failure
     assert_eq!(cancel(&mut driver), Canceled { removed: 2, remaining: 0 });
     assert_eq!(queue::read(driver.store.view(), "q"), None);
 }
+
+#[test]
+fn delayed_in_flight_and_older_messages_from_before_level_11_are_found() {
+    let mut driver = Driver::at(FeatureLevel::SESSION_COUNTDOWN);
+    for _ in 0..4 {
+        send(&mut driver, named(), false);
+        driver.wait(3_600_000);
+    }
+    let failed = receive(&mut driver);
+    run(&mut driver, Operation::Nack(failed, Nack { delay: Some(Millis(60_000)), ..Nack::default() }));
+    receive(&mut driver);
+
+    driver.action(Action::RaiseLevel(FeatureLevel::FORWARDING)).unwrap();
+    assert_eq!(cancel(&mut driver), Canceled { removed: 3, remaining: 1 });
+}

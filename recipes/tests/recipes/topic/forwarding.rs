@@ -249,6 +249,24 @@ fn a_full_quota_rejects_publishes_and_loses_none_that_were_accepted() {
 }
 
 #[test]
+fn a_queue_without_a_consumer_does_not_starve_another_when_the_quota_is_full() {
+    let mut driver = Driver::new();
+    let settings = StoreSettings { quota_bytes: 2_000_000, ..driver.store.settings().clone() };
+    driver.action(Action::Configure(settings)).unwrap();
+    forward(&mut driver, "t.*", "unread");
+    forward(&mut driver, "t.a", "q");
+
+    let large =
+        |number: u32| NewTopicMessage { body: format!("{number:50000}").into_bytes().into(), ..draft(0) };
+    let accepted: Vec<u32> =
+        (0..100).take_while(|it| try_publish(&mut driver, "t.a", vec![large(*it)]).is_ok()).collect();
+    driver.wait(20);
+
+    assert!(!driver.store.view().has_reserve_for_messaging());
+    assert_eq!(drain(&mut driver, "q"), accepted);
+}
+
+#[test]
 fn a_queue_that_becomes_a_barrier_queue_holds_the_cursor_back() {
     let mut driver = Driver::new();
     forward(&mut driver, "t", "q");

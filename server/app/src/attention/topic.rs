@@ -25,7 +25,12 @@ pub(crate) async fn assess(
     let subject = Subject::new(topic::NAME, name);
     let fills_quota = |view: View<'_>| {
         let log = topic::read(view, name)?.log?;
-        rules.fills_quota(subject, log.bytes, "Lower its retention limits")
+        let remedy = if topic::is_forwarded(view, name) {
+            "Consume the queues that it is forwarded to, and lower its retention limits"
+        } else {
+            "Lower its retention limits"
+        };
+        rules.fills_quota(subject, log.bytes, remedy)
     };
     let (full, large) = reader.read(|view| (full(view, subject), fills_quota(view))).await?;
 

@@ -1,21 +1,14 @@
 //! Administrative operations on queues: configure, pause, control, delete, purge and transfer.
 
-use std::time::Duration;
-
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::Control;
 use coracle_recipes::queue::{self, Config, FlowChange, Operation, Outcome, Rejection, Statistics};
 use coracle_store::{FeatureLevel, SessionId, Store};
-use tokio::time::Instant;
 
 use super::{QUEUES, QueueSnapshot, moved};
 use crate::error::queue::rejection_error;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
-
-/// The items of an ended generation normally go within tens of milliseconds. A removal waits at most this long for that.
-const MAX_SWEEP_WAIT: Duration = Duration::from_secs(1);
-const SWEEP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The result of [`configure`].
 pub struct QueueConfigured {
@@ -159,11 +152,16 @@ pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u6
     if !app.node.read(Store::level).queue_delete() {
         return delete_in_parts(app, caller, name).await;
     }
-    if super::config(app, name).barrier.is_some() {
-        finish_sweeps(app, &caller, name).await?;
+
+    // A barrier queue is deleted only once the items of its ended generations are settled.
+    let delete = || Operation::Delete(name.into());
+    let mut done = moved(app.run_recipe(caller.clone(), delete()).await?)?;
+    let mut part = 0;
+    while let (_, true) = done.outcome {
+        part += 1;
+        done = moved(app.run_part(&caller, part, delete()).await?)?;
     }
-    let done = app.run_recipe(caller, Operation::Delete(name.into())).await?;
-    Ok(moved(done)?.map(|(deleted, _)| deleted))
+    Ok(done.map(|(deleted, _)| deleted))
 }
 
 /// Deletes a queue at feature level 1, which has no single operation for it. The configuration is deleted first, so
@@ -188,21 +186,8 @@ pub async fn purge(
     name: &str,
     in_flight: bool,
 ) -> Result<AppReply<u64>, ApiError> {
-    finish_sweeps(app, &caller, name).await?;
-    purge_in_batches(app, &caller, 0, name, in_flight).await
-}
-
-/// Catches up with the leader, and waits until the items of a barrier queue's ended generations are gone. A removal would
-/// otherwise count items that are acknowledged, and discard those that are about to become dead letters.
-async fn finish_sweeps(app: &App, caller: &Caller, name: &str) -> Result<(), ApiError> {
     app.read_barrier(caller.deadline).await?;
-
-    let now = Instant::now();
-    let end = now + MAX_SWEEP_WAIT.min(caller.deadline.saturating_duration_since(now) / 2);
-    while Instant::now() < end && app.node.read(|store| queue::is_sweeping(store.view(), name)) {
-        tokio::time::sleep(SWEEP_CHECK_INTERVAL).await;
-    }
-    Ok(())
+    purge_in_batches(app, &caller, 0, name, in_flight).await
 }
 
 /// Purges one batch per log entry. The first entry uses part number `first` of the client's idempotency key.

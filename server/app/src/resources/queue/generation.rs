@@ -191,8 +191,8 @@ fn check_whole(items: &[MessageHandle], generation: u64, size: u64) -> Result<()
     }
 
     let detail = format!(
-        "items of the generation have expired or were deleted since its release; list the rest with \
-         messages?generation={generation} size={size} left={left}"
+        "items of the generation are gone, because they have expired or were deleted or acknowledged; \
+         messages?generation={generation} lists any that are left size={size} left={left}"
     );
     Err(ApiError::new(ErrorCode::MessageNotFound, detail).with("generation", generation).with("size", size))
 }

@@ -203,7 +203,10 @@ impl SubscriptionReceiver {
             self.is_behind = was_given_back || self.app.has_idempotency_key(&self.caller.part(self.part));
             Box::pin(self.update_replayed(&mut got)).await.map_err(ApiError::with_unknown_effect)?;
         }
-        if !self.is_behind || got.gap.is_some() || !got.deliveries.is_empty() {
+        if self.is_behind && got.deliveries.is_empty() {
+            // A later part may have deliveries that nobody has received, so a gap must not end the request here.
+            self.missed = topic::merge_gaps(self.missed, got.gap.take());
+        } else {
             got.gap = topic::merge_gaps(got.gap, self.missed.take());
         }
 
@@ -244,7 +247,6 @@ impl SubscriptionReceiver {
         missing.extend(got.deliveries.drain(..).map(|delivery| delivery.receipt));
         let caller = self.caller.unconditional().with_deadline(self.app.deadline());
         self.app.run_recipe(caller, requeue_uncounted(from.clone(), missing)).await?;
-        self.missed = topic::merge_gaps(self.missed, got.gap.take());
         self.is_behind = true;
         Ok(())
     }

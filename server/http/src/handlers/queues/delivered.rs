@@ -70,6 +70,18 @@ impl DeferredJson {
         list
     }
 
+    /// Returns the value of a batch message, which is a JSON object, with `items` as a further field.
+    pub fn summary_with_items(summary: &[u8], items: Vec<MessageHandle>) -> Self {
+        let mut text = summary.strip_suffix(b"}").unwrap_or(summary).to_vec();
+        json::field(&mut text, "items");
+
+        let mut object = Self::new();
+        object.pieces.push_back(Piece::Text(text));
+        object.push_items(items);
+        object.pieces.push_back(Piece::Text(b"}".to_vec()));
+        object
+    }
+
     fn push_items(&mut self, items: Vec<MessageHandle>) {
         self.pieces.push_back(Piece::Text(b"[".to_vec()));
         let pieces =

@@ -160,7 +160,7 @@ fn received_response(
     let replayed = done.replayed;
     let waited = done.outcome.waited;
     let response = if is_raw {
-        Reply::from(raw(&done, at_most_once))
+        raw(done, at_most_once)
     } else {
         let rest = body::received(&done, acks);
         DeferredJson::deliveries(done.outcome, at_most_once).into_reply(&rest)
@@ -175,11 +175,20 @@ async fn generation(call: Call, name: &str, after: u64, wait: Span) -> ApiResult
 }
 
 /// Returns the delivered message as a raw body, or 204 if there is none.
-fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> UntypedReply {
+fn raw(mut done: AppReply<QueueReceived>, is_once: bool) -> Reply<api::queue::ReceivedBatch> {
     let Some(message) = done.outcome.delivered.messages.first() else {
-        return respond::no_content(done.revision);
+        return respond::no_content(done.revision).into();
     };
-    let mut response = respond::raw_value(done.revision, &message.content_type, message.value.as_bytes());
+
+    let value = message.value.as_bytes();
+    let batch = done.outcome.batches.remove(&message.id);
+    let lacks_items = batch.is_some() && !is_once;
+    // The items of an acknowledged batch cannot be read later.
+    let mut response = match batch.filter(|_| is_once) {
+        Some(items) => Reply::hand_chunked(done.revision, DeferredJson::summary_with_items(value, items)),
+        None => respond::raw_value(done.revision, &message.content_type, value).into(),
+    };
+
     let headers = response.headers_mut();
     let mut add = |name: &str, value: &str| {
         if let Ok(name) = HeaderName::try_from(name)
@@ -202,7 +211,7 @@ fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> UntypedReply {
         add("coracle-topic", &topic_header(&source.topic));
         add("coracle-seq", &source.seq.to_string());
     }
-    if done.outcome.batches.contains_key(&message.id) {
+    if lacks_items {
         add(
             respond::WARNING.as_str(),
             "this is only the summary of a batch; receive without format=raw to get its items",

@@ -101,3 +101,13 @@ async fn a_raw_batch_warns_that_it_lacks_the_items() {
     assert!(raw.header("coracle-warning").is_some_and(|warning| warning.contains("items")));
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_raw_batch_that_is_acknowledged_on_delivery_has_its_items() {
+    let server = start(|_| {}).await;
+    let parts = release(&server, "q", "batch", (2, 4)).await;
+    let body = server.expect(200, "POST", "/v1/queues/q/receive?format=raw&ack=true", "").await.json();
+    assert_eq!(body["size"], 2);
+    assert_eq!(values(&body["items"]), parts);
+    server.stop().await;
+}

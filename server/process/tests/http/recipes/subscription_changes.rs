@@ -64,6 +64,24 @@ async fn a_retried_receive_reports_removed_messages_as_one_gap_and_orphans_no_de
 }
 
 #[tokio::test]
+async fn a_retry_follows_all_earlier_retries_that_reported_a_gap() {
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":2}"#).await;
+    server.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+    let query = format!("session={}", server.session().await);
+    publish(&server, "a").await;
+    for text in ["b", "c", "d"] {
+        publish(&server, text).await;
+        receive_once(&server, &query).await;
+    }
+
+    let retried = receive_once(&server, &query).await;
+    assert_eq!(retried["items"][0]["seq"], 3);
+    assert_eq!(retried["gap"], json!({"from": 0, "to": 2}));
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_raw_receive_reports_a_gap_in_a_header() {
     let server = start(|_| {}).await;
     server.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":1}"#).await;
