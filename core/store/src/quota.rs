@@ -259,11 +259,11 @@ impl View<'_> {
         self.state.keys.live_bytes < quota.saturating_add(Purpose::Messaging.share(reserve_bytes(quota)))
     }
 
-    /// Returns whether the state is smaller than the most that draining a backlog may make it.
+    /// Returns whether the state exceeds the quota by less than this percentage of what the draining of a backlog may add.
     #[must_use]
-    pub fn is_below_ceiling(self) -> bool {
+    pub fn has_excess_below(self, percent: u64) -> bool {
         let quota = self.state.settings.quota_bytes;
-        self.state.keys.live_bytes.saturating_sub(quota) < max_excess(quota)
+        self.state.keys.live_bytes.saturating_sub(quota) < max_excess(quota) / 100 * percent
     }
 
     /// Returns whether one of a principal's roles has used up its byte limit.

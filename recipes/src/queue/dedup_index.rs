@@ -1,11 +1,11 @@
 //! Finds the messages that were sent with a dedup ID, to cancel or replace them.
 //!
 //! Each such message has an index key for as long as it exists. Below feature level 11, one key named the latest message
-//! with the ID until it was delivered. Those keys stay valid, and a cancellation or replacement indexes the other
-//! messages from that time when it needs them.
+//! with the ID until it was delivered. Those keys stay valid. Each cancellation or replacement indexes a batch of
+//! the messages from that time, until none is left.
 
 use coracle_store::limits::NAME_BYTES;
-use coracle_store::{Rejection as StoreRejection, Txn, Value};
+use coracle_store::{Rejection as StoreRejection, Revision, Txn, Value};
 
 use super::barrier::ItemOutcome;
 use super::keys::MessageId;
@@ -18,6 +18,8 @@ use crate::{EventCause, check_bounds};
 const DELIVERED: &[u8] = &[1];
 /// Maximum number of the messages with one ID that an entry examines.
 const MAX_EXAMINED: usize = 10_000;
+/// An ID that is greater than that of any message.
+const ALL_MESSAGES: MessageId = MessageId { revision: Revision(u64::MAX), number: 0 };
 
 impl QueueTxn<'_, '_> {
     /// Returns whether a new message can be found by its dedup ID.
@@ -107,29 +109,43 @@ impl QueueTxn<'_, '_> {
         })
     }
 
-    /// Lets a dedup ID find its messages from below feature level 11, which are the oldest of the queue.
+    /// Indexes the next batch of the messages from below feature level 11, and further ones that have this dedup ID.
     fn index_legacy_messages(&mut self, dedup_id: &str) {
-        if !self.txn.level().indexes_all_dedup_ids() || self.head.is_fully_indexed.is_some() {
+        if !self.txn.level().indexes_all_dedup_ids() || self.head.indexed_upto == Some(ALL_MESSAGES) {
             return;
         }
 
-        let mut is_fully_indexed = true;
-        let mut matching = Vec::new();
-        for (key, record) in self.txn.view().forward_from_prefix(self.keys.bodies()).take(MAX_EXAMINED) {
-            let body: MessageBody<'_> = decoded(&record.value);
+        let from = self.head.indexed_upto.map_or_else(|| self.keys.bodies(), |id| self.keys.body(id));
+        let end = self.keys.body(ALL_MESSAGES);
+
+        let mut unindexed = Vec::new();
+        let mut is_batch_full = false;
+        let mut examined = 0;
+
+        for (key, record) in self.txn.view().span(&from, Some(&end)).take(MAX_EXAMINED) {
+            examined += 1;
             let Some(id) = MessageId::from_end(key.as_bytes()) else { continue };
-            if body.dedup_id.is_some() && !self.is_indexed(id, &body) {
-                is_fully_indexed = false;
-                if body.dedup_id == Some(dedup_id) && self.legacy_message(dedup_id) != Some(id) {
-                    matching.push(id);
-                }
+            let body: MessageBody<'_> = decoded(&record.value);
+            is_batch_full = unindexed.len() >= MAX_MESSAGES_PER_ENTRY;
+            if !is_batch_full {
+                self.head.indexed_upto = Some(id);
             }
+
+            let wanted = body.dedup_id.filter(|own| !is_batch_full || *own == dedup_id);
+            unindexed.extend(wanted.filter(|_| !self.is_indexed(id, &body)).map(|own| (id, own.to_owned())));
+        }
+        if !is_batch_full && examined < MAX_EXAMINED {
+            self.head.indexed_upto = Some(ALL_MESSAGES);
         }
 
-        for id in matching {
-            self.put(self.keys.dedup_index(dedup_id, id), Value::from(DELIVERED));
+        for (id, dedup_id) in unindexed {
+            if self.legacy_message(&dedup_id) == Some(id) {
+                self.delete(&self.keys.waiting_dedup(&dedup_id));
+                self.index_dedup_id(&dedup_id, id);
+            } else {
+                self.put(self.keys.dedup_index(&dedup_id, id), Value::from(DELIVERED));
+            }
         }
-        self.head.is_fully_indexed = is_fully_indexed.then_some(true);
     }
 
     /// Frees the key from below feature level 11 that names a message, which no longer waits.
@@ -166,12 +182,15 @@ pub(super) fn cancel(txn: &mut Txn<'_>, queue: &str, dedup_id: &str) -> Result<O
         return Err(Rejection::WrongKind(Kind::Barrier, "canceling by dedup_id".into()).into());
     }
 
-    let was_fully_indexed = queue_txn.head.is_fully_indexed;
+    // A short queue is examined again, so that a cancellation that finds nothing need not write.
+    let is_long = queue_txn.head.length() > MAX_MESSAGES_PER_ENTRY as u64;
+    let indexed_before = queue_txn.head.indexed_upto;
+
     let canceled = queue_txn.remove_waiting(dedup_id);
     if canceled.removed > 0 {
         queue_txn.forget_dedup_id(dedup_id);
         queue_txn.finish();
-    } else if queue_txn.head.length() > 0 && queue_txn.head.is_fully_indexed != was_fully_indexed {
+    } else if is_long && queue_txn.head.indexed_upto != indexed_before {
         queue_txn.finish();
     }
 

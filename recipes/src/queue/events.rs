@@ -129,7 +129,8 @@ fn generation_event_name(record: &Record, previous: Option<&Record>, there: bool
         (true, GenerationStage::Filling)
             if before.as_ref().is_none_or(|before| before.number != now.number) =>
         {
-            Some(if now.broken.is_some() { "broken" } else { "filling" })
+            // In a new slot, the previous generation has reported the break itself.
+            Some(if now.broken.is_some() && before.is_some() { "broken" } else { "filling" })
         }
         (true, GenerationStage::Released) if filled => Some("released"),
         (true, GenerationStage::Sweeping(_)) if filled => Some("broken"),

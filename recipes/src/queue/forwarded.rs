@@ -6,14 +6,18 @@
 use coracle_store::{Principal, Rejection as StoreRejection, Txn, View};
 
 use super::keys::QueueKeys;
-use super::state::DeliveryHistory;
+use super::state::{DeliveryHistory, QueueHead};
 use super::txn::{NewMessage, QueueTxn};
 use super::{Header, Kind, Rejection, TopicSource, check_queue, read};
 use crate::topic::LocatedMessage;
 
-/// An empty queue takes this many messages from the reserve of a full quota, so that its workers can make progress.
-/// It takes the first one even if others have used up the reserve, because only that can shrink the topics.
-const MAX_MESSAGES_FROM_RESERVE: u64 = 100;
+/// A queue without ready messages takes this many from the reserve of a full quota, so that its workers can make progress.
+const MAX_MESSAGES_FROM_RESERVE: usize = 100;
+/// It takes the first one even if others have used up the reserve, because only that can shrink the topics. These are
+/// the limits of [`View::has_excess_below`] for that. A queue whose messages all wait must leave space for an empty one,
+/// and both for the results of jobs.
+const EXCESS_PERCENT_IF_NONE_READY: u64 = 50;
+const EXCESS_PERCENT_IF_EMPTY: u64 = 75;
 
 /// Why a queue cannot take a subscription's next message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,13 +57,13 @@ impl ForwardTarget<'_> {
             return Err(HeldBack::WrongKind);
         }
 
-        let length = read::head(view, &keys).map_or(0, |head| head.length());
-        let room = config.max_length.map_or(u64::MAX, |most| most.saturating_sub(length));
+        let head = read::head(view, &keys).unwrap_or_default();
+        let room = config.max_length.map_or(u64::MAX, |most| most.saturating_sub(head.length()));
         if room == 0 {
             return Err(HeldBack::QueueFull);
         }
 
-        self.check_space(view, length == 0, length)?;
+        self.check_space(view, &head, false)?;
         Ok(room)
     }
 
@@ -69,14 +73,15 @@ impl ForwardTarget<'_> {
             return 0;
         }
         let mut queue_txn = QueueTxn::open(txn, self.queue);
-        let was_empty = queue_txn.head.length() == 0;
+        let had_none_ready = queue_txn.head.ready == 0;
 
         let mut added = 0;
         for message in messages {
             let length = queue_txn.head.length();
+            let may_use_reserve = had_none_ready && added < MAX_MESSAGES_FROM_RESERVE;
 
             if queue_txn.config.max_length.is_some_and(|most| length >= most)
-                || self.check_space(queue_txn.txn.view(), was_empty, length).is_err()
+                || self.check_space(queue_txn.txn.view(), &queue_txn.head, may_use_reserve).is_err()
             {
                 break;
             }
@@ -92,14 +97,16 @@ impl ForwardTarget<'_> {
         added
     }
 
-    fn check_space(self, view: View<'_>, was_empty: bool, length: u64) -> Result<(), HeldBack> {
+    fn check_space(self, view: View<'_>, head: &QueueHead, may_use_reserve: bool) -> Result<(), HeldBack> {
         if view.is_at_byte_limit(self.principal) {
             return Err(HeldBack::RoleLimit);
         }
 
-        let fits = if length == 0 {
-            view.is_below_ceiling()
-        } else if was_empty && length < MAX_MESSAGES_FROM_RESERVE {
+        let fits = if head.length() == 0 {
+            view.has_excess_below(EXCESS_PERCENT_IF_EMPTY)
+        } else if head.ready == 0 {
+            view.has_excess_below(EXCESS_PERCENT_IF_NONE_READY)
+        } else if may_use_reserve {
             view.has_reserve_for_messaging()
         } else {
             view.is_below_quota()

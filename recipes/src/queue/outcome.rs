@@ -93,7 +93,8 @@ pub enum SkipReason {
     /// The dead-letter queue has no message with this ID.
     #[n(0)]
     NotFound,
-    /// The message is in flight, delayed or blocked in the dead-letter queue, or its batch is still being dead-lettered.
+    /// The message is in flight, delayed or blocked in the dead-letter queue, or its generation is still being dead-lettered
+    /// or delivered again.
     #[n(1)]
     NotReady,
     /// The redrive names no destination, and the message was sent directly to the dead-letter queue, or belongs to a

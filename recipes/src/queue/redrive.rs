@@ -104,7 +104,9 @@ pub(super) fn redrive_ids(
         }
         // A repeated ID must not copy the message.
         let record = queue_txn.record(id).filter(|_| found.iter().all(|letter| letter.id != id));
-        match record.ok_or(SkipReason::NotFound).and_then(|it| RedrivenMessage::new(&queue_txn, id, &it, to))
+        match record
+            .ok_or(SkipReason::NotFound)
+            .and_then(|it| RedrivenMessage::new(&queue_txn, id, &it, to, &found))
         {
             Ok(letter) => {
                 bytes += letter.record.value.len();
@@ -189,7 +191,7 @@ impl RedriveBatch<'_> {
 
             last = MessageId::from_end(key.as_bytes());
             let Some(id) = last else { continue };
-            if let Ok(letter) = RedrivenMessage::new(queue_txn, id, record, self.to) {
+            if let Ok(letter) = RedrivenMessage::new(queue_txn, id, record, self.to, &found) {
                 bytes += record.value.len();
                 found.push(letter);
             }
@@ -200,12 +202,14 @@ impl RedriveBatch<'_> {
 }
 
 impl RedrivenMessage {
-    /// Prepares to move a message of the dead-letter queue to `to`, or else to its original queue.
+    /// Prepares to move a message of the dead-letter queue to `to`, or else to its original queue. The
+    /// `earlier` ones move in the same entry.
     fn new(
         queue_txn: &QueueTxn<'_, '_>,
         id: MessageId,
         record: &Arc<Record>,
         to: Option<&str>,
+        earlier: &[Self],
     ) -> Result<Self, SkipReason> {
         let mut body: MessageBody<'_> = decoded(&record.value);
         let death = body.death.take();
@@ -229,6 +233,11 @@ impl RedrivenMessage {
         {
             rerun_of = None;
         }
+
+        let mut reruns = earlier.iter().filter_map(|it| it.rerun_of.as_ref());
+        if rerun_of.as_ref().is_some_and(|binding| reruns.any(|other| binding.finalizes(other))) {
+            return Err(SkipReason::NotReady);
+        }
         Ok(Self { id, target, death, rerun_of, record: record.clone() })
     }
 
@@ -245,14 +254,13 @@ impl RedrivenMessage {
             dedup_id: was.and_then(|was| was.dedup_id.as_deref()).filter(|_| kind != Kind::Barrier),
             ..NewMessage::copy_of(body, &self.record)
         };
-        let name = was.and_then(|was| was.item.as_deref());
 
-        if let Some(binding) = &self.rerun_of {
-            queue_txn.add_to_rerun(draft, name, binding);
+        if let (Some(origin), Some(binding)) = (was, &self.rerun_of) {
+            queue_txn.add_to_rerun(draft, origin, binding);
         } else {
             let slot = queue_txn.head.filling;
             let is_free = |name: &&str| queue_txn.txn.get(&queue_txn.keys.named_item(slot, name)).is_none();
-            let name = name.filter(is_free);
+            let name = was.and_then(|was| was.item.as_deref()).filter(is_free);
             queue_txn.add_unchecked(draft, name, EventCause::Redriven, "");
         }
         queue_txn.finish();

@@ -79,9 +79,10 @@ pub(super) struct QueueHead {
     /// When the timer for the next token fires.
     #[n(21)]
     pub rate_timer: Option<Timestamp>,
-    /// Set once the queue is known to have no message from below feature level 11 that its dedup ID does not find.
+    /// The messages up to this one are in the [index of dedup IDs](super::dedup_index), even if they were sent below
+    /// feature level 11.
     #[n(22)]
-    pub is_fully_indexed: Option<bool>,
+    pub indexed_upto: Option<MessageId>,
 }
 
 /// A message as it was sent. A delivery does not rewrite it, and so does not copy it. The content type is on the record.

@@ -153,6 +153,16 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
     ) -> (MessageId, MessageBody<'d>) {
         // The number is unique within the entry across all queues, so a receipt can never match another message.
         let id = MessageId { revision: self.txn.revision(), number: self.txn.next_sequence() };
+        (id, self.write_body_as(id, draft, item))
+    }
+
+    /// Like [`Self::write_body`], for a message that returns under its former ID.
+    pub fn write_body_as<'d>(
+        &mut self,
+        id: MessageId,
+        draft: NewMessage<'d>,
+        item: Option<ItemArrival<'d>>,
+    ) -> MessageBody<'d> {
         self.head.bytes += draft.value.len() as u64;
         let body = MessageBody {
             sent: self.txn.now(),
@@ -178,7 +188,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         if self.head.retention.is_none() {
             self.set_retention_timer(self.txn.now().after(self.config.retention));
         }
-        (id, body)
+        body
     }
 
     /// Stores the changed place of an item that has not been released. `record` is its present body.

@@ -94,6 +94,12 @@ impl Connection {
                 return Err(Failure::Usage(format!("{flag} must not be empty: specify a file")));
             }
         }
+        if self.key.is_some() && self.cert.is_none() {
+            report!(
+                "coracle: warning: --key is a TLS key file, and has no use without --cert; a message's key is --about"
+            );
+        }
+
         if self.url.is_empty() && is_empty("CORACLE_URL") {
             DEFAULT_URL.clone_into(&mut self.url);
         }

@@ -183,7 +183,9 @@ fn table(out: &mut impl Write, rows: &[Vec<String>]) -> io::Result<()> {
     for row in rows {
         let mut text = String::new();
         for (cell, width) in row.iter().zip(&widths) {
-            let _ = write!(text, "{cell:width$}  ");
+            // A format string cannot pad to more than 65,535 characters.
+            let padding = " ".repeat(width - cell.chars().count());
+            let _ = write!(text, "{cell}{padding}  ");
         }
         writeln!(out, "{}", text.trim_end())?;
     }
@@ -217,6 +219,14 @@ mod tests {
         let items = [("a", 1), ("long", 22)];
         Output::new(Some(format)).write_list(&mut out, &items, &["NAME", "N"], row).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn a_table_has_cells_of_any_width() {
+        let wide = "x".repeat(70_000);
+        let mut out = Vec::new();
+        table(&mut out, &[vec![wide.clone(), "1".into()], vec!["y".into(), "2".into()]]).unwrap();
+        assert_eq!(String::from_utf8(out).unwrap(), format!("{wide}  1\ny{}2\n", " ".repeat(70_001)));
     }
 
     #[test]

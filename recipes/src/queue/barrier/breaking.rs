@@ -2,13 +2,13 @@
 //!
 //! The next generation has another number, so an item that named this one must not stay.
 
-use coracle_store::Cause;
+use coracle_store::{Cause, Record};
 
 use super::{Generation, OnBreak, SweepReason};
 use crate::EventCause;
 use crate::event_detail::explain;
-use crate::queue::keys::{MessageId, ReadyPosition};
-use crate::queue::state::{BarrierMessageRole, MessageBody};
+use crate::queue::keys::MessageId;
+use crate::queue::state::MessageBody;
 use crate::queue::txn::QueueTxn;
 use crate::queue::{MAX_MESSAGES_PER_ENTRY, decoded};
 
@@ -20,7 +20,7 @@ impl QueueTxn<'_, '_> {
     pub fn renumber_generation(&mut self) {
         let slot = self.head.filling;
         let Some(filling) = self.stored_generation(slot) else { return };
-        if self.has_named_items(&filling) {
+        if self.has_named_items(slot, &filling) {
             return self.break_generation(slot, filling, "restore", OnBreak::CarryOver);
         }
 
@@ -35,7 +35,7 @@ impl QueueTxn<'_, '_> {
 
         let dead_letter_reason = if reason.is_empty() { "broken" } else { reason };
         let sweep = match how {
-            OnBreak::CarryOver if !self.has_named_items(&generation) => {
+            OnBreak::CarryOver if !self.has_named_items(slot, &generation) => {
                 return self.continue_as_next(slot, generation, reason);
             }
             OnBreak::CarryOver | OnBreak::DeadLetter => SweepReason::Dead(dead_letter_reason.into()),
@@ -54,8 +54,13 @@ impl QueueTxn<'_, '_> {
         }
     }
 
-    fn has_named_items(&self, generation: &Generation) -> bool {
-        self.txn.level().binds_named_items() && generation.remembers_items.is_some() && generation.live > 0
+    fn has_named_items(&self, slot: u64, generation: &Generation) -> bool {
+        let is_named = |record: &Record| {
+            decoded::<MessageBody<'_>>(&record.value).item.is_some_and(|it| it.is_portable.is_none())
+        };
+        self.txn.level().binds_named_items()
+            && generation.remembers_items.is_some()
+            && self.item_ids(slot).filter_map(|id| self.record(id)).any(|record| is_named(&record))
     }
 
     /// Carries all items over at once, by giving their slot the next number.
@@ -93,24 +98,22 @@ impl QueueTxn<'_, '_> {
         }
     }
 
-    /// Returns the oldest items in a slot that may count in another generation.
+    /// Returns the oldest items in a slot that may count in another generation, and all that prevent a release.
     fn portable_items(&self, slot: u64) -> Vec<MessageId> {
-        let states = self.txn.view().with_prefix(self.keys.order(slot, BarrierMessageRole::Item.order()));
+        let absent = self.barrier().absent;
         let mut portable = Vec::new();
         let mut bytes = 0;
 
-        for ReadyPosition { id, .. } in states.filter_map(|(key, _)| ReadyPosition::from_key(key)) {
+        for id in self.item_ids(slot) {
             let record = self.record(id).expect("an item must have a body");
             let body: MessageBody<'_> = decoded(&record.value);
-            if body.item.is_none_or(|arrival| arrival.is_portable.is_none()) {
-                continue;
-            }
+            let Some(arrival) = body.item.filter(|arrival| arrival.is_portable.is_some()) else { continue };
 
             bytes += body.value.len();
-            if portable.len() == MAX_MESSAGES_PER_ENTRY || bytes > MAX_CARRIED_BYTES {
-                break;
+            let fits = portable.len() < MAX_MESSAGES_PER_ENTRY && bytes <= MAX_CARRIED_BYTES;
+            if fits || absent.iter().any(|holding| Some(&**holding) == arrival.id) {
+                portable.push(id);
             }
-            portable.push(id);
         }
         portable
     }

@@ -34,6 +34,12 @@ impl QueueTxn<'_, '_> {
         self.txn.get(&self.keys.generation(slot)).map(|record| decoded(&record.value))
     }
 
+    /// Returns the IDs of the items in a slot that are not in flight, oldest first.
+    pub fn item_ids(&self, slot: u64) -> impl Iterator<Item = MessageId> {
+        let states = self.txn.view().with_prefix(self.keys.order(slot, BarrierMessageRole::Item.order()));
+        states.filter_map(|(key, _)| ReadyPosition::from_key(key)).map(|position| position.id)
+    }
+
     pub fn save_generation(&mut self, slot: u64, generation: &Generation) {
         if slot == self.head.filling {
             self.head.generation = self.head.generation.max(generation.number);

@@ -3,7 +3,7 @@
 //! Such items would otherwise count in the generation that is filling. They form a *rerun* instead: a copy of their
 //! released generation in a slot of its own, which is delivered ahead of the others. With `work` delivery, each item is
 //! ready at once. With `batch` delivery, the items are held until all are back, and become dead letters again if the rest
-//! does not follow. A redriven finalizer has a rerun of its own, without items.
+//! does not follow. A redriven finalizer has a rerun of its own, and stays a dead letter while its items have one.
 
 use coracle_store::{Millis, View};
 use minicbor::{Decode, Encode};
@@ -12,10 +12,10 @@ use super::generation::UNORDERED_SLOT;
 use super::{DeliveryMode, Generation, GenerationRelease, GenerationStage, SweepReason, ordinal};
 use crate::EventCause;
 use crate::event_detail::explain;
-use crate::queue::keys::QueueKeys;
+use crate::queue::keys::{MessageId, QueueKeys};
 use crate::queue::state::{BarrierMessageRole, DeliveryHistory, ItemArrival, QueueHead};
 use crate::queue::txn::{NewMessage, QueueTxn};
-use crate::queue::{SkipReason, decoded, read, timers};
+use crate::queue::{DeadLetterOrigin, SkipReason, decoded, read, timers};
 
 /// The slot of a rerun is this number plus the revision of the release. Unlike the generation's number, that revision
 /// is unique even if the queue was deleted and created again.
@@ -44,20 +44,23 @@ impl ItemBinding {
     pub(in crate::queue) fn needs_rerun(&self, view: View<'_>, queue: &str) -> Result<bool, SkipReason> {
         let keys = QueueKeys::current(view, queue);
         let Some(barrier) = read::config(view, &keys, queue).barrier else { return Ok(false) };
-        if self.is_finalizer {
-            return Ok(true);
-        }
-
-        let is_received = matches!(barrier.delivery, DeliveryMode::Work | DeliveryMode::Batch);
+        let is_received =
+            self.is_finalizer || matches!(barrier.delivery, DeliveryMode::Work | DeliveryMode::Batch);
         let release = self.release.as_ref().filter(|_| is_received).ok_or(SkipReason::NoOrigin)?;
 
         let earlier =
             view.get(&keys.generation(rerun_slot(release))).map(|it| decoded::<Generation>(&it.value));
         let is_closed = |rerun: Generation| {
-            rerun.stage != GenerationStage::Released
+            self.is_finalizer
+                || rerun.stage != GenerationStage::Released
                 || (barrier.delivery == DeliveryMode::Batch && rerun.is_whole_rerun())
         };
         if earlier.is_some_and(is_closed) { Err(SkipReason::NotReady) } else { Ok(true) }
+    }
+
+    /// Returns whether this is the finalizer of the item `other`, and so must not be delivered until that is settled.
+    pub(in crate::queue) fn finalizes(&self, other: &Self) -> bool {
+        self.is_finalizer && !other.is_finalizer && self.release == other.release
     }
 }
 
@@ -110,16 +113,24 @@ impl QueueTxn<'_, '_> {
         let is_abandoned = generation.is_rerun.is_some() && !generation.is_whole_rerun();
         let can_run_again =
             |release: &GenerationRelease| !is_batch || is_abandoned || generation.dead == release.size;
+        let ordinal = match &generation.released {
+            // A failed batch has forgotten its withdrawn items, but the others are dead-lettered in order.
+            Some(release) if is_batch && generation.is_rerun.is_none() => {
+                release.size.saturating_sub(generation.live)
+            }
+            _ => ordinal(self.txn.view(), &self.keys, arrival.slot, arrival.number),
+        };
+
         Some(ItemBinding {
             generation: generation.number,
-            ordinal: ordinal(self.txn.view(), &self.keys, arrival.slot, arrival.number),
+            ordinal,
             release: generation.released.filter(can_run_again),
             is_finalizer: false,
         })
     }
 
     /// Adds a redriven item to the rerun of its generation. See [`ItemBinding::needs_rerun`].
-    pub fn add_to_rerun(&mut self, draft: NewMessage<'_>, item: Option<&str>, binding: &ItemBinding) {
+    pub fn add_to_rerun(&mut self, draft: NewMessage<'_>, origin: &DeadLetterOrigin, binding: &ItemBinding) {
         let release = binding.release.as_ref().expect("only a released generation has a rerun");
         let slot = rerun_slot(release);
         let empty = Generation {
@@ -135,11 +146,12 @@ impl QueueTxn<'_, '_> {
         }
         let mut rerun = self.stored_generation(slot).unwrap_or(empty);
 
-        // The ordinals of a batch were forgotten when it failed, but its items return in order.
         let is_batch = self.barrier().delivery == DeliveryMode::Batch;
-        let number = if is_batch { rerun.arrivals } else { binding.ordinal };
+        let item = origin.item.as_deref();
         let role = BarrierMessageRole::Item;
-        self.add_redriven(draft, ItemArrival { slot, number, id: item, role, is_portable: None });
+        let arrival = ItemArrival { slot, number: binding.ordinal, id: item, role, is_portable: None };
+        // The items of a batch are ordered by their IDs, and may return in any order.
+        self.add_redriven(draft, arrival, is_batch.then_some(origin.id));
         rerun.arrivals += 1;
         rerun.live += 1;
 
@@ -176,11 +188,15 @@ impl QueueTxn<'_, '_> {
         self.add_redriven(
             draft,
             ItemArrival { slot: UNORDERED_SLOT, number: slot, id: None, role, is_portable: None },
+            None,
         );
     }
 
-    fn add_redriven(&mut self, draft: NewMessage<'_>, arrival: ItemArrival<'_>) {
-        let (id, body) = self.write_body(draft, Some(arrival));
+    fn add_redriven(&mut self, draft: NewMessage<'_>, arrival: ItemArrival<'_>, id: Option<MessageId>) {
+        let (id, body) = match id {
+            Some(id) => (id, self.write_body_as(id, draft, Some(arrival))),
+            None => self.write_body(draft, Some(arrival)),
+        };
         self.make_ready(id, &body, &DeliveryHistory::default());
         explain(self.txn, &self.keys.body(id), EventCause::Redriven, "");
     }

@@ -4,10 +4,20 @@ use coracle_store::Millis;
 
 use super::{Generation, GenerationStage, ItemOutcome, SweepReason};
 use crate::EventCause;
-use crate::queue::keys::{MessageId, QueueKeys, ReadyPosition};
+use crate::queue::keys::{MessageId, QueueKeys};
 use crate::queue::state::{BarrierMessageRole, MessageBody};
 use crate::queue::txn::QueueTxn;
 use crate::queue::{Kind, MAX_MESSAGES_PER_ENTRY, decoded, timers};
+
+impl GenerationStage {
+    /// Returns the reason of the sweep, unless there is none or it only drops the items.
+    fn settling_sweep(&self) -> Option<&SweepReason> {
+        match self {
+            Self::Sweeping(reason @ (SweepReason::Acked | SweepReason::Dead(_))) => Some(reason),
+            Self::Sweeping(SweepReason::Dropped) | Self::Filling | Self::Released => None,
+        }
+    }
+}
 
 impl QueueTxn<'_, '_> {
     /// Schedules the removal of all items in a slot.
@@ -27,10 +37,7 @@ impl QueueTxn<'_, '_> {
         let Some(generation) = self.stored_generation(slot) else { return };
         let GenerationStage::Sweeping(sweep) = &generation.stage else { return };
 
-        let items = self.keys.order(slot, BarrierMessageRole::Item.order());
-        let found = self.txn.view().with_prefix(items).take(MAX_MESSAGES_PER_ENTRY);
-        let ids: Vec<MessageId> =
-            found.filter_map(|(key, _)| ReadyPosition::from_key(key)).map(|position| position.id).collect();
+        let ids: Vec<MessageId> = self.item_ids(slot).take(MAX_MESSAGES_PER_ENTRY).collect();
 
         let mut swept = 0;
         for id in &ids {
@@ -48,16 +55,16 @@ impl QueueTxn<'_, '_> {
         }
     }
 
-    /// Sweeps a message early if it is an item of a generation that has ended, and returns whether it is. A purge would
+    /// Sweeps a message early if it is an item of a generation that was acknowledged or has failed, and returns whether it is. A purge would
     /// otherwise count an item that is acknowledged, or discard one that is about to become a dead letter.
     pub fn sweep_if_ended(&mut self, id: MessageId) -> bool {
         let Some(record) = self.record(id).filter(|_| self.sweeps_before_removal()) else { return false };
         let arrival = decoded::<MessageBody<'_>>(&record.value).item;
         let item = arrival.filter(|arrival| arrival.role == BarrierMessageRole::Item);
         let stage = item.and_then(|item| self.stored_generation(item.slot)).map(|it| it.stage);
-        let Some(GenerationStage::Sweeping(sweep)) = stage else { return false };
+        let Some(sweep) = stage.as_ref().and_then(GenerationStage::settling_sweep) else { return false };
 
-        self.sweep_item(id, &sweep);
+        self.sweep_item(id, sweep);
         true
     }
 
@@ -67,7 +74,7 @@ impl QueueTxn<'_, '_> {
             return true;
         }
 
-        let has_items = |it: Generation| matches!(it.stage, GenerationStage::Sweeping(_)) && it.live > 0;
+        let has_items = |it: Generation| it.stage.settling_sweep().is_some() && it.live > 0;
         let generations = self.txn.view().with_prefix(self.keys.generations());
         let sweeping = generations.filter(|(_, record)| has_items(decoded(&record.value)));
         let slots: Vec<u64> = sweeping.filter_map(|(key, _)| QueueKeys::slot_of(key)).collect();

@@ -281,16 +281,18 @@ fn an_item_is_carried_over_in_the_entry_of_the_break_and_keeps_its_id() {
 
 #[test]
 fn the_unnamed_items_past_the_limit_of_a_carry_over_become_dead_letters() {
-    let mut fan_in = FanIn::new(of_size(2_000, DeliveryMode::Batch));
+    let conditions =
+        BarrierQueueConfig { absent: vec!["hold".into()], ..of_size(2_000, DeliveryMode::Batch) };
+    let mut fan_in = FanIn::new(conditions);
     let values: Vec<_> = (0..1_000).map(|number| format!("any-{number}")).collect();
     fan_in.send(&["mon-a"], Some(1));
     fan_in.send(&values.iter().map(String::as_str).collect::<Vec<_>>(), None);
-    fan_in.send(&["any-last"], None);
+    fan_in.send(&["any-last", "any-hold"], None);
     fan_in.break_filling();
 
     assert_eq!(fan_in.dead_letters(), ["mon-a", "any-last"]);
     assert_eq!(fan_in.redrive(10), 1);
-    assert_eq!(queue::progress(fan_in.0.store.view(), "q").unwrap().filling.live, 1_001);
+    assert_eq!(queue::progress(fan_in.0.store.view(), "q").unwrap().filling.live, 1_002);
 }
 
 #[test]
@@ -319,7 +321,7 @@ fn a_partly_redriven_batch_returns_to_the_dead_letters_and_can_still_be_redriven
 
     assert_eq!(fan_in.redrive(10), 2);
     fan_in.0.wait(20_000);
-    assert_eq!(fan_in.take_batch(), (1, vec!["mon-b".into(), "mon-a".into()]));
+    assert_eq!(fan_in.take_batch(), (1, vec!["mon-a".into(), "mon-b".into()]));
 }
 
 #[test]
@@ -344,6 +346,30 @@ fn a_redriven_finalizer_finalizes_its_own_generation() {
         fan_in.send(&["tue-b"], Some(2));
         assert_eq!(fan_in.take_batch(), (2, vec!["tue-a".into(), "tue-b".into()]));
     }
+}
+
+#[test]
+fn a_finalizer_stays_a_dead_letter_until_its_redriven_items_are_settled() {
+    let finalizer = Some(Finalizer { value: None, content_type: ContentType::Json });
+    let mut fan_in = FanIn::new(BarrierQueueConfig { finalizer, ..of_size(1, DeliveryMode::Work) });
+    fan_in.send(&["mon-a"], Some(1));
+    fan_in.fail_next();
+    fan_in.fail_next();
+    assert_eq!([fan_in.redrive(10), fan_in.redrive(10)], [1, 0]);
+
+    let item = fan_in.receive().unwrap();
+    fan_in.run(Operation::Ack(receipts(&item)));
+    assert_eq!(fan_in.redrive(10), 1);
+    assert_eq!(fan_in.receive().unwrap().generation_info.unwrap().role, BarrierMessageRole::Finalizer);
+}
+
+#[test]
+fn a_purge_counts_the_items_of_a_ready_batch_and_does_not_report_them_as_dropped() {
+    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Batch));
+    fan_in.send(&["mon-a", "mon-b"], None);
+    let purge = Operation::Purge { queue: "q".into(), until: Revision(u64::MAX), in_flight: false };
+    assert_eq!(fan_in.run(purge), Outcome::Moved { count: 3, has_more: false });
+    fan_in.assert_empty();
 }
 
 #[test]

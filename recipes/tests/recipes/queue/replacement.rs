@@ -189,3 +189,23 @@ fn delayed_in_flight_and_older_messages_from_before_level_11_are_found() {
     driver.action(Action::RaiseLevel(FeatureLevel::FORWARDING)).unwrap();
     assert_eq!(cancel(&mut driver), Canceled { removed: 3, remaining: 1 });
 }
+
+#[test]
+fn many_messages_from_before_level_11_are_indexed_in_batches_and_each_is_found_at_once() {
+    let mut driver = Driver::at(FeatureLevel::SESSION_COUNTDOWN);
+    for batch in 0..3 {
+        let other = |number| Message { dedup_id: Some(format!("{batch}/{number}").into()), ..message() };
+        let messages = (0..900).map(other).chain([named()]).collect();
+        let request =
+            Send { queue: "q".into(), messages, attach: Attach::None, generation: None, replaces: None };
+        run(&mut driver, Operation::Send(request));
+        driver.wait(3_600_000);
+    }
+
+    driver.action(Action::RaiseLevel(FeatureLevel::FORWARDING)).unwrap();
+    assert_eq!(cancel(&mut driver), Canceled { removed: 3, remaining: 0 });
+    for dedup_id in ["2/899", "0/0", "1/500", "2/0"] {
+        let canceled = run(&mut driver, Operation::Cancel("q".into(), dedup_id.into()));
+        assert_eq!(canceled, Outcome::Canceled(Canceled { removed: 1, remaining: 0 }));
+    }
+}

@@ -10,7 +10,7 @@ use coracle_recipes::topic::{
 use coracle_recipes::{Outcome, Rejection as AnyRejection};
 use coracle_store::{Action, Attach, ContentType, Millis, Settings as StoreSettings};
 
-use crate::driver::{Driver, DriverError};
+use crate::driver::{Driver, DriverError, message};
 
 fn name(subject: &str) -> SubscriptionName {
     SubscriptionName { subject: subject.into(), name: "s".into() }
@@ -249,12 +249,16 @@ fn a_full_quota_rejects_publishes_and_loses_none_that_were_accepted() {
 }
 
 #[test]
-fn a_queue_without_a_consumer_does_not_starve_another_when_the_quota_is_full() {
+fn with_a_full_quota_neither_an_unread_queue_nor_a_delayed_message_starves_the_workers() {
     let mut driver = Driver::new();
     let settings = StoreSettings { quota_bytes: 2_000_000, ..driver.store.settings().clone() };
     driver.action(Action::Configure(settings)).unwrap();
     forward(&mut driver, "t.*", "unread");
     forward(&mut driver, "t.a", "q");
+    let messages = vec![queue::Message { delay: Millis(3_600_000), ..message() }];
+    let later =
+        queue::Send { queue: "q".into(), messages, attach: Attach::None, generation: None, replaces: None };
+    driver.run(&queue::Operation::Send(later).into()).unwrap();
 
     let large =
         |number: u32| NewTopicMessage { body: format!("{number:50000}").into_bytes().into(), ..draft(0) };

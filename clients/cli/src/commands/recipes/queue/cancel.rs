@@ -7,7 +7,8 @@ pub const EXAMPLES: &str = "Examples:
   coracle queue cancel mail reminder-7
   coracle queue cancel mail reminder-7 --ensure && echo 'it will not run'
 
-A message that is in flight is not canceled, and counts in `remaining`. Without --ensure, the exit code is 3 if \
+A message that is in flight is not canceled, and counts in `remaining`. A dead letter does not count, although a redrive \
+runs it. Without --ensure, the exit code is 3 if \
 nothing was canceled, and otherwise 0.";
 
 #[derive(Debug, clap::Args)]
