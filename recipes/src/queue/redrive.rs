@@ -255,7 +255,9 @@ impl RedrivenMessage {
             ..NewMessage::copy_of(body, &self.record)
         };
 
-        if let (Some(origin), Some(binding)) = (was, &self.rerun_of) {
+        if let Some(origin) = was
+            && let Some(binding) = &self.rerun_of
+        {
             queue_txn.add_to_rerun(draft, origin, binding);
         } else {
             let slot = queue_txn.head.filling;

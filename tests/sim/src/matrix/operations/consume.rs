@@ -199,7 +199,7 @@ pub async fn drain(scene: &Scene) {
                 subscriptions::record_unforwarded(scene).await;
             }
             Consumer::Subscription(subscription) => {
-                subscriptions::record_dead_letters(scene, subscription).await
+                subscriptions::record_dead_letters(scene, subscription).await;
             }
         }
     }
