@@ -18,6 +18,8 @@ use crate::{EventCause, check_bounds};
 const DELIVERED: &[u8] = &[1];
 /// Maximum number of the messages with one ID that an entry examines.
 const MAX_EXAMINED: usize = 10_000;
+/// An entry indexes this many older messages, which leaves most of its budget for the cancellation.
+const MAX_INDEXED: usize = 250;
 /// An ID that is greater than that of any message.
 const ALL_MESSAGES: MessageId = MessageId { revision: Revision(u64::MAX), number: 0 };
 
@@ -126,7 +128,7 @@ impl QueueTxn<'_, '_> {
             examined += 1;
             let Some(id) = MessageId::from_end(key.as_bytes()) else { continue };
             let body: MessageBody<'_> = decoded(&record.value);
-            is_batch_full = unindexed.len() >= MAX_MESSAGES_PER_ENTRY;
+            is_batch_full = unindexed.len() >= MAX_INDEXED;
             if !is_batch_full {
                 self.head.indexed_upto = Some(id);
             }
