@@ -13,7 +13,7 @@ use coracle_raft::storage::checkpoint::{Checkpoint, Options};
 use coracle_recipes::{Operation, Recipes, counter, fence, queue, topic};
 use coracle_store::{
     Action, Cause, Command, Event, FeatureLevel, Key, Loader, Millis, Principal, Record, Reply, ResourceType,
-    Row, Selection, Store,
+    Row, Selection, Store, Table,
 };
 
 use super::{FaultContext, trace_fault};
@@ -62,8 +62,13 @@ async fn recover() -> Result<(RestoreReport, Store), String> {
     let read = opened.and_then(|(it, _)| it.load(|table, key, value| loader.row(table, key, value)));
     read.map_err(|error| error.to_string())?;
     let mut store = loader.finish().map_err(|error| error.to_string())?;
-    if Rows::of(&store) != see.0 {
-        return Err("the rows on disk differ from the restored rows".into());
+    let on_disk = Rows::of(&store);
+    if on_disk != see.0 {
+        let extra = on_disk.iter().find(|row| !see.0.contains(row));
+        let missing = see.0.iter().find(|row| !on_disk.contains(row));
+        return Err(format!(
+            "the rows on disk differ from the restored rows: extra={extra:?} missing={missing:?}"
+        ));
     }
     let principal = Principal("cluster".into());
     let action = Action::BeginEpoch(made.epoch);
@@ -71,13 +76,13 @@ async fn recover() -> Result<(RestoreReport, Store), String> {
     Ok((made, store))
 }
 
-/// The rows of the source, except for the head, which a restore changes.
+/// The rows of the source, except for the head and the history, which a restore changes.
 #[derive(Default)]
 struct Rows(Vec<Row>);
 
 impl Rows {
     fn of(store: &Store) -> Vec<Row> {
-        store.rows().split_off(1)
+        store.rows().into_iter().skip(1).filter(|row| row.table != Table::Changes).collect()
     }
 }
 
