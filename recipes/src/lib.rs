@@ -30,6 +30,7 @@ pub mod group;
 mod invariants;
 pub mod latch;
 pub mod lock;
+pub mod losses;
 pub mod queue;
 pub mod rate;
 pub mod schedule;
@@ -152,6 +153,7 @@ macro_rules! recipes {
                 auth::SUBSCRIPTIONS => "subscriptions",
                 shared::timer::RESOURCE_TYPE => "timers",
                 lock::nesting::RESOURCE_TYPE => "nested_locks",
+                losses::RESOURCE_TYPE => "losses",
                 $($module::RESOURCE_TYPE => $module::NAME,)*
                 _ => "other",
             }
@@ -411,7 +413,7 @@ impl coracle_store::Program for Recipes {
     }
 
     fn message_types(&self) -> &'static [ResourceType] {
-        &[queue::RESOURCE_TYPE, topic::RESOURCE_TYPE, shared::timer::RESOURCE_TYPE]
+        &[queue::RESOURCE_TYPE, topic::RESOURCE_TYPE, shared::timer::RESOURCE_TYPE, losses::RESOURCE_TYPE]
     }
 
     fn check_invariants(&self, view: View<'_>) -> Result<(), BrokenInvariant> {

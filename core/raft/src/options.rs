@@ -42,6 +42,8 @@ pub struct Options {
     pub checkpoint_interval: Duration,
     /// The size of a log segment file in bytes. `None` derives it from the size of the disk.
     pub segment_bytes: Option<u64>,
+    /// The size of the newest log entries that stay in memory, in bytes. `None` is the log's default.
+    pub log_cache_bytes: Option<usize>,
     /// How much log is retained behind the checkpoint for lagging members, in entries and in bytes. The smaller limit
     /// applies. A member that is further behind receives a snapshot.
     pub keep_entries: u64,
@@ -74,6 +76,7 @@ impl Options {
             checkpoint_bytes: 64 << 20,
             checkpoint_interval: Duration::from_secs(30),
             segment_bytes: None,
+            log_cache_bytes: None,
             keep_entries: 100_000,
             keep_bytes: 128 << 20,
             refuse_entries: Vec::new(),

@@ -169,7 +169,8 @@ fn store_reply(
     let short = state.short_outcome.take().filter(|_| matches!(reply.result, Ok(Outcome::Program(_))));
     let short = short.map(|outcome| Reply { result: Ok(Outcome::Program(outcome.into())), ..*reply });
     let time = state.calendar.time_at(state.now);
-    state.replies.insert(level, time, principal, idempotency_key, short.as_ref().unwrap_or(reply));
+    let stored = short.as_ref().unwrap_or(reply);
+    state.replies.insert(level, time, principal, idempotency_key, stored, state.settings.quota_bytes);
 }
 
 /// Records how much space a command needed that the quota has rejected.
@@ -398,6 +399,7 @@ impl EntryContext<'_> {
     fn raise_level(&mut self, level: FeatureLevel) {
         let before = self.txn.state.level;
         self.txn.state.level = before.max(level);
+        self.txn.state.keys.charge_as_of(before.max(level), self.program);
         self.txn.state.settings.upgrade_defaults(before, before.max(level));
         if !before.evicts_waiters() {
             self.record_earlier_waiters();

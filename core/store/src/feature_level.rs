@@ -333,6 +333,10 @@ rules! {
         default_deadlines,
         /// A change of roles, users and tokens can require that others are unchanged. Below, it is rejected as malformed.
         auth_preconditions,
+        /// Sessions and claims also count the memory of their indexes against the quota. Below, they count as plain keys.
+        charges_session_indexes,
+        /// The space for long stored replies follows the quota. Below, it is always 64 MiB.
+        scales_long_replies,
 
         // Barriers and queues
 
@@ -350,6 +354,8 @@ rules! {
         /// A dedup ID names all of its messages for as long as they exist. Below, it names the latest one, until that is
         /// delivered.
         indexes_all_dedup_ids,
+        /// The empty queues that remain for their count of dropped messages take a bounded space. Below, all remain.
+        bounds_loss_records,
 
         // Topics
 

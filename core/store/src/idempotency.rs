@@ -27,7 +27,9 @@ use crate::command::reply::{Rejection, Reply};
 use crate::command::{Action, IdempotencyKey, Principal};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Millis, Timestamp};
-use crate::limits::{IDEMPOTENCY_LONG_BYTES, IDEMPOTENCY_MS, IDEMPOTENCY_STEP_MS, idempotency_bytes};
+use crate::limits::{
+    IDEMPOTENCY_LONG_BYTES, IDEMPOTENCY_MS, IDEMPOTENCY_STEP_MS, idempotency_bytes, idempotency_long_bytes,
+};
 
 use block::{BLOCK_RECORDS, ReplyBlock};
 use index::ReplyIndex;
@@ -125,6 +127,7 @@ impl ReplyCache {
         principal: &Principal,
         request: &IdempotencyKey,
         reply: &Reply,
+        quota_bytes: u64,
     ) {
         if reply.result.as_ref().is_err_and(|rejection| !is_final(rejection)) {
             return;
@@ -156,8 +159,13 @@ impl ReplyCache {
         self.index.insert(name, number);
         self.unsaved.blocks = self.unsaved.blocks.min(last);
 
+        let space = if level.scales_long_replies() {
+            idempotency_long_bytes(quota_bytes)
+        } else {
+            IDEMPOTENCY_LONG_BYTES
+        };
         // Always keep the newest reply, however long it is.
-        while self.long_bytes > IDEMPOTENCY_LONG_BYTES && self.long.len() > 1 {
+        while self.long_bytes as u64 > space && self.long.len() > 1 {
             self.evict_long();
         }
     }

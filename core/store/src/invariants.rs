@@ -7,6 +7,7 @@ use std::fmt::{self, Debug, Display};
 use crate::auth::{Policy, WaiterIndex};
 use crate::deadline::DeadlineIndex;
 use crate::mvcc::KeyMap;
+use crate::program::Program;
 use crate::session::SessionIndex;
 use crate::store::{State, Store};
 use crate::testing::work_counter;
@@ -46,7 +47,7 @@ impl Store {
     /// The first value that differs from the stored one.
     pub fn check_invariants(&self) -> Result<(), BrokenInvariant> {
         work_counter::uncounted(|| {
-            self.state.check_totals()?;
+            self.state.check_totals(&*self.program)?;
             self.state.check_indexes()?;
             self.program.check_invariants(self.view())
         })
@@ -54,10 +55,12 @@ impl Store {
 }
 
 impl State {
-    fn check_totals(&self) -> Result<(), BrokenInvariant> {
+    fn check_totals(&self, program: &dyn Program) -> Result<(), BrokenInvariant> {
         let stored = &self.keys;
-        let rebuilt =
+        let mut rebuilt =
             KeyMap::build(stored.iter().map(|(key, record)| (key.clone(), record.clone())).collect());
+        rebuilt.charge_as_of(self.level, program);
+
         let by_type = |keys: &KeyMap| keys.bytes_by_type().collect::<Vec<_>>();
         check_equal("the number of keys", &stored.len(), &stored.iter().count())?;
         check_equal("the number of plain keys", &stored.kv_count, &rebuilt.kv_count)?;

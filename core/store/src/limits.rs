@@ -55,8 +55,14 @@ pub const CLAIMS: usize = 1_000;
 pub const IDEMPOTENCY_MS: u64 = 3_600_000;
 /// The maximum amount by which one entry ages the idempotency records, in milliseconds.
 pub const IDEMPOTENCY_STEP_MS: u64 = 1_000;
-/// The total size of the long replies that are stored in full, in bytes. The oldest is evicted first.
-pub const IDEMPOTENCY_LONG_BYTES: usize = 64 * 1024 * 1024;
+/// The maximum of [`idempotency_long_bytes`], which applies to every quota below level 11.
+pub const IDEMPOTENCY_LONG_BYTES: u64 = 64 * 1024 * 1024;
+/// Returns the space for the long replies that are stored in full: an eighth of the quota, from 4 MiB to 64 MiB. The
+/// oldest is evicted first.
+#[must_use]
+pub fn idempotency_long_bytes(quota_bytes: u64) -> u64 {
+    (quota_bytes / 8).clamp(4 * 1024 * 1024, IDEMPOTENCY_LONG_BYTES)
+}
 /// Returns the space for idempotency records: a quarter of the quota, but at least 16 MiB. The oldest are evicted
 /// first.
 #[must_use]
@@ -76,6 +82,12 @@ pub const fn reserve_bytes(quota_bytes: u64) -> u64 {
 }
 /// Bytes counted per key in addition to its name and value.
 pub const KEY_OVERHEAD: usize = 192;
+/// Bytes counted per session from level 11, in addition to its key and a second copy of its value. They cover the
+/// session index and the leader's deadlines.
+pub const SESSION_OVERHEAD: usize = 448;
+/// Bytes counted per claim from level 11, in addition to its key and a second copy of its name. They cover its
+/// requesters and its session's list of keys.
+pub const CLAIM_OVERHEAD: usize = 512;
 /// The maximum length of a content type, in bytes.
 pub const CONTENT_TYPE_BYTES: usize = 255;
 /// The maximum number of versions that a key keeps.

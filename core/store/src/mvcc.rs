@@ -3,6 +3,7 @@
 //! Every write also updates the live bytes, the key count and the sum of the row hashes, so none of them needs a scan.
 
 pub(crate) mod annotations;
+mod charges;
 pub(crate) mod detachments;
 pub mod excerpt;
 pub(crate) mod hash;
@@ -19,10 +20,13 @@ pub mod window;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, ResourceType};
-use crate::limits::KEY_OVERHEAD;
+use crate::mvcc::charges::Charges;
+pub(crate) use crate::mvcc::charges::quota_size;
 use crate::mvcc::packed::PackedMap;
 use crate::mvcc::record::Record;
+use crate::program::Program;
 use crate::testing::work_counter::step;
 
 /// Records by key.
@@ -37,7 +41,7 @@ pub(crate) struct KeyMap {
     /// Bytes counted against the quota.
     pub live_bytes: u64,
     /// Live bytes per resource type.
-    bytes_by_type: BytesByType,
+    charges: Charges,
     /// The number of plain keys.
     pub kv_count: usize,
     /// Wrapping sum of the row hashes.
@@ -51,8 +55,7 @@ impl KeyMap {
         let mut keys = Self { records, ..Self::default() };
         for (key, record) in keys.records.iter() {
             keys.sum = keys.sum.wrapping_add(hash::row(key, record, &mut keys.scratch));
-            keys.live_bytes += quota_size(key, record.value.len());
-            *keys.bytes_by_type.of(key) += quota_size(key, record.value.len());
+            keys.live_bytes += keys.charges.add(key, record);
             keys.kv_count += usize::from(key.resource_type() == ResourceType::KV);
         }
         keys
@@ -63,14 +66,20 @@ impl KeyMap {
         Self { records: rows.into_iter().collect(), ..Self::default() }
     }
 
+    /// Counts all present and future keys by the rules of a feature level. The cost does not depend on their number.
+    pub fn charge_as_of(&mut self, level: FeatureLevel, program: &dyn Program) {
+        self.charges.set_rules(level, program.message_types());
+        self.live_bytes = self.bytes_by_type().map(|(_, bytes)| bytes).sum();
+    }
+
     /// Returns the live bytes of each resource type that has any.
     pub fn bytes_by_type(&self) -> impl Iterator<Item = (ResourceType, u64)> + use<'_> {
-        let bytes = (0..=u8::MAX).map(ResourceType).zip(&self.bytes_by_type.0);
-        bytes.filter(|(_, bytes)| **bytes > 0).map(|(resource_type, bytes)| (resource_type, *bytes))
+        let bytes = (0..=u8::MAX).map(ResourceType).map(|it| (it, self.bytes_of(it)));
+        bytes.filter(|(_, bytes)| *bytes > 0)
     }
 
     pub fn bytes_of(&self, resource_type: ResourceType) -> u64 {
-        self.bytes_by_type.0[usize::from(resource_type.0)]
+        self.charges.of(resource_type)
     }
 
     pub fn get(&self, key: &Key) -> Option<&Arc<Record>> {
@@ -133,31 +142,14 @@ impl KeyMap {
         step(record.map_or(0, |record| record.value.len()));
         if let Some(new) = record {
             self.sum = self.sum.wrapping_add(hash::row(key, new, &mut self.scratch));
-            self.live_bytes += quota_size(key, new.value.len());
-            *self.bytes_by_type.of(key) += quota_size(key, new.value.len());
+            self.live_bytes += self.charges.add(key, new);
             self.kv_count += kv;
         }
         if let Some(old) = previous {
             self.sum = self.sum.wrapping_sub(hash::row(key, old, &mut self.scratch));
-            self.live_bytes -= quota_size(key, old.value.len());
-            *self.bytes_by_type.of(key) -= quota_size(key, old.value.len());
+            self.live_bytes -= self.charges.remove(key, old);
             self.kv_count -= kv;
         }
-    }
-}
-
-/// Live bytes by the first byte of the keys.
-struct BytesByType([u64; 256]);
-
-impl Default for BytesByType {
-    fn default() -> Self {
-        Self([0; 256])
-    }
-}
-
-impl BytesByType {
-    fn of(&mut self, key: &Key) -> &mut u64 {
-        &mut self.0[usize::from(key.resource_type().0)]
     }
 }
 
@@ -167,11 +159,6 @@ pub(crate) struct KeyWrite {
     pub key: Key,
     pub previous: Option<Arc<Record>>,
     pub record: Arc<Record>,
-}
-
-/// Bytes a key counts against the quota.
-pub(crate) fn quota_size(key: &Key, value_bytes: usize) -> u64 {
-    (key.as_bytes().len() + value_bytes + KEY_OVERHEAD) as u64
 }
 
 /// The bounds of a key range. They are keys and not byte slices, because keys compare faster (see [`Key`]).

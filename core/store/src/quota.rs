@@ -246,6 +246,12 @@ impl State {
 }
 
 impl View<'_> {
+    /// Returns the size of the quota, without its reserve.
+    #[must_use]
+    pub fn quota_bytes(self) -> u64 {
+        self.state.settings.quota_bytes
+    }
+
     /// Returns whether the quota has any space left, without its reserve.
     #[must_use]
     pub fn is_below_quota(self) -> bool {

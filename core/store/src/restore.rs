@@ -89,6 +89,7 @@ impl Store {
 
         state.settings.upgrade_defaults(state.level, level);
         state.level = level;
+        state.keys.charge_as_of(level, &*self.program);
         // A backup has no archive.
         state.compact(state.history.start());
         // The first leader of the new cluster commits another one.

@@ -199,7 +199,9 @@ impl Store {
     /// [`FeatureLevel::FIRST`].
     #[must_use]
     pub fn new(program: Box<dyn Program>, level: FeatureLevel) -> Self {
-        Self { state: State { level, ..State::default() }, program }
+        let mut state = State { level, ..State::default() };
+        state.keys.charge_as_of(level, &*program);
+        Self { state, program }
     }
 
     /// Returns the log time at which the next [`crate::Action::Advance`] is needed: a session stalls, a waiter's token

@@ -1,15 +1,16 @@
 //! Counts the messages that are dropped without being acknowledged or dead-lettered, and rejects delays that could only
 //! end that way. Both apply from feature level 4.
 
-use coracle_store::{Millis, Timestamp};
+use coracle_store::{Millis, Timestamp, Txn};
 use minicbor::{Decode, Encode};
 
 use super::barrier::ItemOutcome;
 use super::txn::QueueTxn;
 use super::{MessageId, Rejection, timers};
-use crate::EventCause;
+use crate::shared::timer;
+use crate::{EventCause, losses};
 
-/// How long an idle, unconfigured queue is kept only for its count of dropped messages.
+/// How long an idle, unconfigured queue is kept only for its count of dropped messages, if [`losses`] has space for it.
 const DROPPED_COUNT_RETENTION: Millis = Millis(14 * 24 * 3_600_000);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -50,9 +51,38 @@ impl QueueTxn<'_, '_> {
     }
 
     pub fn reset_dropped(&mut self) {
+        self.unlist_loss();
         if let Some(dropped) = self.head.dropped.take() {
             timers::clear_dropped_expiry(self.txn, &self.keys, dropped.until);
         }
+    }
+
+    /// Lists the queue in [`losses`] if only its count keeps it. It stays listed when it is used again, so that a busy
+    /// queue does not rewrite the record whenever it runs empty.
+    pub fn list_loss(&mut self) {
+        if self.is_unused()
+            && let Some(entry) = self.loss_entry()
+            && entry.insert(self.txn)
+            && losses::next_to_evict(self.txn.view()).is_some()
+        {
+            // A later entry evicts, because this one may have the oldest queue open.
+            timers::set_loss_eviction(self.txn);
+        }
+    }
+
+    pub fn unlist_loss(&mut self) {
+        if let Some(entry) = self.loss_entry() {
+            entry.remove(self.txn);
+        }
+    }
+
+    fn loss_entry(&self) -> Option<losses::Entry> {
+        let dropped = self.head.dropped.filter(|_| self.txn.level().bounds_loss_records())?;
+        Some(losses::Entry { queue: self.keys.name(), latest_loss: dropped.latest() })
+    }
+
+    fn is_unused(&self) -> bool {
+        self.head.is_idle() && !self.head.configured
     }
 
     /// Returns whether the count must be kept even if the queue is idle.
@@ -68,6 +98,23 @@ impl QueueTxn<'_, '_> {
             _ if delay >= retention => Err(Rejection::DelayPastRetention { delay, retention }),
             Some(ttl) if delay >= ttl => Err(Rejection::DelayPastTtl { delay, ttl }),
             _ => Ok(()),
+        }
+    }
+}
+
+/// Removes the empty queues with the oldest losses, until the rest fit into [`losses`].
+pub(super) fn evict_oldest(txn: &mut Txn<'_>) {
+    while let Some(entry) = losses::next_to_evict(txn.view()) {
+        if timer::is_over_budget(txn) {
+            return timers::set_loss_eviction(txn);
+        }
+
+        entry.remove(txn);
+        let mut queue_txn = QueueTxn::open(txn, &entry.queue);
+        if let Some(dropped) = queue_txn.head.dropped.filter(|_| queue_txn.is_unused()) {
+            losses::add_to_overflow(queue_txn.txn, dropped.count);
+            queue_txn.reset_dropped();
+            queue_txn.save();
         }
     }
 }

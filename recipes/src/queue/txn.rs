@@ -112,10 +112,12 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             || self.keeps_dropped_count()
             || (self.head.configured && self.txn.level().queue_totals());
         if self.head.is_idle() && !remains {
+            self.unlist_loss();
             self.txn.delete(&self.keys.head(), Cause::Command);
             return;
         }
 
+        self.list_loss();
         self.start_totals();
         if self.head != self.before {
             self.txn.put(self.keys.head(), encoded(&self.head), ContentType::Binary, None);

@@ -1,5 +1,6 @@
 //! Tests of locks.
 
+mod charges;
 mod edge_cases;
 pub(crate) mod golden_commands;
 mod model;

@@ -6,6 +6,7 @@ pub(crate) mod golden_commands;
 pub(crate) mod golden_flow;
 mod large;
 mod limits;
+mod losses;
 mod model;
 mod properties;
 mod replacement;

@@ -32,6 +32,16 @@ use crate::wait::local_queue::LocalWaitQueues;
 use crate::wait::renewals::RenewalTracker;
 use crate::wait::wakeup::EvictionReason;
 
+tokio::task_local! {
+    /// Set within [`without_waiting`].
+    static MUST_NOT_WAIT: ();
+}
+
+/// Runs a request whose connection exceeds the limit. It is rejected as `overloaded` where it would wait or stream.
+pub fn without_waiting<F: Future>(request: F) -> impl Future<Output = F::Output> {
+    MUST_NOT_WAIT.scope((), request)
+}
+
 /// A handle to the node, through which protocols call this crate. Clones are cheap.
 #[derive(Clone)]
 pub struct App(Arc<AppState>);
@@ -94,10 +104,10 @@ impl App {
     pub fn new(node: Node, config: Config) -> Self {
         Self(Arc::new(AppState {
             node,
-            renewals: RenewalTracker::default(),
+            renewals: RenewalTracker::new(config.budget.cached_renewals),
             aliases: LegacyAliases::default(),
-            pools: PoolCache::default(),
-            service_lists: ServiceListCache::default(),
+            pools: PoolCache::new(config.budget.pool_cache),
+            service_lists: ServiceListCache::new(config.budget.service_list_cache),
             assignments: AssignmentCache::default(),
             receivers: LocalWaitQueues::default(),
             kept_positions: KeptPositions::default(),
@@ -109,7 +119,7 @@ impl App {
             streams: ConcurrencyLimit::new(config.max_streams),
             body_budget: BodyBudget::new(config.max_unsent.map_or(u64::MAX, |max| max.0)),
             backups: Backups::default(),
-            etcd: EtcdState::default(),
+            etcd: EtcdState::new(config.budget.etcd_watches),
             dns: DnsState::default(),
             auth: AuthState::default(),
             rejections: CapacityRejections::default(),
@@ -135,6 +145,12 @@ impl App {
             self.requests.add();
         }
         Some(AdmissionSlot { app: self.clone(), kind: SlotKind::Request })
+    }
+
+    /// Whether a claim may exceed the limit of requests, so that a flood of other requests does not stop coordination.
+    #[must_use]
+    pub fn has_room_for_claim(&self) -> bool {
+        self.requests.current() < self.requests.max.saturating_add(self.requests.max / 8)
     }
 
     /// Waits until a request can be admitted, for protocols whose clients do not retry. The caller must bound the
@@ -191,6 +207,19 @@ impl App {
         self.admit_within(&self.streams, SlotKind::Stream, ErrorCode::TooManyStreams)
     }
 
+    /// Admits a stream that renews existing sessions. These may exceed the limit by a quarter, so that watches cannot
+    /// cost a client its locks.
+    ///
+    /// # Errors
+    /// As [`Self::admit_stream`].
+    pub fn admit_renewal_stream(&self) -> Result<AdmissionSlot, ApiError> {
+        let max = self.streams.max.saturating_add(self.streams.max / 4);
+        if !self.is_draining() && self.streams.try_add_up_to(max) {
+            return Ok(AdmissionSlot { app: self.clone(), kind: SlotKind::Stream });
+        }
+        self.admit_stream()
+    }
+
     pub(crate) fn admit_etcd_watch(&self) -> Result<AdmissionSlot, ApiError> {
         self.admit_within(&self.etcd.watches, SlotKind::EtcdWatch, ErrorCode::TooManyStreams)
     }
@@ -201,6 +230,9 @@ impl App {
         kind: SlotKind,
         code: ErrorCode,
     ) -> Result<AdmissionSlot, ApiError> {
+        if MUST_NOT_WAIT.try_with(|()| ()).is_ok() {
+            return Err(self.too_many_connections());
+        }
         if bound.try_add() {
             return Ok(AdmissionSlot { app: self.clone(), kind });
         }
@@ -210,6 +242,15 @@ impl App {
             bound.max
         );
         Err(ApiError::new(code, detail).with("max", bound.max))
+    }
+
+    /// Counts and returns the error for a request that cannot be served beyond the connection limit.
+    #[must_use]
+    pub fn too_many_connections(&self) -> ApiError {
+        self.count_rejection(ErrorCode::Overloaded);
+        let max = self.config.max_connections;
+        let detail = format!("too many connections are open; retry later or use another node max={max}");
+        ApiError::new(ErrorCode::Overloaded, detail)
     }
 
     #[must_use]
@@ -339,7 +380,11 @@ impl ConcurrencyLimit {
     }
 
     fn try_add(&self) -> bool {
-        if self.current.fetch_add(1, Ordering::Relaxed) < self.max {
+        self.try_add_up_to(self.max)
+    }
+
+    fn try_add_up_to(&self, max: usize) -> bool {
+        if self.current.fetch_add(1, Ordering::Relaxed) < max {
             return true;
         }
         self.current.fetch_sub(1, Ordering::Relaxed);

@@ -133,6 +133,20 @@ impl Rules {
     }
 }
 
+/// Reports the lost messages of queues that were recently evicted, and so cannot report them themselves.
+pub(crate) fn unlisted_losses(app: &App) -> Option<AttentionItem> {
+    let overflow = app.node.read(|store| recipes::losses::overflow(store.view()))?;
+    let is_recent = app.node.log_time().since(overflow.updated).0 < app.config.attention_after.as_millis();
+    is_recent.then(|| {
+        Kind::DroppedMessages.item(format!(
+            "Too many empty queues have lost messages to list them all. The list omits {} with {} in total. See the \
+             most recent ones with `coracle queue ls`.",
+            quantity(overflow.queues, "queue"),
+            quantity(overflow.messages, "lost message")
+        ))
+    })
+}
+
 /// A session that is suspect is only notable, because a client that never renews lets its session expire on purpose.
 pub(crate) fn assess_session(session: &Session, is_suspect: bool) -> Assessment {
     let problems = session.stalled.map(|since| {

@@ -29,9 +29,6 @@ use crate::{ApiError, App, Caller, ConcurrencyLimit};
 /// The etcd version whose behavior this API reproduces. Clients select features by it.
 pub const VERSION: &str = "3.7.0";
 
-/// The maximum number of etcd watches on one node, across all streams.
-const MAX_WATCHES: usize = 1_000_000;
-
 /// etcd's clients reopen a rejected watch almost without a pause, also while no node can serve.
 const WATCH_REJECTION_DELAY: Duration = Duration::from_millis(250);
 
@@ -51,6 +48,17 @@ pub struct EtcdState {
 }
 
 impl EtcdState {
+    /// `max_watches` applies to all streams of this node together.
+    pub(crate) fn new(max_watches: usize) -> Self {
+        Self {
+            returned_revision: AtomicU64::new(0),
+            has_had_leader: AtomicBool::new(false),
+            watches: ConcurrencyLimit::new(max_watches),
+            compacted_watches: AtomicU64::new(0),
+            calls: calls::CallCounts::default(),
+        }
+    }
+
     fn note_leader(&self) {
         if !self.has_had_leader.load(Ordering::Relaxed) {
             self.has_had_leader.store(true, Ordering::Relaxed);
@@ -62,18 +70,6 @@ impl EtcdState {
 #[must_use]
 pub fn epoch_start(app: &App) -> Revision {
     app.node.read(|store| store.view().epoch_start())
-}
-
-impl Default for EtcdState {
-    fn default() -> Self {
-        Self {
-            returned_revision: AtomicU64::new(0),
-            has_had_leader: AtomicBool::new(false),
-            watches: ConcurrencyLimit::new(MAX_WATCHES),
-            compacted_watches: AtomicU64::new(0),
-            calls: calls::CallCounts::default(),
-        }
-    }
 }
 
 /// The cluster ID, member ID and Raft term for etcd's response header.

@@ -22,7 +22,7 @@ pub mod dns;
 pub mod etcd;
 pub mod etcd_v2;
 
-pub use app::{AdmissionSlot, App, ConcurrencyLimit, generate_session_id};
+pub use app::{AdmissionSlot, App, ConcurrencyLimit, generate_session_id, without_waiting};
 pub use error::{ApiError, DeadlockEdge, ErrorDetails, ErrorField};
 pub use request::caller::Caller;
 pub use request::undo::UndoGuard;

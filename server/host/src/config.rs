@@ -29,6 +29,7 @@ use std::path::{Path, PathBuf};
 
 use coracle_api::{ByteSize, Limit, Ratio, Span};
 
+use crate::budget::MemoryBudget;
 pub use client_port::ClientPort;
 pub use initial_cluster::{InitialMember, InitialMembers};
 pub use jwt::JwksSource;
@@ -139,6 +140,8 @@ macro_rules! settings {
         #[derive(Debug, Clone)]
         pub struct Config {
             $($(#[doc = $help] pub $name: $type,)*)*
+            /// The limits that follow from the memory. Until [`MemoryBudget::apply_to`], the memory counts as ample.
+            pub budget: MemoryBudget,
             origins: Vec<SettingOrigin>,
             warnings: Vec<String>,
         }
@@ -161,6 +164,7 @@ macro_rules! settings {
                         let rule: SettingParser<$type> = rule!($($rule)?);
                         layers.read(stringify!($name), |text| rule(legacy, text))?
                     },)*)*
+                    budget: MemoryBudget::of(None),
                     origins: SETTINGS.iter().map(|setting| layers.of(setting.name).origin.clone()).collect(),
                     warnings: Vec::new(),
                 })
@@ -235,13 +239,13 @@ settings! {
         peer_tls_crl: Option<PathBuf> = "" "FILE" "Certificate revocation lists (PEM) for node certificates, issued by the CAs in --peer-tls-ca [default: none]";
     }
     "Storage and history" {
-        quota: ByteSize = "2GiB" "SIZE" "Size limit for live data. Above it, writes that add data are rejected. If unset, a new cluster uses a quarter of the available memory when that is less than the default" => validation::positive;
+        quota: ByteSize = "2GiB" "SIZE" "Size limit for live data. Above it, writes that add data are rejected. If unset, a new cluster uses at most a quarter of the available memory" => validation::positive;
         history_age: Limit<Span> = "24h" "DURATION" "Minimum time for which old revisions are kept, unless --history-count or --history-bytes is exceeded or a disk runs low on space. It can be unlimited";
         history_count: Limit<u64> = "unlimited" "N" "Maximum number of changes kept in history";
         history_bytes: Limit<ByteSize> = "2GiB" "SIZE" "Maximum total size of the changes kept in history, or unlimited. If unset, history also uses at most an eighth of the smallest member's disk";
         history_memory: ByteSize = "4MiB" "SIZE" "Size of the newest history that each node keeps in memory, and that snapshots and backups carry. Older history is on disk";
         checkpoint_interval: Span = "30s" "DURATION" "Time between checkpoints while there are changes";
-        checkpoint_bytes: ByteSize = "64MiB" "SIZE" "Approximate amount of new log after which a checkpoint is written";
+        checkpoint_bytes: ByteSize = "64MiB" "SIZE" "Approximate amount of new log after which a checkpoint is written. If unset, it is lower on a node with less than 1GiB of memory";
         segment_bytes: Option<ByteSize> = "" "SIZE" "Size of each write-ahead log file: a multiple of 4KiB, at least 8KiB and below 4GiB [default: 1/32 of the disk, from 4MiB to 64MiB]" => validation::segment;
         keep_log_entries: u64 = "100000" "N" "Number of log entries retained so that lagging members can catch up, within --keep-log-bytes. A member that is further behind receives a snapshot";
         keep_log_bytes: ByteSize = "128MiB" "SIZE" "Maximum size of the log that --keep-log-entries retains";
@@ -253,11 +257,11 @@ settings! {
     }
     "Limits" {
         max_value: ByteSize = "1MiB" "SIZE" "Maximum size of a value, at most 1MiB" => validation::positive;
-        max_connections: usize = "12000" "N" "Maximum number of open client connections" => validation::positive;
-        max_requests: usize = "4096" "N" "Maximum number of requests processed at once. Renewals, releases and deletes are always admitted" => validation::positive;
-        max_waiters: usize = "10000" "N" "Maximum number of requests that wait at once, for example for a lock";
-        max_streams: usize = "11000" "N" "Maximum number of open streams, such as watches";
-        max_unsent: Option<ByteSize> = "" "SIZE" "Memory limit for large request and response bodies in transit. Above it, the node drops responses that clients have stopped reading [default: 1/16 of the available memory, from 16MiB to 256MiB]";
+        max_connections: usize = "12000" "N" "Maximum number of open client connections. Up to 256 more serve only renewals, releases and claims. If unset, it is lower on a node with less than 2GiB of memory" => validation::positive;
+        max_requests: usize = "4096" "N" "Maximum number of requests processed at once. Renewals, releases and deletes are always admitted, and claims can use an eighth more. If unset, it is lower on a node with less than 720MiB of memory" => validation::positive;
+        max_waiters: usize = "10000" "N" "Maximum number of requests that wait at once, for example for a lock. If unset, it is lower on a node with less than 2GiB of memory";
+        max_streams: usize = "11000" "N" "Maximum number of open streams, such as watches. Streams that renew sessions can use a quarter more. If unset, it is lower on a node with less than 2GiB of memory";
+        max_unsent: Option<ByteSize> = "" "SIZE" "Memory limit for large request and response bodies in transit. Above it, the node drops responses that clients have stopped reading [default: 1/16 of the available memory, from 4MiB to 256MiB]";
     }
     "Timing" {
         heartbeat_interval: Span = "100ms" "DURATION" "Time between the Raft leader's heartbeats, from 10ms to 5s. Above 150ms of round-trip time between nodes, use at least that time. Use the same value on all nodes" => timing::heartbeat_interval;

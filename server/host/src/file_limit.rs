@@ -36,6 +36,9 @@ pub fn raise_and_cap_connections(mut config: Config) -> Config {
         capacity -= config.dns_max_connections;
     }
 
+    config.budget.reserved_connections = config.budget.reserved_connections.min(capacity.div_ceil(8));
+    capacity -= config.budget.reserved_connections;
+
     if capacity < config.max_connections {
         tracing::warn!(
             files,

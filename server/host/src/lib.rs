@@ -2,6 +2,7 @@
 
 pub mod addresses;
 pub mod audit;
+pub mod budget;
 pub mod config;
 pub mod file_limit;
 pub mod log_throttle;

@@ -1,18 +1,11 @@
-//! Determines the memory available to this process, and the defaults that are derived from it.
+//! Determines the memory available to this process, which [`crate::budget`] divides.
 //!
 //! A cgroup kills a process that exceeds its limit (v2 `memory.max`, v1 `memory.limit_in_bytes`), however much memory
 //! the machine has. The limits of all parent cgroups apply too.
 
 use std::path::Path;
 
-use coracle_api::ByteSize;
-use coracle_store::Settings;
 use rustix::process::{Resource, getrlimit};
-
-const MIB: u64 = 1024 * 1024;
-/// Bytes of memory per byte of quota. Small keys use more than twice their counted size, and 50% more under fast
-/// writes.
-const MEMORY_PER_QUOTA_BYTE: u64 = 4;
 
 /// The memory available to this process in bytes: the machine's memory or a lower limit. `None` if it is unknown.
 #[must_use]
@@ -32,25 +25,6 @@ pub fn resident() -> Option<u64> {
 fn bytes_of(text: &str, label: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(label))?;
     value.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
-}
-
-/// The default quota of a new cluster in bytes: a quarter of the memory, from 1 MiB up to the standard quota.
-#[must_use]
-pub fn default_quota(available: Option<u64>) -> u64 {
-    let usual = Settings::default().quota_bytes;
-    available.map_or(usual, |bytes| (bytes / MEMORY_PER_QUOTA_BYTE / MIB * MIB).clamp(MIB, usual))
-}
-
-/// Whether a node with this much memory can hold a full quota. True if the memory is unknown.
-#[must_use]
-pub fn fits(quota: u64, available: Option<u64>) -> bool {
-    available.is_none_or(|bytes| quota.saturating_mul(MEMORY_PER_QUOTA_BYTE) <= bytes)
-}
-
-/// The default of `--max-unsent`: a sixteenth of the memory, from 16 MiB to 256 MiB.
-#[must_use]
-pub fn default_max_unsent(available: Option<u64>) -> ByteSize {
-    ByteSize(available.map_or(256 * MIB, |bytes| (bytes / 16).clamp(16 * MIB, 256 * MIB)))
 }
 
 /// The lowest of the machine's memory and the cgroup limits, from the Linux files that `read` returns.
@@ -82,6 +56,7 @@ fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
 mod tests {
     use super::*;
 
+    const MIB: u64 = 1024 * 1024;
     const GIB: u64 = 1024 * MIB;
     const MACHINE: (&str, &str) = ("/proc/meminfo", "MemTotal:        8388608 kB\nMemFree:  1 kB\n");
 
@@ -108,20 +83,5 @@ mod tests {
         // Seen from inside, the group of the container is the root.
         let inside = ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "1073741824\n");
         assert_eq!(of(&[MACHINE, v1, inside]), Some(GIB));
-    }
-
-    #[test]
-    fn a_new_cluster_fits_into_its_memory() {
-        assert_eq!(default_quota(None), 2 * GIB);
-        for (memory, expect) in [(64 * GIB, 2 * GIB), (8 * GIB, 2 * GIB), (GIB, GIB / 4), (1000, MIB)] {
-            assert_eq!(default_quota(Some(memory)), expect);
-        }
-        assert!(fits(2 * GIB, Some(8 * GIB)));
-        assert!(!fits(2 * GIB, Some(3 * GIB)));
-        assert!(fits(u64::MAX, None));
-        assert_eq!(
-            (default_max_unsent(Some(GIB)).0, default_max_unsent(Some(64 * GIB)).0),
-            (64 * MIB, 256 * MIB)
-        );
     }
 }

@@ -12,6 +12,7 @@
 //! Below these modules are `state`, which all requests share, `message` with the types of a connection's requests and
 //! responses, and `socket`, which detects dead clients. `metrics` renders `/metrics`.
 
+mod connection_limit;
 #[cfg_attr(not(debug_assertions), expect(dead_code, reason = "only the generator reads the documentation"))]
 mod endpoint;
 mod handlers;

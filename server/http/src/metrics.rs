@@ -111,7 +111,7 @@ impl Default for HttpMetrics {
         let lagged = counter("lagged", "Watch streams closed because the client read too slowly");
         let connections = counter("connections", "Client connections accepted");
         let connections_refused =
-            counter("connections_refused", "Client connections rejected at the connection limit");
+            counter("connections_refused", "Client connections beyond the connection limit");
         let handshake_failures = counter("tls_handshake_failures", "Failed TLS handshakes with clients");
 
         let mut dates = |name: &str, help: &str| {

@@ -13,6 +13,7 @@ use coracle_app::resources::schedule;
 use coracle_dns::DnsListener;
 use coracle_host::addresses::AdvertisedAddresses;
 use coracle_host::audit::AuditFile;
+use coracle_host::budget::{self, MemoryBudget};
 use coracle_host::config::Config;
 use coracle_host::{file_limit, logging, memory};
 use coracle_http::{AllowedHosts, Assets, ClientListener, DelegatedRequest, HttpState, ProbeListener};
@@ -65,6 +66,7 @@ pub(crate) async fn run_with(
 ) -> Result<(), RunError> {
     logging::start(&config)?;
     let _written = logging::LogFlushGuard;
+    let config = MemoryBudget::of(memory::available()).apply_to(config);
     let config = file_limit::raise_and_cap_connections(config);
     disable_huge_pages();
 
@@ -387,7 +389,7 @@ fn build_http_state(
     hosts: AllowedHosts,
     audit_file: Option<AuditFile>,
 ) -> HttpState {
-    config.max_unsent.get_or_insert_with(|| memory::default_max_unsent(memory::available()));
+    config.max_unsent.get_or_insert(ByteSize(config.budget.bodies));
     let http_state = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd, ASSETS);
     if let Some(file) = audit_file {
         http_state.auth.audit.write_to(file);
@@ -450,7 +452,8 @@ fn options(config: &Config, member: Member) -> Options {
 
     options.is_advertised = config.advertise_peer.is_some();
     options.may_join = config.joins();
-    options.bootstrap_quota = memory::default_quota(memory::available());
+    options.bootstrap_quota = config.budget.quota;
+    options.log_cache_bytes = Some(config.budget.log_cache);
 
     options.settings_flags = PartialSettings {
         quota_bytes: config.is_given("quota").then_some(config.quota.0),
@@ -483,11 +486,11 @@ fn check_quota(config: &Config, node: &Node) {
     let quota = if is_configured { config.quota.0 } else { node.status().settings.quota_bytes };
     let available = memory::available();
     let is_new = node.status().revision.0 == 0 && !is_configured;
-    if !is_new && !memory::fits(quota, available) {
+    if !is_new && !budget::fits(quota, available) {
         tracing::warn!(
             quota,
             memory = available,
-            enough = memory::default_quota(available),
+            enough = config.budget.quota,
             "the quota may need more memory than this node has: add memory, or lower the quota with `coracle cluster set --quota` or with --quota on all nodes"
         );
     }

@@ -259,6 +259,10 @@ pub async fn open(
     let segment_bytes = options.segment_bytes;
     let OpenStorage { wal, disk, applied, .. } =
         open_storage(&data, identity, segment_bytes, program).await?;
+    if let Some(bytes) = options.log_cache_bytes {
+        wal.limit_cache(bytes);
+    }
+
     let owner = archive_owner(identity, key);
     let open =
         move || open_archive(&data, owner, segment_bytes, &applied.store).map(|archive| (applied, archive));

@@ -171,6 +171,7 @@ impl Loader {
             write_rates: WriteRates::load(head.write_debts),
             ..State::default()
         };
+        state.keys.charge_as_of(level, &*self.program);
         state.countdown.apply(head.countdown.unwrap_or_default());
         state.tombstones.since = head.tombstones_since.unwrap_or(head.compacted);
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coracle_store::command::reply::TransactionOutcome;
 use coracle_store::command::{Comparison, DeleteRange};
-use coracle_store::limits::KEY_OVERHEAD;
+use coracle_store::limits::{KEY_OVERHEAD, SESSION_OVERHEAD};
 use coracle_store::session;
 use coracle_store::{
     Action, Command, Condition, Key, Operation, Outcome, Principal, Record, Rejection, Reply, ResourceType,
@@ -195,7 +195,9 @@ fn stalls_at(session: &Session) -> Option<Timestamp> {
 }
 
 pub fn live_bytes(keys: &Keys) -> u64 {
-    keys.iter().map(|(key, record)| size(key, record.value.len())).sum()
+    let sessions = keys.iter().filter(|(key, _)| key.resource_type() == ResourceType::SESSION);
+    let indexes: usize = sessions.map(|(_, record)| SESSION_OVERHEAD + record.value.len()).sum();
+    indexes as u64 + keys.iter().map(|(key, record)| size(key, record.value.len())).sum::<u64>()
 }
 
 fn size(key: &Key, value: usize) -> u64 {

@@ -167,6 +167,27 @@ fn full_cache_evicts_the_oldest_replies_and_rejects_their_retries() {
 }
 
 #[test]
+fn a_small_quota_keeps_fewer_long_replies() {
+    for (level, is_kept) in [(FeatureLevel::SESSION_COUNTDOWN, true), (FeatureLevel::NEWEST, false)] {
+        let mut store = Store::new(Box::new(NoProgram), level);
+        ask(
+            &mut store,
+            BEGIN,
+            "quota",
+            Action::Configure(Settings { quota_bytes: 16 << 20, ..Settings::default() }),
+        );
+        let long = vec![b'v'; 1024 * 1024];
+        for number in 0..6 {
+            ask(&mut store, BEGIN, &number.to_string(), put(&long, true));
+        }
+
+        let again = ask(&mut store, BEGIN, "1", put(&long, true));
+        assert!(again.replayed);
+        assert!(matches!(again.result, Ok(Outcome::Put(put)) if put.previous.is_some() == is_kept));
+    }
+}
+
+#[test]
 fn legacy_replies_are_replayed_after_the_level_is_raised() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::FIRST);
     let first = ask(&mut store, BEGIN, &timed(BEGIN, 1), put(b"1", false));

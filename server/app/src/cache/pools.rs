@@ -18,8 +18,6 @@ use tokio::time::Instant;
 
 use super::lru::Lru;
 
-/// The estimated memory of all cached pools, in bytes. Above it, the least recently used ones are evicted.
-const MAX_BYTES: usize = 128 * 1024 * 1024;
 /// The memory of an empty pool with its watch, in bytes.
 const POOL_OVERHEAD: usize = 4096;
 /// Reading an instance costs as much as reading this many changes.
@@ -30,8 +28,11 @@ const MIN_CATCH_UP: u64 = 4096;
 const BATCH_SIZE: usize = 1024;
 
 /// The cached pools, by service and filter.
-#[derive(Default)]
-pub struct PoolCache(Mutex<Lru<(String, Filter), SharedPool>>);
+pub struct PoolCache {
+    pools: Mutex<Lru<(String, Filter), SharedPool>>,
+    /// The estimated memory of all cached pools. Above it, the least recently used ones are evicted.
+    max_bytes: usize,
+}
 
 type SharedPool = Arc<tokio::sync::Mutex<TrackedPool>>;
 
@@ -68,6 +69,10 @@ impl LogTimeEstimate {
 }
 
 impl PoolCache {
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        Self { pools: Mutex::default(), max_bytes }
+    }
+
     /// Picks instances from this node's state. Also returns the revision that the pool reflects.
     pub async fn pick(
         &self,
@@ -117,7 +122,7 @@ impl PoolCache {
                     key,
                     OwnedMutexGuard::mutex(&tracked).clone(),
                     tracked.bytes(),
-                    MAX_BYTES,
+                    self.max_bytes,
                 );
             }
             return tracked;
@@ -129,13 +134,13 @@ impl PoolCache {
         let tracked = Arc::new(tokio::sync::Mutex::new(tracked));
         // Empty pools are not cached, so unregistered names cannot fill the cache.
         if !absent {
-            self.pools().insert(key, tracked.clone(), bytes, MAX_BYTES);
+            self.pools().insert(key, tracked.clone(), bytes, self.max_bytes);
         }
         tracked.lock_owned().await
     }
 
     fn pools(&self) -> MutexGuard<'_, Lru<(String, Filter), SharedPool>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pools.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -20,8 +20,6 @@ use crate::request::body_budget::Packed;
 use crate::request::read::has_changed_since;
 use crate::resources::service::MatchingInstances;
 
-/// The memory of all cached lists, in bytes. Above it, the least recently used ones are evicted.
-const MAX_BYTES: usize = 32 * 1024 * 1024;
 /// The memory of an entry apart from its list, including the longest name and filter.
 const ENTRY_OVERHEAD: usize = 16 * 1024;
 /// A list shows calendar times, which a clock correction changes without a change of the service.
@@ -40,6 +38,8 @@ pub trait ListEncoder: Send + 'static {
 /// The cached lists, by service and filter. Only one protocol may use them, because the key does not name the encoding.
 pub struct ServiceListCache {
     lists: Mutex<Lru<(String, Filter), SharedList>>,
+    /// The memory of all cached lists. Above it, the least recently used ones are evicted.
+    max_bytes: usize,
     builders: Arc<Semaphore>,
     builds: AtomicU64,
 }
@@ -52,13 +52,16 @@ struct EncodedList {
     built: Instant,
 }
 
-impl Default for ServiceListCache {
-    fn default() -> Self {
-        Self { lists: Mutex::default(), builders: Arc::new(Semaphore::new(MAX_BUILDS)), builds: 0.into() }
-    }
-}
-
 impl ServiceListCache {
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        Self {
+            lists: Mutex::default(),
+            max_bytes,
+            builders: Arc::new(Semaphore::new(MAX_BUILDS)),
+            builds: 0.into(),
+        }
+    }
+
     /// Returns a list that is at least as new as this node's state at the call, and its revision. The list is `None` if
     /// there is no such service.
     pub async fn get(
@@ -88,7 +91,7 @@ impl ServiceListCache {
         let (body, revision) = self.build(app, name, filter, encoder).await;
         *cached = body.clone().map(|body| EncodedList { body, revision, built: Instant::now() });
         let bytes = ENTRY_OVERHEAD + body.as_ref().map_or(0, |body| body.bytes.len());
-        self.lists().insert(key, shared.clone(), bytes, MAX_BYTES);
+        self.lists().insert(key, shared.clone(), bytes, self.max_bytes);
         (body, revision)
     }
 
@@ -123,7 +126,7 @@ impl ServiceListCache {
             return shared.clone();
         }
         let shared = SharedList::default();
-        lists.insert(key.clone(), shared.clone(), ENTRY_OVERHEAD, MAX_BYTES);
+        lists.insert(key.clone(), shared.clone(), ENTRY_OVERHEAD, self.max_bytes);
         shared
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub use coracle_recipes::queue::Backlog;
 use coracle_recipes::queue::{self, DEAD_LETTER_SUFFIX, Throttle};
-use coracle_recipes::{lock, rate};
+use coracle_recipes::{lock, losses, rate};
 use coracle_store::{Timestamp, View};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -64,7 +64,7 @@ pub struct QueueTotals {
     pub oldest: Duration,
     /// Like `oldest`, but only over queues that have ready messages.
     pub oldest_of_backlog: Duration,
-    /// The sum of [`Backlog::dropped`].
+    /// The sum of [`Backlog::dropped`], and of the messages in [`losses::Overflow`].
     pub dropped: u64,
     /// Queues whose ready messages wait because of `max_in_flight`, and because of `rate`.
     pub at_max_in_flight: u64,
@@ -105,7 +105,11 @@ impl ObjectCounts {
                 sum.add(name, backlog, now, app.config.metrics_queues);
             }
         };
-        self.queues.lock().await.advance(app, queue::list, add).await
+        let mut count = self.queues.lock().await.advance(app, queue::list, add).await?;
+
+        let overflow = app.node.read(|store| losses::overflow(store.view()));
+        count.sum.dropped += overflow.map_or(0, |overflow| overflow.messages);
+        Some(count)
     }
 }
 

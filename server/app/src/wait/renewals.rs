@@ -10,36 +10,44 @@ use tokio::time::Instant;
 
 use crate::App;
 
-/// The maximum number of tracked sessions. At the limit, expired entries are dropped, and then all if that is not
-/// enough.
-const MAX_SESSIONS: usize = 200_000;
-
 /// For each session renewed through this node, the time until which it is certainly alive.
-#[derive(Default)]
-pub struct RenewalTracker(Mutex<HashMap<SessionId, Instant>>);
+pub struct RenewalTracker {
+    known: Mutex<HashMap<SessionId, Instant>>,
+    /// Near this number of entries, all are forgotten. The leader still knows their TTLs.
+    max_sessions: usize,
+}
 
 impl RenewalTracker {
+    #[must_use]
+    pub fn new(max_sessions: usize) -> Self {
+        Self { known: Mutex::default(), max_sessions }
+    }
+
     /// Records an acknowledged renewal: the session is alive for `valid_for`, counted from `received`.
     pub fn record(&self, session: SessionId, received: Instant, valid_for: Duration) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= MAX_SESSIONS {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        // The table grows only for unexpired entries. Leaving half of it free makes this scan rare.
+        if known.len() >= known.capacity().min(self.max_sessions) {
             known.retain(|_, until| *until > received);
-            if known.len() >= MAX_SESSIONS {
+            if known.len() > self.max_sessions / 4 * 3 {
                 known.clear();
             }
+            let spare = known.len().min(self.max_sessions - known.len());
+            known.reserve(spare);
         }
+
         let until = known.entry(session).or_insert(received);
         *until = (*until).max(received + valid_for);
     }
 
     /// Forgets a session that has ended.
     pub fn forget(&self, session: SessionId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&session);
+        self.known.lock().unwrap_or_else(PoisonError::into_inner).remove(&session);
     }
 
     /// The remaining TTL, if a renewal through this node is still in effect.
     pub fn valid_for(&self, session: SessionId, now: Instant) -> Option<Duration> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(&session).and_then(|until| until.checked_duration_since(now)).filter(|left| !left.is_zero())
     }
 }
@@ -120,8 +128,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn expired_sessions_do_not_accumulate() {
+        let renewals = RenewalTracker::new(100_000);
+        let start = Instant::now();
+        for second in 0..10_000 {
+            renewals.record(SessionId(second), start + Duration::from_secs(second), Duration::from_secs(10));
+        }
+        assert!(renewals.known.lock().unwrap().len() < 100);
+    }
+
+    #[test]
     fn latest_renewal_counts_until_it_expires() {
-        let renewals = RenewalTracker::default();
+        let renewals = RenewalTracker::new(100);
         let start = Instant::now();
         let session = SessionId(7);
         let secs = Duration::from_secs;

@@ -56,7 +56,7 @@ pub fn keep_alive(
     requests: impl Stream<Item = GrpcResult<Lease>> + Send + 'static,
 ) -> GrpcResult<impl Stream<Item = GrpcResult<LeaseTtlResponse>> + Send> {
     let app = call.app.clone();
-    let slot = call.app.admit_stream().or_status()?;
+    let slot = call.app.admit_renewal_stream().or_status()?;
     let call = std::sync::Arc::new(call);
 
     let renew = move |Lease { id }| {

@@ -7,7 +7,7 @@
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::connection_limit::{ConnectionLimit, ConnectionSlot, ReservedSlot};
 use crate::listener::activity::{ConnectionActivity, ConnectionCommand, ConnectionMonitor, InFlightRequest};
 use crate::listener::connection_io::ConnectionIo;
 use crate::listener::{close, http2};
@@ -89,6 +90,7 @@ async fn accept(
     connections: TaskTracker,
 ) {
     let service = HttpService { state: state.clone(), router: crate::router::router() };
+    let limit = ConnectionLimit::new(&state.config);
     loop {
         // Rotate the polling order, so that a busy port does not starve the others.
         listeners.rotate_left(1);
@@ -100,15 +102,14 @@ async fn accept(
         };
 
         match accepted {
-            Ok((tcp, _)) if connections.len() >= state.config.max_connections => {
-                state.metrics.connections_refused.inc();
-                // Over TLS, sending an error would cost a handshake.
-                if !acceptor.is_tls() {
-                    close::reject_over_limit(tcp);
-                }
-            }
             Ok((tcp, _)) => {
-                state.metrics.connections.inc();
+                let Some(slot) = stop.run_until_cancelled(limit.acquire()).await else { return };
+                if slot.reserved.is_some() {
+                    state.metrics.connections_refused.inc();
+                } else {
+                    state.metrics.connections.inc();
+                }
+
                 #[cfg(target_os = "linux")]
                 limit_unsent_bytes(&tcp);
                 let connection = ClientConnection {
@@ -117,8 +118,13 @@ async fn accept(
                     state: state.clone(),
                     monitor: monitor.clone(),
                     stop: stop.clone(),
+                    slot,
+                    activity: OnceLock::new(),
                 };
-                connections.spawn(connection.run(tcp));
+                match connection.slot.reserved.clone() {
+                    Some(reserved) => connections.spawn(connection.run_reserved(tcp, reserved)),
+                    None => connections.spawn(async move { connection.run(tcp).await }),
+                };
             }
             Err(error) => {
                 // The process is out of file descriptors, or the client has already gone. Neither stops the server.
@@ -154,10 +160,33 @@ struct ClientConnection {
     state: HttpState,
     monitor: Arc<ConnectionMonitor>,
     stop: CancellationToken,
+    slot: ConnectionSlot,
+    activity: OnceLock<Weak<ConnectionActivity>>,
 }
 
 impl ClientConnection {
-    async fn run(self, tcp: TcpStream) {
+    /// Serves a connection beyond the limit, for as long as it may keep its slot.
+    async fn run_reserved(self, tcp: TcpStream, reserved: Arc<ReservedSlot>) {
+        let has_requests = || self.activity.get().and_then(Weak::upgrade).is_some_and(|it| it.has_requests());
+        let mut expired = pin!(reserved.expired(has_requests));
+
+        if !self.acceptor.is_tls() {
+            let mut first = [0];
+            tokio::select! {
+                biased;
+                _ = tcp.peek(&mut first) => {}
+                () = &mut expired => return close::write_overloaded(&tcp),
+            }
+        }
+
+        tokio::select! {
+            biased;
+            () = Box::pin(self.run(tcp)) => {}
+            () = expired => {}
+        }
+    }
+
+    async fn run(&self, tcp: TcpStream) {
         let timeout = self.state.config.header_timeout.as_duration();
         let shaken = tokio::select! {
             () = self.stop.cancelled() => return,
@@ -192,6 +221,7 @@ impl ClientConnection {
             local_ip: reached,
             host: OnceLock::new(),
             socket: Arc::downgrade(&socket),
+            reserved: self.slot.reserved.clone(),
         });
 
         let command = tokio::select! {
@@ -241,6 +271,7 @@ impl ClientConnection {
     ) -> ConnectionCommand {
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let activity = self.monitor.register(waker);
+        let _ = self.activity.set(Arc::downgrade(&activity));
         if multiplexed {
             activity.mark_http2();
         }

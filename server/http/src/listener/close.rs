@@ -12,16 +12,12 @@ use coracle_api::{ErrorCode, PROBLEM_JSON, Problem};
 use http::StatusCode;
 use socket2::SockRef;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-use crate::middleware::event_source::EVENT_STREAM;
 use crate::response::problem::retry_after;
 
 /// An HTTP/1 client that is silent for this long is assumed to have finished sending.
 pub const SILENCE: Duration = Duration::from_secs(2);
-/// How long a connection beyond the limit is given to send its request before it is rejected.
-const REQUEST_GRACE: Duration = Duration::from_millis(100);
 
 /// Formats a problem as a complete HTTP/1.1 response with `Connection: close`.
 pub fn raw_response(problem: &Problem) -> String {
@@ -53,28 +49,9 @@ pub async fn linger(tcp: &TcpStream, silence: Duration, within: Duration) {
     }
 }
 
-/// Rejects a plain connection that exceeds the connection limit. At most 8 such connections are given time to send
-/// their request, because each uses a file descriptor.
-pub fn reject_over_limit(tcp: TcpStream) {
-    static PLACES: Semaphore = Semaphore::const_new(8);
-    let Ok(place) = PLACES.try_acquire() else { return write_overloaded(&tcp) };
-    tokio::spawn(async move {
-        let _ = timeout(REQUEST_GRACE, tcp.peek(&mut [0])).await;
-        write_overloaded(&tcp);
-        linger(&tcp, REQUEST_GRACE, SILENCE).await;
-        drop(place);
-    });
-}
-
-fn write_overloaded(tcp: &TcpStream) {
-    let mut head = [0; 4096];
-    let count = tcp.try_read(&mut head).unwrap_or(0);
-    // An `EventSource` reconnects after a closed connection but never after a 503, so it gets no response.
-    if !head.starts_with(b"GET ") || !String::from_utf8_lossy(&head[..count]).contains(EVENT_STREAM) {
-        // The send buffer of a new connection has room for the whole response.
-        let _ = tcp.try_write(
-            raw_response(&Problem::from_code(ErrorCode::Overloaded, "too many connections are open"))
-                .as_bytes(),
-        );
-    }
+/// Rejects a plain connection that exceeds the connection limit and has sent nothing.
+pub fn write_overloaded(tcp: &TcpStream) {
+    let problem = Problem::from_code(ErrorCode::Overloaded, "too many connections are open");
+    // The send buffer of a new connection has room for the whole response.
+    let _ = tcp.try_write(raw_response(&problem).as_bytes());
 }

@@ -203,7 +203,8 @@ fn all_queues(page: &mut Samples<'_>, queues: &QueueTotals) -> fmt::Result {
     let limits =
         [([("limit", "max_in_flight")], queues.at_max_in_flight), ([("limit", "rate")], queues.at_rate)];
     page.gauges("queues_throttled", "Queues whose ready messages wait because of a limit", limits)?;
-    let help = "Messages that the existing queues removed with neither an acknowledgement nor a dead letter";
+    let help =
+        "Messages that existing or evicted queues removed with neither an acknowledgement nor a dead letter";
     page.gauge("queue_dropped_messages", help, queues.dropped)
 }
 

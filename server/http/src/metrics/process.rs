@@ -41,7 +41,7 @@ pub fn machine(
         "Memory available to this node, 0 if unknown",
         limit.unwrap_or_default(),
     )?;
-    let fits = memory::fits(status.settings.quota_bytes, limit);
+    let fits = coracle_host::budget::fits(status.settings.quota_bytes, limit);
     page.flag("quota_fits_memory", "Whether this node has enough memory for the storage quota", fits)?;
 
     page.counter(

@@ -1,7 +1,9 @@
-//! Admits the requests that are meant for this node, up to the limit of requests in progress.
+//! Admits the requests that are meant for this node, within the limits of connections and of requests in progress.
 
 use axum::extract::Request;
 
+use crate::connection_limit::ReservedSlot;
+use crate::endpoint::Endpoint;
 use crate::middleware::{InnerService, LayerResult, Refusal, origin, pass_if};
 use crate::request::call::Context;
 
@@ -17,6 +19,28 @@ fn take_slot(call: &mut Context) -> Result<(), Refusal> {
     if call.endpoint.acquires && call.client.socket.upgrade().is_none_or(|socket| socket.was_closed()) {
         return Err(Refusal::ClientGone);
     }
-    call.admitted = Some(call.state.admit(|| call.endpoint.is_limit_exempt).ok_or(Refusal::Overloaded)?);
+    if call.client.reserved.as_ref().is_some_and(|slot| !admit_reserved(slot, call.endpoint)) {
+        return Err(call.state.too_many_connections().into());
+    }
+
+    let may_exceed =
+        || call.endpoint.is_limit_exempt || (is_claim(call.endpoint) && call.state.has_room_for_claim());
+    call.admitted = Some(call.state.admit(may_exceed).ok_or(Refusal::Overloaded)?);
     Ok(())
+}
+
+/// Decides whether a connection beyond the limit is served.
+fn admit_reserved(slot: &ReservedSlot, endpoint: &Endpoint) -> bool {
+    if endpoint.path.ends_with("/renew") {
+        slot.admit_renewal();
+        return true;
+    }
+
+    let releases = endpoint.is_limit_exempt && !endpoint.method.is_safe();
+    (releases || is_claim(endpoint)) && slot.try_admit()
+}
+
+/// Whether a request acquires something, or opens the session for that.
+fn is_claim(endpoint: &Endpoint) -> bool {
+    endpoint.acquires || (endpoint.path == "/v1/sessions" && !endpoint.method.is_safe())
 }

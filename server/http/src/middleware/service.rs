@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use coracle_api::ErrorCode;
-use futures::FutureExt;
 use futures::future::Either;
+use futures::{FutureExt, TryFutureExt};
 use http::{HeaderValue, Version, header};
 use http_body::Body as _;
 use tower::Service;
@@ -38,6 +38,22 @@ impl HttpService {
     /// # Errors
     /// Fails if the client has disconnected.
     pub fn handle(
+        &self,
+        request: IncomingRequest,
+        client: Arc<ClientInfo>,
+    ) -> impl Future<Output = Result<OutgoingResponse, ClientGone>> + use<> {
+        if client.reserved.is_none() {
+            return Either::Left(self.route(request, client));
+        }
+
+        let routed = coracle_app::without_waiting(self.route(request, client));
+        Either::Right(Box::pin(routed.map_ok(|mut response| {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            response
+        })))
+    }
+
+    fn route(
         &self,
         mut request: IncomingRequest,
         client: Arc<ClientInfo>,
@@ -136,13 +152,18 @@ async fn delegated(
     Ok(response)
 }
 
-/// Hands a request to its handler, unless its host or origin is rejected.
+/// Hands a request to its handler, unless its connection, host or origin is rejected.
 fn start_delegated(
     state: &HttpState,
     delegation: DelegatedRequest,
     request: IncomingRequest,
     client: &ClientInfo,
 ) -> Result<DelegatedFuture, HttpError> {
+    // etcd's clients build their locks from ordinary calls, so any of them may use a reserved connection.
+    if client.reserved.as_ref().is_some_and(|slot| !slot.try_admit()) {
+        return Err(state.too_many_connections().into());
+    }
+
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
     let checked = if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, client, false) };
     match checked {

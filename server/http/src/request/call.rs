@@ -11,6 +11,7 @@ use coracle_app::{AdmissionSlot, Caller};
 use http::{Extensions, HeaderMap, Uri};
 use tokio::time::Instant;
 
+use crate::connection_limit::ReservedSlot;
 use crate::endpoint::Endpoint;
 use crate::request::field::{Input, QueryField};
 use crate::request::param::param;
@@ -30,6 +31,8 @@ pub struct ClientInfo {
     /// The first `Host` on this connection that passed the host check, cached to skip the check next time.
     pub host: OnceLock<Box<str>>,
     pub socket: Weak<ClientSocket>,
+    /// Set if the connection is beyond the connection limit.
+    pub reserved: Option<Arc<ReservedSlot>>,
 }
 
 /// The extractor of a request's [`Context`].

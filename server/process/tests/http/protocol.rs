@@ -2,6 +2,7 @@
 
 mod active_content;
 mod browsers;
+mod connection_limit;
 mod connections;
 mod console;
 mod framing;

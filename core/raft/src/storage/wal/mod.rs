@@ -262,6 +262,11 @@ impl Wal {
         self.inner.shared.is_full()
     }
 
+    /// Replaces [`Options::tail_bytes`], from the next write on.
+    pub fn limit_cache(&self, bytes: usize) {
+        self.inner.shared.limit_cache(bytes);
+    }
+
     /// Sets whether disk space is low. While it is, at most one spare segment is kept.
     pub fn set_low_on_space(&self, tight: bool) {
         self.inner.shared.set_low_on_space(tight);

@@ -177,6 +177,10 @@ impl WalShared {
         }
     }
 
+    pub fn limit_cache(&self, bytes: usize) {
+        self.lock().tail.set_limit(bytes);
+    }
+
     pub fn log_bytes(&self) -> u64 {
         let state = self.lock();
         state.index.bytes_after(state.stamp.purged.map(|id| id.index))

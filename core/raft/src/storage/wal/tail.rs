@@ -35,6 +35,11 @@ impl TailCache {
         Self { entries: VecDeque::new(), bytes: 0, limit }
     }
 
+    /// Sets the limit in bytes, which applies from the next [`Self::trim`].
+    pub fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
+    }
+
     /// Log index of the oldest entry held.
     #[must_use]
     pub fn first(&self) -> Option<u64> {

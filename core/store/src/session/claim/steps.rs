@@ -215,7 +215,14 @@ fn mark_ended(state: &mut State, resource: &ClaimedResource, claim: ClaimId) {
         && resource.session.is_none_or(|session| state.sessions.get(session).is_some())
         && state.replies.lookup(&principal, &name, &Action::Noop).is_none()
     {
-        state.replies.insert(state.level, state.now, &principal, &name, &Reply::default());
+        state.replies.insert(
+            state.level,
+            state.now,
+            &principal,
+            &name,
+            &Reply::default(),
+            state.settings.quota_bytes,
+        );
     }
 }
 

@@ -43,7 +43,13 @@ pub fn reserve(call: &Context, Hold { options, sse }: Hold) -> HandlerResult<Pre
     let client =
         HoldClient { sse, socket: call.client.socket.clone(), auth: call.auth.clone(), idle_timeout };
     call.auth.count_usage(&call.state, UsageKind::Stream)?;
-    Ok(PreparedHold { hold: options, client, slot: call.state.admit_stream()? })
+
+    let slot = if call.endpoint.is_limit_exempt {
+        call.state.admit_renewal_stream()
+    } else {
+        call.state.admit_stream()
+    }?;
+    Ok(PreparedHold { hold: options, client, slot })
 }
 
 /// Like [`prepare`], for a stream of message deliveries. Returns `None` without a `hold`.

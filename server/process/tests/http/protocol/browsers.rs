@@ -1,6 +1,6 @@
 //! Tests of what browsers need: the home page, working links, and `EventSource` reconnection.
 
-use crate::support::client::{Client, request};
+use crate::support::client::Client;
 use crate::support::server::start;
 
 const HTML: (&str, &str) = ("Accept", "text/html,*/*;q=0.8");
@@ -82,11 +82,9 @@ async fn a_rejected_event_source_can_reconnect() {
 }
 
 #[tokio::test]
-async fn an_event_source_over_the_connection_limit_is_closed_without_a_status() {
-    use std::io::{Read, Write};
+async fn an_event_source_over_the_connection_limit_is_told_to_retry() {
     let server = start(|config| config.max_connections = 0).await;
-    // The server shares this thread, so the request is there before it looks.
-    let mut tcp = std::net::TcpStream::connect(server.address).unwrap();
-    tcp.write_all(&request("GET", "/v1/events", &[EVENTS], b"")).unwrap();
-    assert_eq!(tokio::task::spawn_blocking(move || tcp.read(&mut [0])).await.unwrap().unwrap(), 0);
+    let response = Client::connect(server.address).await.call("GET", "/v1/events", &[EVENTS], b"").await;
+    assert_eq!(response.status, 200);
+    assert!(response.text().starts_with("retry: 1000\nevent: error\n"), "{response:?}");
 }

@@ -1,0 +1,154 @@
+//! Divides a node's memory among everything that clients can make grow (ADR 0068).
+//!
+//! Each share stops growing at the default that suits a large machine. A setting that the operator gives replaces its
+//! share, and leaves the others as they are. `tests/memory/run` measures the costs, and checks the sum.
+
+use coracle_api::ByteSize;
+use coracle_store::Settings;
+
+use crate::Config;
+
+const KIB: u64 = 1024;
+const MIB: u64 = 1024 * KIB;
+
+/// What a busy node needs whatever its limit: its code and threads, the history's tail, tombstones, the checkpoint's
+/// cache, and the minimum space for stored replies.
+const FIXED_BYTES: u64 = 80 * MIB;
+/// A connection with its buffers, and with one request, waiter or stream.
+const CONNECTION_BYTES: u64 = 40 * KIB;
+/// One of the watches on an etcd stream.
+const ETCD_WATCH_BYTES: u64 = 500;
+/// The record of a session's last renewal, in a table that is half empty.
+const RENEWAL_BYTES: u64 = 50;
+
+/// The limits that fit into an amount of memory. Sizes are in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryBudget {
+    /// The quota of a new cluster.
+    pub quota: u64,
+    /// Writes that are proposed and not yet applied. They take about three times this much memory.
+    pub pending_writes: u64,
+    /// Large request and response bodies in transit.
+    pub bodies: u64,
+    /// The log between two checkpoints.
+    pub checkpoint_bytes: u64,
+    pub log_cache: usize,
+    pub pool_cache: usize,
+    pub service_list_cache: usize,
+    /// The number of sessions whose last renewal is cached.
+    pub cached_renewals: usize,
+    pub connections: usize,
+    /// Connections beyond the limit, for renewals, releases and claims.
+    pub reserved_connections: usize,
+    pub requests: usize,
+    pub waiters: usize,
+    pub streams: usize,
+    pub etcd_watches: usize,
+}
+
+impl MemoryBudget {
+    /// Divides this many bytes. An unknown amount counts as ample.
+    #[must_use]
+    pub fn of(memory: Option<u64>) -> Self {
+        let memory = memory.unwrap_or(u64::MAX);
+        let divisible = divisible(memory);
+        let connections = to_usize((divisible / 4 / CONNECTION_BYTES).clamp(96, 12_000));
+
+        Self {
+            quota: (max_quota(memory) / MIB * MIB).clamp(MIB, Settings::default().quota_bytes),
+            pending_writes: (memory / 64).clamp(2 * MIB, 256 * MIB),
+            bodies: (memory / 16).clamp(4 * MIB, 256 * MIB),
+            checkpoint_bytes: (memory / 16).clamp(4 * MIB, 64 * MIB),
+            log_cache: to_usize((memory / 64).min(8 * MIB)),
+            pool_cache: to_usize((divisible / 24).min(128 * MIB)),
+            service_list_cache: to_usize((divisible / 96).min(32 * MIB)),
+            cached_renewals: to_usize((divisible / 48 / RENEWAL_BYTES).min(200_000)),
+            connections,
+            reserved_connections: (connections / 16).clamp(64, 256),
+            requests: connections.min(4096),
+            waiters: connections * 10 / 12,
+            streams: connections * 11 / 12,
+            etcd_watches: to_usize((divisible / 16 / ETCD_WATCH_BYTES).min(1_000_000)),
+        }
+    }
+
+    /// Sets the limits that the operator has not given. The quota is the cluster's setting, and not set here.
+    #[must_use]
+    pub fn apply_to(self, mut config: Config) -> Config {
+        if !config.is_given("max_connections") {
+            config.max_connections = self.connections;
+        }
+        if !config.is_given("max_requests") {
+            config.max_requests = self.requests;
+        }
+        if !config.is_given("max_waiters") {
+            config.max_waiters = self.waiters;
+        }
+        if !config.is_given("max_streams") {
+            config.max_streams = self.streams;
+        }
+        if !config.is_given("checkpoint_bytes") {
+            config.checkpoint_bytes = ByteSize(self.checkpoint_bytes);
+        }
+
+        config.budget = self;
+        config
+    }
+}
+
+/// Whether a node with this much memory can hold a full quota. True if the memory is unknown.
+#[must_use]
+pub fn fits(quota: u64, memory: Option<u64>) -> bool {
+    memory.is_none_or(|memory| quota <= max_quota(memory))
+}
+
+/// With its reserve, its stored replies and its unsaved changes, a byte of quota takes about two bytes of memory.
+fn max_quota(memory: u64) -> u64 {
+    (divisible(memory) / 3).min(memory / 4)
+}
+
+/// Below 128 MiB the fixed costs may not fit. The shares then shrink in proportion, so that a quiet node still works.
+fn divisible(memory: u64) -> u64 {
+    memory.saturating_sub(FIXED_BYTES).max(memory / 8 * 3)
+}
+
+fn to_usize(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1024 * MIB;
+
+    #[test]
+    fn ample_memory_keeps_the_documented_defaults() {
+        for memory in [None, Some(2 * GIB), Some(64 * GIB)] {
+            let config = MemoryBudget::of(memory).apply_to(Config::default());
+            assert_eq!(config.values(), Config::default().values());
+        }
+    }
+
+    #[test]
+    fn a_flag_wins_even_with_the_default_value() {
+        let flags = [("max_waiters".to_owned(), "10000".to_owned())];
+        let config = MemoryBudget::of(Some(128 * MIB)).apply_to(Config::load(flags, [], None).unwrap());
+        assert_eq!(config.max_waiters, 10_000);
+        assert!(config.max_streams < 1_000);
+    }
+
+    #[test]
+    fn a_new_cluster_fits_into_its_memory() {
+        for (memory, quota) in
+            [(64 * GIB, 2 * GIB), (8 * GIB, 2 * GIB), (GIB, GIB / 4), (128 * MIB, 16 * MIB)]
+        {
+            assert_eq!(MemoryBudget::of(Some(memory)).quota, quota);
+            assert!(fits(quota, Some(memory)));
+        }
+        assert_eq!(MemoryBudget::of(Some(1000)).quota, MIB);
+        assert!(!fits(2 * GIB, Some(3 * GIB)));
+        assert!(fits(u64::MAX, None));
+    }
+}

@@ -1,0 +1,100 @@
+//! Limits client connections, and keeps a reserve beyond the limit so that a full node costs no client its locks.
+//!
+//! Only its request shows what a connection is for. So a connection beyond the limit gets a reserved slot, in which it
+//! can send one request that does not wait. While the reserve is full too, new connections stay in the kernel's queue.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use coracle_host::Config;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a reserved slot may be held without an admitted request, while the reserve is full and otherwise. The
+/// first covers the two round trips of a TLS handshake.
+const CONTENDED_GRACE: Duration = Duration::from_millis(300);
+const GRACE: Duration = Duration::from_secs(2);
+
+/// The slots of all client ports.
+pub struct ConnectionLimit {
+    regular: Arc<Semaphore>,
+    reserved: Arc<Semaphore>,
+    /// The half of the reserve that other requests than renewals may use, because they can be held up by a disk.
+    shared: Arc<Semaphore>,
+}
+
+/// The right to keep a connection open. It is released on drop.
+pub struct ConnectionSlot {
+    _permit: OwnedSemaphorePermit,
+    /// Set if the connection is beyond the limit.
+    pub reserved: Option<Arc<ReservedSlot>>,
+}
+
+/// The state of a connection beyond the limit.
+#[derive(Debug)]
+pub struct ReservedSlot {
+    reserved: Arc<Semaphore>,
+    shared: Arc<Semaphore>,
+    /// Set once a request is admitted. A renewal needs no permit.
+    admitted: OnceLock<Option<OwnedSemaphorePermit>>,
+}
+
+impl ConnectionLimit {
+    pub fn new(config: &Config) -> Self {
+        let slots = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
+        let reserved = config.budget.reserved_connections;
+        Self {
+            regular: slots(config.max_connections),
+            reserved: slots(reserved),
+            shared: slots(reserved / 2),
+        }
+    }
+
+    /// Waits for a slot, and prefers a regular one.
+    pub async fn acquire(&self) -> ConnectionSlot {
+        tokio::select! {
+            biased;
+            Ok(permit) = self.regular.clone().acquire_owned() => ConnectionSlot { _permit: permit, reserved: None },
+            Ok(permit) = self.reserved.clone().acquire_owned() => {
+                ConnectionSlot { _permit: permit, reserved: Some(self.reserved_slot()) }
+            }
+        }
+    }
+
+    fn reserved_slot(&self) -> Arc<ReservedSlot> {
+        Arc::new(ReservedSlot {
+            reserved: self.reserved.clone(),
+            shared: self.shared.clone(),
+            admitted: OnceLock::new(),
+        })
+    }
+}
+
+impl ReservedSlot {
+    pub fn admit_renewal(&self) {
+        let _ = self.admitted.set(None);
+    }
+
+    /// Admits another request than a renewal. Returns false if those have used up their half of the reserve.
+    pub fn try_admit(&self) -> bool {
+        // An HTTP/2 client can send several requests before it learns that the connection is closing.
+        if let Some(permit) = self.admitted.get() {
+            return permit.is_some();
+        }
+        self.shared.clone().try_acquire_owned().is_ok_and(|permit| self.admitted.set(Some(permit)).is_ok())
+    }
+
+    /// Resolves when the connection must give up the slot. That never interrupts an admitted request.
+    pub async fn expired(&self, has_requests: impl Fn() -> bool) {
+        let mut unused = Duration::ZERO;
+        while unused < self.grace() {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let is_in_use = self.admitted.get().is_some() && has_requests();
+            unused = if is_in_use { Duration::ZERO } else { unused + CHECK_INTERVAL };
+        }
+    }
+
+    fn grace(&self) -> Duration {
+        if self.reserved.available_permits() == 0 { CONTENDED_GRACE } else { GRACE }
+    }
+}
