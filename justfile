@@ -98,6 +98,11 @@ company *args:
 half-failures *args:
     tests/half_failures/run "$@"
 
+# Fill, overload, restart and rejoin a node under a memory limit
+[group('Test')]
+memory *args:
+    tests/memory/run "$@"
+
 # Compare responses with etcd's, and run etcdctl and clientv3
 [group('Test')]
 etcd-go *args:
