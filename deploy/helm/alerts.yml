@@ -10,6 +10,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader: writes and session renewals fail"
+      - alert: CoracleCommitsStalled
+        expr: max by (namespace, job) (coracle_commits_stalled) == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "The leader of {{ $labels.job }} cannot commit: writes fail"
       - alert: CoracleReplicasDiverge
         expr: max by (namespace, job) (coracle_diverged) == 1
         labels: {severity: critical}

@@ -79,6 +79,19 @@ tests:
           - exp_labels: {severity: warning, job: coracle, instance: a}
             exp_annotations: {summary: "a cannot be scraped"}
 
+  - name: "CoracleCommitsStalled: while the leader rejects writes"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_commits_stalled{job="coracle", instance="a"}', values: 0x4 1x5}
+      - {series: 'coracle_commits_stalled{job="coracle", instance="b"}', values: 0x10}
+    alert_rule_test:
+      - {alertname: CoracleCommitsStalled, eval_time: 4m, exp_alerts: []}
+      - alertname: CoracleCommitsStalled
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coracle}
+            exp_annotations: {summary: "The leader of coracle cannot commit: writes fail"}
+
   - name: "CoracleNodeCutOff: only while another node is the leader"
     interval: 1m
     input_series:

@@ -23,7 +23,7 @@ pub enum Unavailable {
     /// No leader was known or reachable before the deadline. Nothing was proposed.
     #[error("no leader")]
     NoLeader,
-    /// Too many requests are already queued. Nothing was proposed.
+    /// Too much is already queued, or the leader cannot commit it. Nothing was proposed.
     #[error("overloaded")]
     Overloaded,
     /// The command was proposed, but no result arrived before the deadline. It may still be applied.

@@ -36,6 +36,12 @@ pub struct Options {
     pub settings_flags: PartialSettings,
     /// The quota, in bytes, that this node sets as the leader of a new cluster if the members' flags do not set one.
     pub bootstrap_quota: u64,
+    /// Limits the bytes of writes that wait to be committed. Small writes, claims and commands that free resources may
+    /// exceed it by up to three quarters. Twice as much history may wait for the disk, up to 16 MiB.
+    pub max_pending_bytes: u64,
+    /// A state up to this size in bytes keeps serving stale reads while a snapshot is loaded beside it. A larger one is
+    /// dropped first, and the node pauses until the snapshot is loaded.
+    pub max_state_beside_snapshot: u64,
     /// A checkpoint is written after about this many bytes of log. Voters stagger their checkpoints.
     pub checkpoint_bytes: u64,
     /// A checkpoint is also written after this much time, if anything has changed.
@@ -71,6 +77,8 @@ impl Options {
             initial_directories: Vec::new(),
             settings_flags: PartialSettings::default(),
             bootstrap_quota: Settings::default().quota_bytes,
+            max_pending_bytes: 64 << 20,
+            max_state_beside_snapshot: u64::MAX,
             checkpoint_bytes: 64 << 20,
             checkpoint_interval: Duration::from_secs(30),
             segment_bytes: None,

@@ -11,6 +11,7 @@ pub(crate) mod host;
 pub(crate) mod inner;
 pub(crate) mod log_clock;
 pub(crate) mod peer_tracker;
+pub(crate) mod pending_writes;
 pub(crate) mod progress;
 pub(crate) mod queues;
 pub(crate) mod read_barrier;

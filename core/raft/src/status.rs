@@ -15,6 +15,8 @@ pub struct NodeStatus {
     pub term: u64,
     pub leader: Option<NodeId>,
     pub outage: Option<Outage>,
+    /// This leader rejects writes, because its log entries are not committed.
+    pub cannot_commit: bool,
     pub last_log: u64,
     pub committed: u64,
     pub applied: u64,
@@ -55,7 +57,7 @@ pub enum Outage {
     CannotCallLeader,
     /// It has a leader, but does not apply what the others apply.
     Behind,
-    /// It is the leader, and its entries are not committed.
+    /// It is a new leader, and cannot commit its first entry. Until then, it does not know the current state.
     CannotCommit,
 }
 

@@ -88,8 +88,6 @@ impl Timing {
             heartbeat_interval: millis(self.heartbeat_interval).0,
             election_timeout_min: millis(self.election_timeout).0,
             election_timeout_max: millis(self.election_timeout_max()).0,
-            // Must be at least the lease plus the longest election timeout: 3.2 election timeouts.
-            quorum_loss_probe_interval: Some(millis(self.election_timeout * 4).0),
             ..openraft::Config::default()
         }
     }
@@ -106,12 +104,10 @@ mod tests {
 
     #[test]
     fn openraft_gets_the_settings_and_accepts_them() {
-        for (heartbeat, election, max, probe) in
-            [(100, 500, 800, 2000), (10, 51, 81, 204), (5000, 30_000, 48_000, 120_000)]
-        {
+        for (heartbeat, election, max) in [(100, 500, 800), (10, 51, 81), (5000, 30_000, 48_000)] {
             let config = Timing::from_millis(heartbeat, election).raft_config().validate().unwrap();
             assert_eq!((config.heartbeat_interval, config.election_timeout_min), (heartbeat, election));
-            assert_eq!((config.election_timeout_max, config.quorum_loss_probe_interval), (max, Some(probe)));
+            assert_eq!(config.election_timeout_max, max);
         }
     }
 

@@ -451,6 +451,7 @@ fn options(config: &Config, member: Member) -> Options {
     options.is_advertised = config.advertise_peer.is_some();
     options.may_join = config.joins();
     options.bootstrap_quota = memory::default_quota(memory::available());
+    options.max_state_beside_snapshot = memory::available().map_or(u64::MAX, |bytes| bytes / 32);
 
     options.settings_flags = PartialSettings {
         quota_bytes: config.is_given("quota").then_some(config.quota.0),

@@ -3,6 +3,7 @@
 //! The random faults overlap, so the rest of a run can require progress only after all of them have ended.
 
 mod clients;
+mod common_fault;
 pub mod half_failure;
 mod outages;
 mod rejected_directory;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use self::common_fault::CommonFault;
 use self::half_failure::HalfFailure;
 use crate::cluster::{Cluster, Machine};
 use crate::rng::SeededRng;
@@ -26,6 +28,7 @@ pub enum Drill {
         hits_leader: bool,
         failure: HalfFailure,
     },
+    Common(CommonFault),
     /// A majority is away for longer than the TTL.
     QuorumOutage {
         are_killed: bool,
@@ -60,7 +63,7 @@ impl Drill {
         let of_one_node = [true, false].into_iter().flat_map(|hits_leader| {
             HalfFailure::all().into_iter().map(move |failure| Self::HalfFailure { hits_leader, failure })
         });
-        of_one_node.chain(Self::OF_WHOLE_CLUSTER).collect()
+        of_one_node.chain(CommonFault::ALL.map(Self::Common)).chain(Self::OF_WHOLE_CLUSTER).collect()
     }
 
     /// Returns the drills whose description in a trace contains all of these comma-separated words.
@@ -78,9 +81,14 @@ impl Drill {
         if rng.chance(0.25) { rng.pick(&Self::OF_WHOLE_CLUSTER) } else { rng.pick(&Self::all()) }
     }
 
-    /// Does nothing in a cluster that cannot lose a member.
+    /// Most drills need a cluster that can lose a member.
+    pub fn applies_to(self, members: usize) -> bool {
+        members >= 3 || matches!(self, Self::Common(_))
+    }
+
+    /// Does nothing unless it [applies](Self::applies_to).
     pub async fn run(self, cluster: &Rc<Cluster>) -> Verdict {
-        if cluster.machines().len() < 3 {
+        if !self.applies_to(cluster.machines().len()) {
             return Ok(());
         }
 
@@ -98,6 +106,7 @@ impl Drill {
             Self::HalfFailure { hits_leader, failure } => {
                 half_failure::run(cluster, &roles, hits_leader, failure).await
             }
+            Self::Common(fault) => common_fault::run(cluster, &roles, fault).await,
             Self::QuorumOutage { are_killed } => outages::quorum_outage(cluster, &roles, are_killed).await,
             Self::NoSuccessor => outages::no_successor(cluster, &roles).await,
             Self::FlappingQuorum => outages::flapping_quorum(cluster).await,

@@ -86,6 +86,7 @@ pub struct Setup {
     history_age: Option<Millis>,
     history_memory: Option<u64>,
     quota_bytes: Option<u64>,
+    max_state_beside_snapshot: u64,
 }
 
 impl Setup {
@@ -98,6 +99,7 @@ impl Setup {
         options.settings_flags.history_age = self.history_age;
         options.settings_flags.history_memory = self.history_memory;
         options.settings_flags.quota_bytes = self.quota_bytes;
+        options.max_state_beside_snapshot = self.max_state_beside_snapshot;
         options
     }
 }
@@ -154,6 +156,7 @@ impl Plan {
                 history_age: rng.chance(0.15).then_some(Millis(5000)),
                 history_memory: rng.pick(&[Some(0), Some(0), Some(2 << 10), Some(16 << 10), None]),
                 quota_bytes: loads.iter().any(|load| load.name == "backlog").then_some(256 << 10),
+                max_state_beside_snapshot: SeededRng::new(seed).derive("memory").pick(&[0, u64::MAX]),
             },
             loads,
             has_few_callers: false,

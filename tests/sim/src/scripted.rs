@@ -3,6 +3,7 @@
 
 mod disconnect;
 mod drills;
+mod endurance;
 mod slow;
 mod timing;
 

@@ -1,12 +1,14 @@
-//! Holds back this node's own elections: while one is under way on slow disks, and after it has resigned.
+//! Holds back this node's own elections: after its process was paused, while one is under way on slow disks, and after it
+//! has resigned.
 //!
-//! The node still votes, and still accepts a transfer of leadership. Each pause ends by itself, in case no other node can win.
+//! The node still votes, and still accepts a transfer of leadership. Each delay ends by itself, in case no other node can win.
 
 use std::time::Duration;
 
 use coracle_store::InjectedBug;
 use tokio::time::Instant;
 
+use super::readings::TICK;
 use super::sample::{DELAYS_PER_COMMIT, Sample};
 use crate::runtime;
 use crate::state::inner::NodeInner;
@@ -23,12 +25,14 @@ pub struct CampaignGate {
     vote: Option<Vote>,
     /// When the vote last changed, and a random factor that keeps the voters from resuming together.
     voted: Option<(Instant, f64)>,
+    /// For how long this process has run without hearing from a leader.
+    silence: Duration,
     is_open: bool,
 }
 
 impl CampaignGate {
     pub fn new(node: &NodeInner) -> Self {
-        Self { vote: node.wal.stamp().vote, voted: None, is_open: true }
+        Self { vote: node.wal.stamp().vote, voted: None, silence: Duration::MAX, is_open: true }
     }
 
     pub fn update(&mut self, node: &NodeInner, sample: &Sample) {
@@ -45,7 +49,14 @@ impl CampaignGate {
         let resigned = |time| node.availability.resigned_within(node.timing.scale(time)).is_some();
         let yields = resigned(RESIGNATION_PAUSE)
             || (resigned(RESIGNATION_MEMORY) && node.peer_tracker.heard_leader_recently());
-        let is_open = !is_electing && !yields && node.check_running().is_ok();
+
+        // openraft's timer also counts a pause, and would fire before a heartbeat can arrive. So it is switched on only
+        // just before it is due.
+        self.silence = self.silence.saturating_add(sample.step).min(node.peer_tracker.leader_silence());
+        let earliest = node.timing.election_timeout_max() + node.timing.election_timeout;
+        let follows = vote.is_some_and(|it| it.committed) && self.silence < earliest.saturating_sub(TICK);
+
+        let is_open = !follows && !is_electing && !yields && node.check_running().is_ok();
         if std::mem::replace(&mut self.is_open, is_open) != is_open {
             node.raft.runtime_config().elect(is_open);
         }
@@ -54,8 +65,7 @@ impl CampaignGate {
 
 /// How long the winner of an election may take to be heard from, if each write to a disk takes `delay`.
 ///
-/// If it cannot sync its vote within the leader lease, openraft keeps it silent for four election timeouts. The first limit
-/// applies to disks that are too fast for that.
+/// It allows a wide margin while the disks are fast, and a fixed one beyond the necessary writes when they are slow.
 pub fn election_time(timing: Timing, delay: Duration) -> Duration {
     (4 * DELAYS_PER_COMMIT * delay).min(6 * timing.election_timeout + DELAYS_PER_COMMIT * delay)
 }

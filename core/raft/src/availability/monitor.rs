@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::campaign::CampaignGate;
 use super::readings::{Readings, TICK};
+use super::resignation::own_term;
 use super::sample::{Sample, has_missed_probe};
 use super::stalls::StallTracker;
 use super::verdict::Verdict;
@@ -44,7 +45,7 @@ struct Monitor<'a> {
     gate: CampaignGate,
 }
 
-/// Monitors this node until it stops. It probes at every second tick, and at each one while its probes fail.
+/// Monitors this node until it stops. It probes at every second tick, after a pause, and at each tick while its probes fail.
 pub async fn run(node: Arc<NodeInner>) {
     let mut monitor = Monitor {
         node: &node,
@@ -70,8 +71,14 @@ pub async fn run(node: Arc<NodeInner>) {
             }
         }
 
-        monitor.tick(due.elapsed());
-        if tick.is_multiple_of(2) || has_missed_probe(node.timing, monitor.unconfirmed) {
+        let lateness = due.elapsed();
+        let was_paused = lateness > TICK;
+        if was_paused && let Some(deadlines) = node.deadlines().as_mut() {
+            deadlines.record_pause(lateness, Instant::now());
+        }
+
+        monitor.tick(lateness);
+        if tick.is_multiple_of(2) || was_paused || has_missed_probe(node.timing, monitor.unconfirmed) {
             monitor.probe();
         }
         if tick.is_multiple_of(REMINDER_TICKS) && monitor.verdict.outage.is_some() {
@@ -125,7 +132,7 @@ impl Monitor<'_> {
                     ..node.availability.measured()
                 });
 
-                if self.verdict.outage.is_some() {
+                if self.verdict.outage.is_some() || node.peers.is_isolated() {
                     self.judge(&node.sample(Duration::ZERO, self.read_index));
                 }
 
@@ -153,7 +160,7 @@ impl Monitor<'_> {
         self.unconfirmed += step;
         self.readings.take(node, lateness);
         node.availability
-            .set_measured(Measurements { unconfirmed: self.unconfirmed, ..self.readings.measurements(node) });
+            .set_measured(Measurements { unconfirmed: self.unconfirmed, ..self.readings.measurements() });
         let sample = node.sample(step, self.read_index);
         self.judge(&sample);
         self.gate.update(node, &sample);
@@ -163,8 +170,18 @@ impl Monitor<'_> {
 
     fn judge(&mut self, sample: &Sample) {
         let node = self.node;
+        node.peers.set_isolated(own_term(node).is_some() && sample.is_isolated());
+
         self.verdict.update(sample);
         node.availability.set_lagging(self.verdict.is_lagging);
+        match (node.availability.set_cannot_commit(self.verdict.cannot_commit), self.verdict.cannot_commit) {
+            (false, true) => {
+                tracing::warn!("rejecting writes, because this node {}", node.explain(Outage::CannotCommit))
+            }
+            (true, false) => tracing::info!("this node no longer rejects writes"),
+            _ => {}
+        }
+
         match (node.availability.set_outage(self.verdict.outage), self.verdict.outage) {
             (Some(_), None) => tracing::info!("this node serves again"),
             (None, Some(outage)) => {

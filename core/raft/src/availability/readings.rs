@@ -41,6 +41,7 @@ impl Readings {
             None => (0, 0),
         };
 
+        let disk = node.wal.stats();
         self.0.truncate(REMEMBERED_TICKS);
         self.0.push_front(Reading {
             leader,
@@ -50,7 +51,7 @@ impl Readings {
             applied: node.shared.index.reached(),
             // With several threads, a long entry does not delay the tick.
             cpu_busy: lateness.max(node.shared.applying_for()),
-            disk_busy: node.wal.stats().busy_for(),
+            disk_busy: disk.busy_for().max(disk.sustained_sync_time()),
         });
     }
 
@@ -62,15 +63,14 @@ impl Readings {
     }
 
     /// Returns all measurements but `unconfirmed`.
-    pub fn measurements(&self, node: &NodeInner) -> Measurements {
+    pub fn measurements(&self) -> Measurements {
         let (newest, earlier) = self.last_second();
         // Committed entries that wait while others are applied show an overloaded CPU. Otherwise the node is stuck.
         let waiting = self.0.iter().skip(1).take_while(|it| it.committed > newest.applied);
         let backlog =
             if newest.applied > earlier.applied { waiting.map(|_| TICK).sum() } else { Duration::ZERO };
         let cpu_delay = self.0.iter().map(|it| it.cpu_busy).fold(backlog, Duration::max);
-        let disk_delay =
-            self.0.iter().map(|it| it.disk_busy).fold(node.wal.stats().sustained_sync_time(), Duration::max);
+        let disk_delay = self.0.iter().map(|it| it.disk_busy).max().unwrap_or_default();
         Measurements {
             unconfirmed: Duration::ZERO,
             delay: cpu_delay.max(disk_delay),

@@ -32,6 +32,9 @@ impl NodeInner {
         let leader = *vote.leader_id.node_id();
         let bytes = request.bytes.min(bytes_to_beat(u64::MAX));
 
+        // An idle disk looks fast, although it may be as stuck as the leader's.
+        self.wal.probe_disk();
+
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let others = membership.voter_ids().filter(|voter| ![self.id, leader].contains(voter));
         let send = |voter| async move {
@@ -53,6 +56,7 @@ impl NodeInner {
             reached: reached.into_iter().flatten().chain([(self.id, self.progress_report())]).collect(),
             reaches_leader,
             may_lead: self.may_lead(),
+            has_backlog: Some(self.shared.archive.has_backlog()),
         })
     }
 

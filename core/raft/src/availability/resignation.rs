@@ -64,7 +64,7 @@ impl Round {
 
 /// Returns the term of this node's latest vote, if it was elected in it. While its disk hangs, a former leader still counts
 /// itself as the leader after it has accepted a successor. It must not resign in that successor's name.
-fn own_term(node: &NodeInner) -> Option<u64> {
+pub(super) fn own_term(node: &NodeInner) -> Option<u64> {
     let vote = node.wal.stamp().vote?;
     (vote.committed && *vote.leader_id.node_id() == node.id).then_some(vote.leader_id.term)
 }

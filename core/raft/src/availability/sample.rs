@@ -57,6 +57,12 @@ impl Sample {
         is_quorum(&self.voters, &self.peers.keys().copied().chain([self.id]).collect())
     }
 
+    /// Whether this node has run for a whole leader lease without contact with a majority. Such a leader sends no
+    /// heartbeats, because the followers that still receive them would vote for no other node.
+    pub fn is_isolated(&self) -> bool {
+        self.own.unconfirmed >= self.timing.election_timeout_max() && !self.reaches_majority()
+    }
+
     /// Returns the highest value within the majority that has the lowest ones, or `None` if no majority responds.
     pub fn within_majority<T: Ord + Copy>(
         &self,

@@ -151,7 +151,9 @@ pub fn find_successors(
             .filter(|(id, report)| is_faster(id, report))
             .map(|(id, _)| *id)
             .collect();
-        rehearsal.may_lead && faster.contains(&id) && is_quorum(&sample.voters, &faster)
+        let shares_fault =
+            cause == Stall::Disk && sample.is_archive_stuck && rehearsal.has_backlog == Some(true);
+        rehearsal.may_lead && !shares_fault && faster.contains(&id) && is_quorum(&sample.voters, &faster)
     };
 
     let mut successors = BTreeSet::new();

@@ -33,6 +33,8 @@ pub struct Verdict {
     pub outage: Option<Outage>,
     /// See [`crate::state::availability::Availability::is_lagging`].
     pub is_lagging: bool,
+    /// See [`crate::state::availability::Availability::cannot_commit`].
+    pub cannot_commit: bool,
     /// Why probes fail, and for how long they have failed for that reason.
     suspicion: Option<(Outage, Duration)>,
     /// For how long they have failed for any reason.
@@ -47,12 +49,18 @@ pub struct Verdict {
 impl Verdict {
     pub fn update(&mut self, sample: &Sample) {
         let lost_contact = self.lost_contact(sample);
-        let cannot_commit = self.cannot_commit(sample).then_some(Outage::CannotCommit);
+
+        self.cannot_commit = self.is_at_standstill(sample);
+        // Reads and renewals need no further commit, except under a new leader.
+        let cannot_read =
+            (self.cannot_commit && sample.read_index > sample.applied).then_some(Outage::CannotCommit);
+
         // During an election, no node can catch up.
         let step = if sample.leader.is_some() { sample.step } else { Duration::ZERO };
         let lag = self.lag.observe(sample.applied, applied_by_others(sample), step);
         let behind = self.is_behind(sample, lag).then_some(Outage::Behind);
-        self.outage = lost_contact.or(cannot_commit).or(behind);
+
+        self.outage = lost_contact.or(cannot_read).or(behind);
         self.is_lagging = match self.outage {
             Some(outage) => outage == Outage::Behind,
             None => lag > sample.timing.scale(NORMAL_LAG),
@@ -81,7 +89,7 @@ impl Verdict {
         (self.outage.is_some() || is_own_fault || self.suspected_for >= election).then_some(cause)
     }
 
-    fn cannot_commit(&mut self, sample: &Sample) -> bool {
+    fn is_at_standstill(&mut self, sample: &Sample) -> bool {
         let (applied, lasted) = self.standstill;
         let is_waiting = sample.leads()
             && sample.applied == applied

@@ -260,8 +260,8 @@ pub async fn open(
     let OpenStorage { wal, disk, applied, .. } =
         open_storage(&data, identity, segment_bytes, program).await?;
     let owner = archive_owner(identity, key);
-    let open =
-        move || open_archive(&data, owner, segment_bytes, &applied.store).map(|archive| (applied, archive));
+    let options = options.clone();
+    let open = move || open_archive(&options, owner, &applied.store).map(|archive| (applied, archive));
     let (applied, archive) =
         runtime::spawn_blocking(open).await.map_err(|error| StartError::Data(error.to_string()))??;
     Ok((wal, disk, applied, archive))
@@ -320,17 +320,14 @@ fn open_storage_blocking(
 }
 
 /// Opens the history archive that belongs to the checkpoint's `store`, and starts its thread. Blocks.
-fn open_archive(
-    data: &Path,
-    owner: u64,
-    wanted_segment_bytes: Option<u64>,
-    store: &Store,
-) -> Result<Archive, StartError> {
+fn open_archive(node: &Options, owner: u64, store: &Store) -> Result<Archive, StartError> {
+    let data = &node.data;
     let directory = data.join(archive::FOLDER);
     let options = ArchiveOptions {
+        max_backlog_bytes: node.max_pending_bytes.saturating_mul(2).min(archive::MAX_BACKLOG_BYTES),
         directory: directory.clone(),
         owner,
-        segment_bytes: archive::default_segment_bytes(data).min(wanted_segment_bytes.unwrap_or(u64::MAX)),
+        segment_bytes: archive::default_segment_bytes(data).min(node.segment_bytes.unwrap_or(u64::MAX)),
         compacted: store.archive_start(),
         tail_start: store.tail_start(),
     };

@@ -1,4 +1,5 @@
-//! Transfers leadership away from a leader whose disk is full, because that leader would block all writes.
+//! Transfers leadership away from a leader whose disk is full, because that leader would block all writes. It stays
+//! if no other voter has space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,20 +9,24 @@ use tokio::time::Instant;
 use crate::state::inner::NodeInner;
 
 const TICK: Duration = Duration::from_millis(500);
-/// The minimum time between two transfers, so that leadership does not circulate when all disks are full.
+/// The minimum time between two transfers, because one that fails interrupts writes.
 const COOLDOWN: Duration = Duration::from_secs(10);
 
 pub async fn run(node: Arc<NodeInner>) {
-    let mut tick = tokio::time::interval(TICK);
     loop {
-        tick.tick().await;
+        tokio::time::sleep(TICK).await;
         if node.shared.stopping() {
             return;
         }
         if !node.is_full() || !node.is_leader() {
             continue;
         }
-        match node.hand_over_leadership(Instant::now() + node.timing.handover_timeout()).await {
+
+        let candidates = node.members_with_space().await;
+        match node
+            .hand_over_to(|id| candidates.contains(&id), Instant::now() + node.timing.handover_timeout())
+            .await
+        {
             Ok(true) => tracing::warn!("the disk is full; transferred leadership to another member"),
             Ok(false) => continue,
             Err(error) => tracing::warn!(?error, "the disk is full, and leadership could not be handed over"),

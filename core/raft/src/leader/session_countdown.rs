@@ -58,7 +58,7 @@ pub fn inherit(
 pub async fn run(node: &NodeInner, term: CommittedLeaderId, mut to_list: Vec<ListedSession>) -> Option<()> {
     let mut logged = Duration::ZERO;
     loop {
-        let (elapsed, listed, renewed) = {
+        let update = {
             let mut deadlines = node.deadlines();
             let table = deadlines.as_mut()?;
             if to_list.is_empty() && !table.has_listed() {
@@ -67,22 +67,26 @@ pub async fn run(node: &NodeInner, term: CommittedLeaderId, mut to_list: Vec<Lis
             let batch = to_list.drain(to_list.len().saturating_sub(BATCH)..);
             let list = |it: ListedSession| Some(ListedSession { ends: table.list(it.id)?, ..it });
             let listed: Vec<_> = batch.filter_map(list).collect();
-            (table.elapsed(), listed, table.renewals_to_log(BATCH))
+
+            let renewed = table.renewals_to_log(BATCH);
+            let is_due = table.elapsed() >= logged + MIN_INTERVAL.max(logged / 5);
+            (is_due || !listed.is_empty() || !renewed.is_empty()).then(|| {
+                logged = table.announce_elapsed(&renewed);
+                Countdown { term: term.term, elapsed: millis(logged), listed, renewed }
+            })
         };
 
-        if listed.is_empty() && renewed.is_empty() && elapsed < logged + MIN_INTERVAL.max(logged / 5) {
+        let Some(update) = update else {
             if to_list.is_empty() {
                 let _ = timeout(MIN_INTERVAL / 2, node.renewal_to_log.notified()).await;
             }
             continue;
-        }
+        };
 
-        let update = Countdown { term: term.term, elapsed: millis(elapsed), listed, renewed };
         while propose(node, term, Action::CountDown(update.clone())).await.is_none() {
             sleep(RETRY_INTERVAL).await;
         }
 
-        logged = elapsed;
         node.deadlines().as_mut()?.unlist(&update.renewed);
     }
 }

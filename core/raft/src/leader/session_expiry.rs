@@ -24,8 +24,6 @@ use crate::types::{CommittedLeaderId, Payload, WriteResponder, WriteResult};
 const TICK: Duration = Duration::from_millis(100);
 /// The limit on entries in flight. One is replicated while another is applied, and client writes are not crowded out.
 const MAX_IN_FLIGHT: usize = 4;
-/// An expiry that is not decided within this time is proposed again.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs session expiry during each term in which this node is the leader.
 pub async fn run(node: Arc<NodeInner>) {
@@ -215,7 +213,9 @@ async fn propose_and_update(node: &NodeInner, term: CommittedLeaderId, action: A
     }
 }
 
-/// Appends an action to the log, in this term only. Returns its outcome if it is applied in time.
+/// Appends an action to the log, in this term only. Returns its outcome if it is applied.
+///
+/// It has no timeout. However long the disks stall, an expiry can still commit, so its sessions must not be renewed.
 pub async fn propose(node: &NodeInner, term: CommittedLeaderId, action: Action) -> Option<Outcome> {
     let principal = Principal("cluster".into());
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
@@ -225,5 +225,5 @@ pub async fn propose(node: &NodeInner, term: CommittedLeaderId, action: Action) 
         let _ = done.send(result);
     });
     node.raft.write(payload).with_leader(term).responder(respond).await.ok()?;
-    timeout(COMMIT_TIMEOUT, decided).await.ok()?.ok()?.ok()?.data.result.ok()
+    decided.await.ok()?.ok()?.data.result.ok()
 }

@@ -2,7 +2,8 @@
 //!
 //! A deposed leader cannot complete the round, so it never acknowledges a renewal that its successor would not honor.
 //! The successor gives every session its full TTL when it takes over, which is after any acknowledged renewal. The
-//! exception is a session that the log counts down, whose renewal is therefore logged first (`session_countdown`).
+//! exception is a session that the log counts down, whose renewal is therefore logged first (`session_countdown`). If the
+//! disks are too slow for that, the renewal is valid only for as long as the successor would grant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,8 @@ use crate::timing::millis;
 
 /// How soon to retry the renewal of a session that waits for a log entry.
 const PENDING_PAUSE: Duration = Duration::from_millis(20);
+/// How long a renewal waits to be logged, if it can be acknowledged with a shorter validity instead.
+const LOG_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long applying up to the read index may take.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -67,11 +70,20 @@ fn apply_renewals(node: &Arc<NodeInner>, batch: Vec<PendingRenewal>) {
                     match table.renew(renewal.session, renewal.arrival) {
                         RenewalOutcome::Renewed(ttl) => PeerResponse::Renewed(millis(ttl)),
                         RenewalOutcome::Unknown => PeerResponse::Failed(PeerFailure::NotLeader),
-                        RenewalOutcome::Pending if Instant::now() < renewal.deadline => {
+                        RenewalOutcome::Unlogged(valid_for)
+                            if renewal.arrival.elapsed() >= node.timing.with_round_trips(LOG_TIMEOUT, 3) =>
+                        {
+                            PeerResponse::Renewed(millis(valid_for))
+                        }
+                        RenewalOutcome::Pending | RenewalOutcome::Unlogged(_)
+                            if Instant::now() < renewal.deadline =>
+                        {
                             later.push(renewal);
                             continue;
                         }
-                        RenewalOutcome::Pending => PeerResponse::Failed(PeerFailure::Unknown),
+                        RenewalOutcome::Pending | RenewalOutcome::Unlogged(_) => {
+                            PeerResponse::Failed(PeerFailure::Unknown)
+                        }
                     }
                 }
             };

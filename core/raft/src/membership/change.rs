@@ -230,7 +230,7 @@ impl NodeInner {
         }
         self.check_majority(&(&self.next_voters() - &BTreeSet::from([id]))).await?;
         if id == self.id {
-            let next_leader = self.best_next_leader().await.ok_or(MemberError::WouldLoseQuorum)?;
+            let next_leader = self.best_next_leader(|_| true).await.ok_or(MemberError::WouldLoseQuorum)?;
             self.transfer_and_wait(next_leader, deadline).await?;
             // The caller retries the removal on the new leader.
             return Err(MemberError::Unavailable(Unavailable::NoLeader));
@@ -271,19 +271,29 @@ impl NodeInner {
     /// Transfers leadership to the responsive voter with the longest log. Returns `false` if there is no such voter,
     /// or if this node is not the leader.
     pub async fn hand_over_leadership(&self, deadline: Instant) -> Result<bool, MemberError> {
+        self.hand_over_to(|_| true, deadline).await
+    }
+
+    /// Like [`Self::hand_over_leadership`], but only to a voter that is eligible.
+    pub async fn hand_over_to(
+        &self,
+        is_eligible: impl Fn(NodeId) -> bool,
+        deadline: Instant,
+    ) -> Result<bool, MemberError> {
         if !self.is_leader() {
             return Ok(false);
         }
-        match self.best_next_leader().await {
+        match self.best_next_leader(is_eligible).await {
             Some(next_leader) => self.transfer_and_wait(next_leader, deadline).await.map(|()| true),
             None => Ok(false),
         }
     }
 
-    async fn best_next_leader(&self) -> Option<NodeId> {
+    async fn best_next_leader(&self, is_eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let others = self.members().into_iter().filter(|member| member.voter && member.id != self.id);
         let able = self.healthy_members(&others.map(|member| member.id).collect()).await;
-        let heirs = self.members().into_iter().filter(|member| able.contains(&member.id));
+        let heirs =
+            self.members().into_iter().filter(|member| able.contains(&member.id) && is_eligible(member.id));
         heirs.max_by_key(|member| member.matched).map(|member| member.id)
     }
 

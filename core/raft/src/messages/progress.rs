@@ -77,6 +77,9 @@ pub struct Rehearsal {
     /// Whether the follower is willing to take over.
     #[n(2)]
     pub may_lead: bool,
+    /// Whether much of its history waits for the disk. `None` before 0.1.6.
+    #[n(3)]
+    pub has_backlog: Option<bool>,
 }
 
 /// Tells a follower that its leader has resigned.

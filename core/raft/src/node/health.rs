@@ -56,6 +56,25 @@ impl NodeInner {
         join_all(self.members().into_iter().map(query)).await
     }
 
+    /// Returns the members that report no full disk and more free space than this node, or that are too old to report it.
+    pub async fn members_with_space(&self) -> Vec<NodeId> {
+        let members = self.gather_health().await;
+        let own_space = members.iter().find_map(|(id, health)| match health {
+            MemberHealth::Reported(report) if *id == self.id => report.disk_free_bytes,
+            _ => None,
+        });
+
+        let has_space = |health: &MemberHealth| match health {
+            MemberHealth::Reported(report) => {
+                !report.is_disk_full
+                    && report.disk_free_bytes.zip(own_space).is_none_or(|(theirs, own)| theirs > own)
+            }
+            MemberHealth::OlderVersion => true,
+            MemberHealth::Unreachable(_) => false,
+        };
+        members.iter().filter(|(_, health)| has_space(health)).map(|(id, _)| *id).collect()
+    }
+
     async fn health_of(&self, member: NodeId, deadline: Instant) -> MemberHealth {
         if member == self.id {
             return MemberHealth::Reported(self.health_report().await.into());
@@ -152,6 +171,7 @@ impl NodeInner {
             Unavailable::Behind => Outage::Behind,
             _ => Outage::NoLeader,
         }));
+        let outage = outage.or(self.availability.cannot_commit().then_some(Outage::CannotCommit));
         outage.map(|outage| self.explain(outage)).or_else(|| {
             let cause = self.availability.resigned_within(self.timing.scale(RESIGNATION_MEMORY))?;
             Some(format!("has just resigned as the leader, because {cause}"))

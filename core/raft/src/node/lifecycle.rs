@@ -59,12 +59,7 @@ impl NodeInner {
             Arc::new(PeerTracker::new(&identity, wal.clone(), shared.clone(), options.data.clone(), timing));
         let peers = peer_client(&identity, &options, peer_tracker.clone());
 
-        let state_machine = StateMachine::new(
-            shared.clone(),
-            disk.clone(),
-            options.refuse_entries.clone(),
-            options.data.clone(),
-        );
+        let state_machine = StateMachine::new(shared.clone(), disk.clone(), identity.node, &options);
         let network = RaftClientFactory::<RaftSnapshotData>::new(peers.clone());
         let raft =
             Raft::new(identity.node, Arc::new(config), network, wal.clone(), state_machine).await.map_err(
@@ -106,8 +101,8 @@ impl NodeInner {
             checkpoint_interval: options.checkpoint_interval,
             keep_entries: options.keep_entries,
             keep_bytes: options.keep_bytes,
-            proposed: AtomicU64::default(),
-            completed: Arc::default(),
+            pending: Arc::default(),
+            max_pending_bytes: options.max_pending_bytes,
             failed: AtomicU64::default(),
             leader_changes: AtomicU64::default(),
             leaders_seen: AtomicU64::default(),

@@ -29,9 +29,9 @@ impl NodeInner {
                 .unwrap_or(self.shared.baseline.start)
                 .elapsed(),
             snapshots: self.disk.metrics.clone(),
-            proposed: self.proposed.load(Ordering::Relaxed),
+            proposed: self.pending.accepted(),
             failed: self.failed.load(Ordering::Relaxed),
-            pending: self.pending(),
+            pending: self.pending.count(),
             committed: status.committed.max(status.applied).saturating_sub(self.shared.baseline.index),
             applied: status.applied.saturating_sub(self.shared.baseline.index),
             leader_changes: self.leader_changes.load(Ordering::Relaxed),

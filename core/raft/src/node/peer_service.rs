@@ -277,6 +277,10 @@ impl NodeInner {
             return PeerResponse::Failed(PeerFailure::NotLeader);
         }
 
+        if query.changes_members() && self.availability.cannot_commit() {
+            return PeerResponse::Failed(PeerFailure::Overloaded);
+        }
+
         match query {
             PeerQuery::LogTime => PeerResponse::WallClock(self.shared.clock.stamp()),
             PeerQuery::ReadIndex | PeerQuery::ReadIndexWithTerm(_) => match self.barrier.join().await {

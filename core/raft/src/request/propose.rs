@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_store::{Action, Command, Operation, Reply, Trace};
+use coracle_store::{Reply, Trace};
 use futures::FutureExt;
 use openraft::errors::ClientWriteError;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::errors::Unavailable;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
@@ -21,17 +21,14 @@ use crate::request::linger::LingerPolicy;
 use crate::request::stopwatch::EntryStopwatch;
 use crate::runtime::batch::ALL;
 use crate::state::inner::NodeInner;
-use crate::state::queues::CompletionGuard;
 use crate::telemetry::entry_timing::EntryTiming;
 use crate::telemetry::request_trace::{self, TraceStage};
 use crate::transport::CallError;
 use crate::types::{NodeId, Payload, WriteResponder, WriteResult};
 
-/// The number of pending proposals at which new ones are rejected. Commands that free resources have a higher limit.
-const MAX_PENDING: u64 = 4096;
-const MAX_PENDING_DRAINING: u64 = 6144;
-/// Bytes by which new sessions may grow the state on a full disk. Far less than the space reserved for a checkpoint.
-const SESSIONS_ON_FULL_DISK: u64 = 256 << 10;
+/// The first and the longest pause before a paced command is proposed again.
+const MIN_PACING_PAUSE: Duration = Duration::from_millis(4);
+const MAX_PACING_PAUSE: Duration = Duration::from_millis(250);
 /// A node without peers submits a batch as soon as it has this many proposals. Its only cost per batch is an fsync
 /// on another thread, during which the next requests are read. In a cluster, a batch costs every member work.
 const SINGLE_NODE_BATCH: usize = 8;
@@ -52,6 +49,7 @@ impl NodeInner {
         }
 
         let request = PeerRequest::Write(command.clone());
+        let mut paced_for = Duration::ZERO;
         loop {
             self.check_serving()?;
             let attempt = pin!(async {
@@ -70,6 +68,16 @@ impl NodeInner {
 
             match self.availability.unless_outage(attempt).await.ok_or(Unavailable::CommitTimeout)? {
                 Err(Unavailable::NoLeader) => self.wait_for_leader(deadline).await?,
+                Err(Unavailable::Overloaded) if self.is_paced(&command) => {
+                    // Half of the time is left for the commit.
+                    if Instant::now() + paced_for >= deadline {
+                        self.failed.fetch_add(1, Ordering::Relaxed);
+                        return Err(Unavailable::Overloaded);
+                    }
+                    let pause = paced_for.clamp(MIN_PACING_PAUSE, MAX_PACING_PAUSE);
+                    sleep(pause).await;
+                    paced_for += pause;
+                }
                 decided => return decided,
             }
         }
@@ -166,16 +174,20 @@ impl NodeInner {
     /// entry, or before this returns if the command is rejected. It gets the entry's timing if its trace is sampled.
     pub fn submit(&self, command: Bytes, done: impl ProposalCallback) {
         if let Err(cause) = self.admit_command(&command) {
-            self.failed.fetch_add(1, Ordering::Relaxed);
+            let is_final = cause != Unavailable::Overloaded || !self.is_paced(&command);
+            self.failed.fetch_add(u64::from(is_final), Ordering::Relaxed);
             return done(Err(cause), None);
         }
-        self.proposed.fetch_add(1, Ordering::Relaxed);
+
         let done = CallbackGuard(Some(done));
-        let answering = CompletionGuard(self.completed.clone());
+        let pending = self.pending.add(self.pending_size(&command));
         let stopwatch = Trace::seems_sampled(&command)
             .then(|| Box::new(EntryStopwatch::start(self.wal.stats(), self.shared.clone())));
         let respond = WriteResponder::new(move |result: WriteResult| {
-            drop(answering);
+            if result.is_ok() {
+                pending.record_commit();
+            }
+            drop(pending);
             let took = stopwatch.and_then(|stopwatch| stopwatch.stop(result.as_ref().ok()?.log_id.index));
             done.call(outcome(result), took);
         });
@@ -211,7 +223,7 @@ impl NodeInner {
 
             expected_batch = ALL;
             if !alone && linger.should_linger() {
-                let answered = timeout(SLOW_COMMIT, self.completed.wait_for_count(handed)).await.is_ok();
+                let answered = timeout(SLOW_COMMIT, self.pending.wait_for_completed(handed)).await.is_ok();
                 let newcomers = self.proposals.len();
                 expected_batch = newcomers + count;
                 let until = Instant::now() + MAX_LINGER.min(LINGER_FACTOR * began.elapsed());
@@ -219,47 +231,6 @@ impl NodeInner {
                 linger.record_outcome(back && newcomers <= count / 8);
             }
         }
-    }
-
-    /// Returns the number of local proposals that have not completed.
-    pub fn pending(&self) -> u64 {
-        let answered = self.completed.count();
-        self.proposed.load(Ordering::Relaxed).saturating_sub(answered)
-    }
-
-    fn admit_command(&self, command: &Bytes) -> Result<(), Unavailable> {
-        self.check_running()?;
-        let pending = self.pending();
-        if pending >= MAX_PENDING && !(pending < MAX_PENDING_DRAINING && self.drains(command)) {
-            return Err(Unavailable::Overloaded);
-        }
-        if self.shared.archive.is_behind() && !self.is_full() && !self.drains(command) {
-            return Err(Unavailable::Overloaded);
-        }
-        if !self.is_full() {
-            self.live_when_full.store(0, Ordering::Relaxed);
-        } else if !self.drains(command) && !self.is_session_within_allowance(command) {
-            return Err(Unavailable::Full);
-        }
-        Ok(())
-    }
-
-    /// A worker needs a session to drain a queue. So a full disk admits sessions until the state has grown by a little.
-    fn is_session_within_allowance(&self, command: &Bytes) -> bool {
-        let Ok(command) = Command::decode(command) else { return false };
-        let action = match command.action {
-            Action::WithCredential(_, action) => *action,
-            action => action,
-        };
-        let live = self.shared.read().store.live_bytes().max(1);
-        let before = self.live_when_full.compare_exchange(0, live, Ordering::Relaxed, Ordering::Relaxed);
-        matches!(action, Action::One(Operation::OpenSession(_) | Operation::UpdateSession(_)))
-            && live < before.err().unwrap_or(live) + SESSIONS_ON_FULL_DISK
-    }
-
-    /// Returns whether this command only frees resources. Checked only when the node is overloaded or its disk is full.
-    fn drains(&self, command: &Bytes) -> bool {
-        Command::decode(command).is_ok_and(|command| self.shared.read().store.drains(&command.action))
     }
 
     pub fn check_running(&self) -> Result<(), Unavailable> {

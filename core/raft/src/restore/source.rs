@@ -85,7 +85,8 @@ fn read_snapshot(
     let file =
         snapshot::SharedSnapshot::open_backup(file).map_err(|error| StartError::Data(error.to_string()))?;
     let (disk, ..) = StateStorage::open(data, program).map_err(StartError::Data)?;
-    let (store, position) = disk.install_blocking(&RaftSnapshotData::Received(file)).map_err(|error| {
+    let installed = disk.install_blocking(&RaftSnapshotData::Received(file));
+    let (store, position) = installed.and_then(|position| Ok((disk.load()?, position))).map_err(|error| {
         disk.close();
         StartError::Data(error.to_string())
     })?;

@@ -24,6 +24,7 @@ pub struct Availability {
     /// Notified when an outage begins, and regularly while it lasts.
     pub outage_lasts: Notify,
     is_lagging: AtomicBool,
+    cannot_commit: AtomicBool,
     /// This node has applied every write that was acknowledged before this moment.
     fresh: Mutex<Option<Instant>>,
     measured: Mutex<Measurements>,
@@ -111,6 +112,16 @@ impl Availability {
 
     pub fn set_lagging(&self, is_lagging: bool) {
         self.is_lagging.store(is_lagging, Ordering::Relaxed);
+    }
+
+    /// Whether this leader's entries have stopped committing. That is no outage: it rejects only writes.
+    pub fn cannot_commit(&self) -> bool {
+        self.cannot_commit.load(Ordering::Relaxed)
+    }
+
+    /// Returns the previous value.
+    pub fn set_cannot_commit(&self, cannot_commit: bool) -> bool {
+        self.cannot_commit.swap(cannot_commit, Ordering::Relaxed)
     }
 
     pub fn staleness(&self) -> Duration {

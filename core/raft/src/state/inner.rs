@@ -20,7 +20,8 @@ use crate::state::history_budget::SharedHistoryBudget;
 use crate::state::history_source::HistorySource;
 use crate::state::host::HostHealth;
 use crate::state::peer_tracker::PeerTracker;
-use crate::state::queues::{CompletedProposals, Proposal, RenewalQueue};
+use crate::state::pending_writes::PendingWrites;
+use crate::state::queues::{Proposal, RenewalQueue};
 use crate::state::read_barrier::ReadBarrier;
 use crate::state::session_deadlines::SessionDeadlines;
 use crate::state::shared::NodeShared;
@@ -82,8 +83,8 @@ pub struct NodeInner {
     pub checkpoint_interval: Duration,
     pub keep_entries: u64,
     pub keep_bytes: u64,
-    pub proposed: AtomicU64,
-    pub completed: Arc<CompletedProposals>,
+    pub pending: Arc<PendingWrites>,
+    pub max_pending_bytes: u64,
     pub failed: AtomicU64,
     pub leader_changes: AtomicU64,
     pub leaders_seen: AtomicU64,
@@ -156,6 +157,7 @@ impl NodeInner {
             // The mirrored leader may be outdated. Do not report the leader of another term with this term.
             leader: self.leader().filter(|leader| metrics.current_leader == Some(*leader)),
             outage: self.availability.outage(),
+            cannot_commit: self.availability.cannot_commit(),
             last_log: metrics.last_log_index.unwrap_or(0),
             committed: metrics.local_committed.map_or(0, |id| id.index),
             applied: applied.position.map_or(0, |id| id.index),

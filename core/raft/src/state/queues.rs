@@ -1,10 +1,9 @@
 //! The queues that hand work to background tasks: proposals, session renewals and checkpoint requests.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use coracle_store::SessionId;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::messages::PeerResponse;
@@ -13,36 +12,6 @@ use crate::types::{Payload, WriteResponder, WriteResult};
 
 /// A log payload and the callback that receives its result.
 pub type Proposal = (Payload, WriteResponder<WriteResult>);
-
-/// Counts the proposals that have completed since the node started.
-#[derive(Default)]
-pub struct CompletedProposals {
-    count: AtomicU64,
-    more: Notify,
-}
-
-impl CompletedProposals {
-    pub fn count(&self) -> u64 {
-        self.count.load(Ordering::Acquire)
-    }
-
-    /// Waits until `count` proposals have completed. Only one task may wait at a time.
-    pub async fn wait_for_count(&self, count: u64) {
-        while self.count() < count {
-            self.more.notified().await;
-        }
-    }
-}
-
-/// Counts one proposal as completed when it is dropped.
-pub struct CompletionGuard(pub Arc<CompletedProposals>);
-
-impl Drop for CompletionGuard {
-    fn drop(&mut self) {
-        self.0.count.fetch_add(1, Ordering::AcqRel);
-        self.0.more.notify_one();
-    }
-}
 
 /// Renewals waiting for the next round.
 pub type RenewalQueue = BatchQueue<PendingRenewal>;

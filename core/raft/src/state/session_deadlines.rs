@@ -2,6 +2,7 @@
 //!
 //! Only time in which the leader is confirmed to accept renewals counts. After an outage, each session gets its full
 //! TTL, but only once between two renewals. Further outages pause its TTL, so that it still runs out while a fault flaps.
+//! A short pause of the leader's process is no outage, because renewals wait for it in their connections.
 //!
 //! A renewal only moves a deadline. An expiry is proposed to the log,
 //! and until that entry is decided the session is *expiring*. Renewals wait for that decision, so that none is
@@ -27,6 +28,10 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_CONFIRMATION_GAP: Duration = Duration::from_millis(750);
 /// After an outage of this length, clients have been rejected and need time to return.
 const LONG_OUTAGE: Duration = Duration::from_secs(2);
+/// A pause leaves a session at least this much running time, in which a renewal that has waited for it arrives.
+const TIME_AFTER_PAUSE: Duration = Duration::from_millis(500);
+/// etcd's clients get whole seconds, and take zero for an expiry.
+const MIN_VALIDITY: Duration = Duration::from_secs(1);
 
 /// The deadlines of all live sessions.
 pub struct SessionDeadlines {
@@ -37,6 +42,10 @@ pub struct SessionDeadlines {
     confirmed: Instant,
     /// For how long it had accepted them by then.
     elapsed: Duration,
+    /// The greatest value of `elapsed` that the log has, or soon may.
+    announced: Duration,
+    /// For how long this process has been paused since the last confirmation, and when that ended.
+    pause: Option<(Duration, Instant)>,
     /// When it took over, or its last long outage ended.
     resumed: Instant,
     sessions: BTreeMap<SessionId, SessionDeadline>,
@@ -44,8 +53,8 @@ pub struct SessionDeadlines {
     queue: BTreeSet<(Instant, SessionId)>,
     /// Sessions that are suspect according to the log, but have been renewed since.
     renewed: BTreeSet<SessionId>,
-    /// Sessions that the log counts down, or soon may.
-    listed: BTreeSet<SessionId>,
+    /// Sessions that the log counts down, or soon may, with the value of `elapsed` at which they run out.
+    listed: BTreeMap<SessionId, Duration>,
     /// The listed sessions whose renewal waits to be logged.
     renewals_to_log: BTreeSet<SessionId>,
 }
@@ -86,6 +95,8 @@ impl SessionDeadline {
 pub enum RenewalOutcome {
     /// The session is valid for this long from the renewal's arrival.
     Renewed(Duration),
+    /// Until the renewal is logged, it is valid only for this long, which is what a successor would grant.
+    Unlogged(Duration),
     /// An expiry is in the log, or the renewal must be logged first. Retry once that entry is decided.
     Pending,
     /// The session is not in the table.
@@ -110,11 +121,13 @@ impl SessionDeadlines {
             timing,
             confirmed: now,
             elapsed: Duration::ZERO,
+            announced: Duration::ZERO,
+            pause: None,
             resumed: now,
             sessions: BTreeMap::new(),
             queue: BTreeSet::new(),
             renewed: BTreeSet::new(),
-            listed: BTreeSet::new(),
+            listed: BTreeMap::new(),
             renewals_to_log: BTreeSet::new(),
         }
     }
@@ -132,27 +145,46 @@ impl SessionDeadlines {
         self.elapsed
     }
 
-    /// Records that this leader accepted renewals at `now`. If that ends an outage, the deadlines move.
+    /// Records that this process has not run for the time `lasted`, until `ended`.
+    pub fn record_pause(&mut self, lasted: Duration, ended: Instant) {
+        let earlier = self.pause.map_or(Duration::ZERO, |(earlier, _)| earlier);
+        self.pause = Some((earlier + lasted, ended));
+    }
+
+    /// Records that this leader accepted renewals at `now`. If that ends an outage or a pause, the deadlines move.
     pub fn confirm(&mut self, now: Instant) {
-        let gap = now.saturating_duration_since(self.confirmed);
+        let before = self.confirmed;
+        let gap = now.saturating_duration_since(before);
+        let paused =
+            self.pause.take_if(|(_, ended)| *ended <= now).map_or(Duration::ZERO, |(lasted, _)| lasted);
         self.confirmed += gap;
-        if gap <= self.timing.scale(MAX_CONFIRMATION_GAP) || InjectedBug::OutageCountsAgainstSessions.is_on()
-        {
+
+        let max_gap = self.timing.scale(MAX_CONFIRMATION_GAP);
+        if gap <= max_gap || InjectedBug::OutageCountsAgainstSessions.is_on() {
             self.elapsed += gap;
             return;
         }
 
-        self.elapsed += CONFIRMATION_INTERVAL;
+        let running = gap.saturating_sub(paused);
+        let is_only_pause = running <= max_gap;
+        let served = if is_only_pause { running } else { CONFIRMATION_INTERVAL };
+        self.elapsed += served;
         let is_long = gap >= self.timing.scale(LONG_OUTAGE);
         if is_long {
             self.resumed = now;
         }
 
+        let time_after_pause = self.timing.scale(TIME_AFTER_PAUSE);
         for known in self.sessions.values_mut() {
-            let restarts = is_long && (!known.is_extended || InjectedBug::FlappingRenewsSessions.is_on());
-            let pause = if restarts { known.ttl + gap } else { gap.saturating_sub(CONFIRMATION_INTERVAL) };
-            known.at = (known.at + pause).min(now + known.ttl).max(known.at);
-            known.is_extended |= restarts;
+            let mut left = known.at.saturating_duration_since(before + served);
+            // A holder renews after a third of its TTL, so it outlasts a pause that is shorter than the rest.
+            if is_only_pause && paused < known.ttl * 2 / 3 {
+                left = left.saturating_sub(paused).max(left.min(time_after_pause));
+            } else if is_long && (!known.is_extended || InjectedBug::FlappingRenewsSessions.is_on()) {
+                left = known.ttl;
+                known.is_extended = true;
+            }
+            known.at = known.at.max(now + left.min(known.ttl));
         }
     }
 
@@ -234,9 +266,17 @@ impl SessionDeadlines {
                 if known.suspect {
                     self.renewed.insert(id);
                 }
-                if self.listed.contains(&id) && !InjectedBug::CountdownIgnoresRenewal.is_on() {
+                if let Some(ends) = self.listed.get(&id)
+                    && !InjectedBug::CountdownIgnoresRenewal.is_on()
+                {
                     self.renewals_to_log.insert(id);
-                    return RenewalOutcome::Pending;
+                    let valid_for = ends.saturating_sub(self.announced).min(known.ttl);
+                    let lasts_until_next_renewal = valid_for >= MIN_VALIDITY.max(known.ttl / 2);
+                    return if lasts_until_next_renewal {
+                        RenewalOutcome::Unlogged(valid_for)
+                    } else {
+                        RenewalOutcome::Pending
+                    };
                 }
                 RenewalOutcome::Renewed(known.ttl)
             }
@@ -257,8 +297,8 @@ impl SessionDeadlines {
     /// at which it runs out.
     pub fn list(&mut self, id: SessionId) -> Option<Millis> {
         let known = self.sessions.get(&id).filter(|known| known.is_extended)?;
-        self.listed.insert(id);
         let ends = self.elapsed + known.at.saturating_duration_since(self.confirmed);
+        self.listed.insert(id, ends);
         // Rounded up, so that no session expires early.
         Some(Millis(millis(ends).0 + 1))
     }
@@ -269,6 +309,15 @@ impl SessionDeadlines {
 
     pub fn renewals_to_log(&self, limit: usize) -> Vec<SessionId> {
         self.renewals_to_log.iter().copied().take(limit).collect()
+    }
+
+    /// Returns the elapsed time for an entry that logs these renewals. It stands still if others remain, because it would
+    /// shorten the validity that they have been promised.
+    pub fn announce_elapsed(&mut self, renewed: &[SessionId]) -> Duration {
+        if renewed.len() == self.renewals_to_log.len() {
+            self.announced = self.elapsed;
+        }
+        self.announced
     }
 
     /// Records that the log no longer counts these sessions down.

@@ -4,6 +4,7 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use coracle_store::{
     Change, Epoch, FeatureLevel, Incarnation, InjectedBug, Reply, Revision, SessionId, Store,
@@ -12,20 +13,26 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
-use crate::runtime;
+use crate::options::Options;
+use crate::runtime::{self, priority};
 use crate::state::shared::{AppliedState, NodeShared};
 use crate::storage::checkpoint::CheckpointPosition;
 use crate::storage::identity;
 use crate::storage::state_storage::{RaftSnapshotData, StateStorage};
-use crate::types::{CommittedLeaderId, Entry, LogId, Membership, RaftTypes, SnapshotMeta, StoredMembership};
+use crate::types::{
+    CommittedLeaderId, Entry, LogId, Membership, NodeId, RaftTypes, SnapshotMeta, StoredMembership,
+};
 
 /// The snapshot type that openraft passes around.
 pub type Snapshot = openraft::Snapshot<CommittedLeaderId, Membership, RaftSnapshotData>;
 
 /// The state machine of one node. Applying an entry touches only memory, and the checkpoint is written later.
 pub struct StateMachine {
+    id: NodeId,
     shared: Arc<NodeShared>,
     disk: Arc<StateStorage>,
+    /// See [`Options::max_state_beside_snapshot`].
+    max_state_beside_snapshot: u64,
     /// The indexes of log entries that are rejected instead of applied (ADR 0016).
     skipped_entries: Vec<u64>,
     /// The data directory. `marked` is what its identity file is known to record.
@@ -35,8 +42,41 @@ pub struct StateMachine {
 
 impl StateMachine {
     #[must_use]
-    pub fn new(shared: Arc<NodeShared>, disk: Arc<StateStorage>, refused: Vec<u64>, data: PathBuf) -> Self {
-        Self { shared, disk, skipped_entries: refused, data, marked: (FeatureLevel::FIRST, None, None) }
+    pub fn new(shared: Arc<NodeShared>, disk: Arc<StateStorage>, id: NodeId, options: &Options) -> Self {
+        Self {
+            id,
+            shared,
+            disk,
+            max_state_beside_snapshot: options.max_state_beside_snapshot,
+            skipped_entries: options.refuse_entries.clone(),
+            data: options.data.clone(),
+            marked: (FeatureLevel::FIRST, None, None),
+        }
+    }
+
+    /// Replaces the state with the checkpoint that a snapshot has become. A restart would load the same one.
+    async fn load_checkpoint(&self, position: CheckpointPosition) -> io::Result<()> {
+        let fits_beside = self.shared.read().bytes() <= self.max_state_beside_snapshot;
+        let loaded = if fits_beside {
+            let disk = self.disk.clone();
+            let load = move || priority::in_background("install", || disk.load())?;
+            Some(runtime::spawn_blocking(load).await.map_err(io::Error::other)??)
+        } else {
+            None
+        };
+
+        let mut state = self.shared.write();
+        match loaded {
+            Some(store) => state.store = store,
+            // Under the lock, so that no reader takes the missing state for an empty one.
+            None => self.disk.reload(&mut state.store).map_err(|error| self.fail(error.to_string()))?,
+        }
+
+        self.shared.archive.advance(Vec::new(), state.store.archive_start(), state.store.tail_start());
+        state.position = position.applied;
+        state.membership = position.membership;
+        state.unsaved = 0;
+        Ok(())
     }
 
     /// Records a new feature level, epoch or incarnation in the identity file. This happens before any response that
@@ -74,7 +114,8 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<RaftTypes>>> + Unpin + OptionalSend,
     {
-        self.shared.archive.wait_for_writer().await;
+        // On a leader, every renewal in the cluster would wait too.
+        self.shared.archive.wait_for_writer(|| self.shared.leader() != Some(self.id)).await;
         self.shared.begin_applying();
 
         let mut batch = Vec::new();
@@ -120,16 +161,16 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: RaftSnapshotData) -> io::Result<()> {
-        let (store, position) = self.disk.install(snapshot, || self.shared.stopping()).await?;
+        self.disk.set_installing(true);
+        let position = self.disk.install(snapshot, || self.shared.stopping()).await?;
         if position.snapshot_meta() != *meta {
             return Err(io::Error::other("the snapshot's log position differs from the announced one"));
         }
-        let CheckpointPosition { applied, membership, .. } = position;
-        {
-            let mut state = self.shared.write();
-            self.shared.archive.advance(Vec::new(), store.archive_start(), store.tail_start());
-            *state = AppliedState { store, position: applied, membership, unsaved: 0 };
-        }
+
+        self.load_checkpoint(position).await?;
+        self.disk.set_installing(false);
+        self.disk.metrics.installed.fetch_add(1, Ordering::Relaxed);
+
         self.update_identity_file();
         tracing::info!(index = meta.last_log_id.map(|id| id.index), "snapshot installed");
         self.wake_waiters(None);

@@ -56,6 +56,8 @@ use crate::runtime::{self, IoThread, WakeSignal, priority};
 
 /// The archive's folder in the data directory. It is created with the first segment.
 pub const FOLDER: &str = "history";
+/// The value of [`ArchiveOptions::max_backlog_bytes`] with ample memory.
+pub const MAX_BACKLOG_BYTES: u64 = 16 << 20;
 /// The number of reads of each [`ReadClass`] that may use the disk at once.
 const CONCURRENT_READS: [usize; 3] = [1, 2, 1];
 /// A request that has read for longer than this pauses for other threads, as background work does.
@@ -69,6 +71,8 @@ pub struct ArchiveOptions {
     pub owner: u64,
     /// The size at which a segment is sealed, as [`Change::bytes`] counts.
     pub segment_bytes: u64,
+    /// The bytes of new history that may wait for the disk before writes are held back.
+    pub max_backlog_bytes: u64,
     /// The compact revision of the checkpoint.
     pub compacted: Revision,
     /// The tail start of the checkpoint.
@@ -102,11 +106,11 @@ struct Shared {
     block_lists: Recent<BlockList, 16>,
     counts: Recent<KeyCount, 256>,
     fills: Mutex<VecDeque<Fill>>,
-    /// These two mirror the catalog's fields, for proposals and for applying.
-    queued_bytes: AtomicU64,
+    /// Mirrors the catalog's field, for proposals and for applying.
     backlog_bytes: AtomicU64,
-    /// The count of written bytes at which the writer was last found stalled.
-    stalled_at: AtomicU64,
+    max_backlog_bytes: u64,
+    /// While the backlog is long: the count of written bytes, and since when it has not changed.
+    progress: Mutex<Option<(u64, Instant)>>,
     is_full: AtomicBool,
     is_closing: AtomicBool,
     status: watch::Sender<WriterStatus>,
@@ -152,7 +156,7 @@ impl Archive {
     pub fn open(files: Arc<dyn FileSystem>, options: ArchiveOptions) -> io::Result<(Self, ArchiveWriter)> {
         let directory = Directory { files, path: options.directory, owner: options.owner };
         let catalog = recovery::recover(&directory, options.compacted, options.tail_start)?;
-        let archive = Self::new(directory, options.segment_bytes, catalog);
+        let archive = Self::new(directory, options.segment_bytes, catalog, options.max_backlog_bytes);
         let writer = ArchiveWriter::new(archive.shared.clone());
         Ok((archive, writer))
     }
@@ -163,10 +167,11 @@ impl Archive {
             Directory { files: files::current(), path: PathBuf::new(), owner: 0 },
             0,
             Catalog::default(),
+            MAX_BACKLOG_BYTES,
         )
     }
 
-    fn new(directory: Directory, segment_bytes: u64, catalog: Catalog) -> Self {
+    fn new(directory: Directory, segment_bytes: u64, catalog: Catalog, max_backlog_bytes: u64) -> Self {
         let shared = Shared {
             directory,
             segment_bytes,
@@ -176,9 +181,9 @@ impl Archive {
             block_lists: Recent::new(),
             counts: Recent::new(),
             fills: Mutex::default(),
-            queued_bytes: AtomicU64::new(0),
             backlog_bytes: AtomicU64::new(0),
-            stalled_at: AtomicU64::new(u64::MAX),
+            max_backlog_bytes,
+            progress: Mutex::default(),
             is_full: AtomicBool::new(false),
             is_closing: AtomicBool::new(false),
             wake: WakeSignal::default(),

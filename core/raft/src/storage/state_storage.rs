@@ -2,12 +2,12 @@
 //! threads.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use coracle_store::{Delta, FeatureLevel, Loader, Program, Store};
+use coracle_store::{Delta, FeatureLevel, Loader, Program, RowVerifier, Store};
 
 use crate::runtime::{self, files, priority};
 use crate::storage::checkpoint::{
@@ -26,6 +26,8 @@ const FULL_RETRY: Duration = Duration::from_secs(1);
 /// The on-disk state of a node: its checkpoint, the checkpoint thread and the snapshot files.
 pub struct StateStorage {
     checkpoint: Arc<Checkpoint>,
+    /// The checkpoint's directory.
+    directory: PathBuf,
     spool: SnapshotDir,
     thread: Mutex<Option<Checkpointer<Delta>>>,
     program: fn() -> Box<dyn Program>,
@@ -74,13 +76,7 @@ impl StateStorage {
         let (checkpoint, position) = Checkpoint::open(&state, options).map_err(|error| error.to_string())?;
 
         let store = if position.applied.is_some() {
-            let mut loader = Loader::new(program());
-            checkpoint
-                .load(|table, key, value| loader.row(table, key, value))
-                .map_err(|error| error.to_string())?;
-            loader
-                .finish()
-                .map_err(|error| format!("checkpoint in {} is damaged: {error}", state.display()))?
+            load(&checkpoint, program(), &state)?
         } else {
             Store::new(program(), FeatureLevel::FIRST)
         };
@@ -93,6 +89,7 @@ impl StateStorage {
         let (installing, waiting, short, tight, room) = Default::default();
         let disk = Self {
             checkpoint,
+            directory: state,
             spool,
             thread,
             program,
@@ -157,6 +154,10 @@ impl StateStorage {
             || thread.as_ref().is_some_and(Checkpointer::disk_full)
     }
 
+    pub(crate) fn set_installing(&self, is_installing: bool) {
+        self.installing.store(is_installing, Ordering::Release);
+    }
+
     /// Returns whether a snapshot is being installed.
     #[must_use]
     pub fn is_installing(&self) -> bool {
@@ -198,7 +199,7 @@ impl StateStorage {
             || self.checkpoint.available_bytes() < new_file_bytes(state_bytes)
     }
 
-    /// Installs a received snapshot as a new database file and a new store. On a full disk it retries until
+    /// Installs a received snapshot as the checkpoint, without loading it. On a full disk it retries until
     /// `stopping` returns `true`, because openraft treats any error here as fatal.
     ///
     /// # Errors
@@ -207,7 +208,7 @@ impl StateStorage {
         self: &Arc<Self>,
         snapshot: RaftSnapshotData,
         stopping: impl Fn() -> bool,
-    ) -> io::Result<(Store, CheckpointPosition)> {
+    ) -> io::Result<CheckpointPosition> {
         loop {
             let disk = self.clone();
             let snapshot = snapshot.clone();
@@ -227,28 +228,30 @@ impl StateStorage {
         }
     }
 
-    pub(crate) fn install_blocking(
-        &self,
-        snapshot: &RaftSnapshotData,
-    ) -> io::Result<(Store, CheckpointPosition)> {
+    pub(crate) fn install_blocking(&self, snapshot: &RaftSnapshotData) -> io::Result<CheckpointPosition> {
         let file = snapshot.file()?;
-        self.installing.store(true, Ordering::Release);
-
-        let installed = self.checkpoint.with_reserve(|| {
-            let mut loader = Loader::new((self.program)());
-            let staged =
-                snapshot::stage(&self.checkpoint, &file, |table, key, value| loader.row(table, key, value))?;
-            // Validate the store that the rows produce before anything is replaced.
-            Ok(match loader.finish() {
-                Ok(store) => Ok((store, staged.commit()?)),
+        self.checkpoint.with_reserve(|| {
+            let mut verifier = RowVerifier::default();
+            let staged = snapshot::stage(&self.checkpoint, &file, |table, key, value| {
+                verifier.row(table, key, value)
+            })?;
+            Ok(match verifier.finish() {
+                Ok(()) => Ok(staged.commit()?),
                 Err(error) => Err(io::Error::other(error)),
             })
-        });
-        self.installing.store(false, Ordering::Release);
+        })?
+    }
 
-        let installed = installed??;
-        self.metrics.installed.fetch_add(1, Ordering::Relaxed);
-        Ok(installed)
+    /// Builds a store from the checkpoint. Blocks.
+    pub(crate) fn load(&self) -> io::Result<Store> {
+        load(&self.checkpoint, (self.program)(), &self.directory).map_err(io::Error::other)
+    }
+
+    /// Like [`Self::load`], but drops `store` first, which is empty after an error.
+    pub(crate) fn reload(&self, store: &mut Store) -> io::Result<()> {
+        *store = Store::new((self.program)(), FeatureLevel::FIRST);
+        *store = self.load()?;
+        Ok(())
     }
 
     /// Starts receiving a snapshot of `bytes` bytes.
@@ -268,6 +271,12 @@ impl StateStorage {
             thread.stop();
         }
     }
+}
+
+fn load(checkpoint: &Checkpoint, program: Box<dyn Program>, directory: &Path) -> Result<Store, String> {
+    let mut loader = Loader::new(program);
+    checkpoint.load(|table, key, value| loader.row(table, key, value)).map_err(|error| error.to_string())?;
+    loader.finish().map_err(|error| format!("checkpoint in {} is damaged: {error}", directory.display()))
 }
 
 /// The snapshot data that openraft passes around: outgoing (and possibly not written to a file yet), or received.

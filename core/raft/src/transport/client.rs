@@ -72,6 +72,7 @@ struct Inner {
     dial: Arc<PeerDialer>,
     known: RwLock<KnownPeers>,
     is_muted: AtomicBool,
+    is_isolated: AtomicBool,
 }
 
 struct KnownPeers {
@@ -95,6 +96,7 @@ impl PeerClient {
             dial: Arc::new(PeerDialer { local, keyring }),
             known: RwLock::new(KnownPeers { members: BTreeMap::new(), closed: false }),
             is_muted: AtomicBool::new(false),
+            is_isolated: AtomicBool::new(false),
         }))
     }
 
@@ -257,6 +259,15 @@ impl PeerClient {
 
     pub(crate) fn is_muted(&self) -> bool {
         self.0.is_muted.load(Ordering::Acquire)
+    }
+
+    /// Like [`Self::mute`], for a leader that stays in place, and resumes as soon as a majority responds again.
+    pub(crate) fn set_isolated(&self, is_isolated: bool) {
+        self.0.is_isolated.store(is_isolated, Ordering::Release);
+    }
+
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.0.is_isolated.load(Ordering::Acquire)
     }
 
     pub(super) fn request(

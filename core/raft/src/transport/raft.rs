@@ -132,6 +132,10 @@ impl<S: SnapshotSource> RaftClient<S> {
         }
     }
 
+    fn is_silent(&self) -> bool {
+        self.peers.is_muted() || self.peers.is_isolated()
+    }
+
     /// Sends an append, which is a heartbeat on the control connection. openraft sends one heartbeat at a time, and uses
     /// a late response to extend its lease.
     fn append(
@@ -142,8 +146,8 @@ impl<S: SnapshotSource> RaftClient<S> {
             ConnectionClass::Control => (self.class, self.peers.dial().local.timing().election_timeout_max()),
             _ => (ConnectionClass::Append, APPEND_DEADLINE),
         };
-        if self.peers.is_muted() {
-            let error = CallError::Unreachable("this leader is resigning".into());
+        if self.is_silent() {
+            let error = CallError::Unreachable("this leader is resigning, or reaches no majority".into());
             return Either::Left(ready(Err(RPCError::Unreachable(Unreachable::new(&error)))));
         }
         let call = (class, FrameKind::Append, RPCTypes::AppendEntries);
@@ -153,7 +157,7 @@ impl<S: SnapshotSource> RaftClient<S> {
     /// Sends the commit index without expecting a response. openraft counts this as acknowledged, so its quorum
     /// timestamp does not prove leadership. `request::confirm_leader` does.
     fn send_commit(&self, request: &AppendEntriesRequest<RaftTypes>) -> bool {
-        !self.peers.is_muted()
+        !self.is_silent()
             && self.peers.send_one_way(self.target, ConnectionClass::Append, FrameKind::Commit, |out| {
                 m::put_append(out, request);
             })

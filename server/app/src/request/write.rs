@@ -189,7 +189,7 @@ impl From<Unavailable> for ApiError {
             ),
             Unavailable::Overloaded => Self::new(
                 ErrorCode::Overloaded,
-                "too many requests are queued; retry later, with the same Idempotency-Key if the request has one",
+                "too many requests are queued, or the disks do not keep up with them; retry later, with the same Idempotency-Key if the request has one",
             ),
             Unavailable::CommitTimeout => Self::new(
                 ErrorCode::CommitTimeout,

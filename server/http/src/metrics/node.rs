@@ -21,6 +21,11 @@ pub fn consensus(page: &mut Samples<'_>, status: &NodeStatus, figures: &NodeMetr
         "Whether this node serves requests, instead of sending clients to another node",
         status.outage.is_none(),
     )?;
+    page.flag(
+        "commits_stalled",
+        "Whether this leader rejects writes, because it cannot commit",
+        status.cannot_commit,
+    )?;
     page.flag("is_leader", "Whether this node is the leader", status.leader == Some(status.id))?;
     page.counter("leader_changes", "Times that this node found or lost a leader", figures.leader_changes)?;
     page.counter(

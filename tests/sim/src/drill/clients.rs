@@ -10,7 +10,7 @@ use coracle_store::command::OpenSession;
 use coracle_store::{Action, Command, Millis, Principal, SessionId};
 use futures::future::try_join_all;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::cluster::{Cluster, Machine};
 use crate::verdict::{Verdict, Violation, ensure};
@@ -91,6 +91,34 @@ impl Holder {
                 machine.operate(async move |node: Node, app: App| node.renew(self.0, app.deadline()).await);
             ensure!(renew.await != Ok(Err(RenewError::Expired)), "S6", "", "a renewed session has expired");
             sleep(PAUSE).await;
+        }
+    }
+
+    /// Renews at one node, and counts the validity as a client library does. Returns only if that ends.
+    pub async fn stay_valid(self, machine: &Machine) -> Verdict {
+        let mut valid_until = Instant::now() + TTL;
+        loop {
+            let sent = Instant::now();
+            let renew = machine.operate(async move |node: Node, app: App| {
+                let valid_for = node.renew(self.0, app.deadline()).await.ok()?;
+                node.read_barrier(app.deadline()).await.ok()?;
+                Some(valid_for)
+            });
+            let renewed = timeout_at(valid_until, renew).await;
+            ensure!(
+                Instant::now() < valid_until,
+                "C18",
+                "",
+                "a holder at {} could not renew in time",
+                machine.name
+            );
+
+            if let Ok(Ok(Some(valid_for))) = renewed {
+                valid_until = sent + valid_for;
+                sleep_until(sent + TTL / 3).await;
+            } else {
+                sleep(PAUSE).await;
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Every drill, on three and on five nodes. Random runs pick one each.
+//! Every drill, on one, three and five nodes. Random runs pick one each.
 
 use std::panic::catch_unwind;
 use std::time::Duration;
@@ -22,9 +22,14 @@ fn run_all(members: usize, round_trip: Duration) {
         assert!(trace.contains(&format!("{drill:?} begins")), "{trace}");
         assert!(result.violation().is_none(), "{trace}");
     };
-    let failed: Vec<_> =
-        Drill::all().into_iter().filter(|drill| catch_unwind(|| fails(*drill)).is_err()).collect();
+    let drills = Drill::all().into_iter().filter(|drill| drill.applies_to(members));
+    let failed: Vec<_> = drills.filter(|drill| catch_unwind(|| fails(*drill)).is_err()).collect();
     assert_eq!(failed, []);
+}
+
+#[test]
+fn one_node_passes_the_common_faults() {
+    run_all(1, Duration::ZERO);
 }
 
 #[test]

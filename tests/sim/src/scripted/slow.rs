@@ -128,7 +128,7 @@ fn round_trips_are_measured_on_an_idle_cluster() {
 }
 
 /// The first change is in the log and cannot commit. The second is retried by a client for over a minute, and is rejected
-/// at once from the time that the leader has an outage.
+/// at once from the time that the leader cannot commit.
 #[test]
 fn a_membership_change_that_cannot_commit_does_not_flood_the_log() {
     for are_followers_down in [false, true] {
@@ -154,7 +154,7 @@ fn a_membership_change_that_cannot_commit_does_not_flood_the_log() {
                 assert!(leader.operate(remove).await.unwrap().is_err());
                 sleep(Duration::from_millis(100)).await;
             }
-            assert!(leader.status().unwrap().outage.is_some());
+            assert!(leader.status().unwrap().cannot_commit);
             assert_eq!(trace::lines_with("step error"), [""; 0], "openraft logs no rejection");
             let warnings = trace::lines_with("a membership change cannot be committed");
             // Each of the two reasons is limited separately.

@@ -11,7 +11,7 @@ async fn a_node_that_has_voted_waits_for_slow_disks_before_it_campaigns() {
     let node = &cluster.nodes[0];
     let mut sample = healthy(1);
     // This gate has not seen the node's vote yet.
-    let mut gate = CampaignGate { vote: None, voted: None, is_open: true };
+    let mut gate = CampaignGate { vote: None, ..CampaignGate::new(node) };
     gate.update(node, &sample);
     assert!(gate.is_open, "fast disks delay no election");
 

@@ -6,7 +6,7 @@ use crate::availability::sample::fixture::healthy;
 /// The followers reach each other and the leader.
 fn rehearsals(sample: &Sample) -> BTreeMap<NodeId, Rehearsal> {
     let reached = sample.peers.iter().filter_map(|(id, report)| Some((*id, (*report)?))).collect();
-    let rehearsal = Rehearsal { reached, reaches_leader: true, may_lead: true };
+    let rehearsal = Rehearsal { reached, reaches_leader: true, may_lead: true, has_backlog: Some(false) };
     sample.peers.keys().map(|id| (*id, rehearsal.clone())).collect()
 }
 
@@ -152,4 +152,14 @@ fn sessions_keep_expiring_while_probes_only_wait_behind_other_requests() {
     }
     sample.own.intake = BUSY_BYTES_PER_SECOND;
     assert!(is_called_by_majority(&sample));
+}
+
+#[test]
+fn a_leader_whose_archive_is_stuck_stays_if_the_others_have_a_backlog_too() {
+    let sample = Sample { is_archive_stuck: true, ..healthy(1) };
+    let mut results = rehearsals(&sample);
+    for rehearsal in results.values_mut() {
+        rehearsal.has_backlog = Some(true);
+    }
+    assert_eq!(decide(&sample, &results), None);
 }

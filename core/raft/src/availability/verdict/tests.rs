@@ -116,8 +116,8 @@ fn a_node_that_was_behind_serves_once_it_has_caught_up_or_keeps_up() {
 }
 
 #[test]
-fn a_leader_cannot_commit_unless_disks_or_large_entries_explain_the_wait() {
-    let waiting = || Sample { last_log: 1, ..healthy(1) };
+fn a_new_leader_cannot_serve_without_a_commit_unless_disks_or_large_entries_explain_the_wait() {
+    let waiting = || Sample { last_log: 1, read_index: 1, ..healthy(1) };
     assert_eq!(first_outage(waiting(), |_| {}), Some((Outage::CannotCommit, 2)));
     assert_eq!(
         first_outage(waiting(), |it| it.peer(2).delay = Millis(2000)),
@@ -131,4 +131,88 @@ fn a_leader_cannot_commit_unless_disks_or_large_entries_explain_the_wait() {
         sample.applied += 1;
     };
     assert_eq!(first_outage(waiting(), overloaded), None);
+}
+
+#[test]
+fn a_leader_that_cannot_commit_keeps_serving() {
+    let mut sample = Sample { last_log: 1, ..healthy(1) };
+    let mut verdict = Verdict::default();
+    for _ in 0..6000 {
+        verdict.update(&sample);
+        assert_eq!(verdict.outage, None);
+    }
+    assert!(verdict.cannot_commit);
+
+    sample.applied = 1;
+    verdict.update(&sample);
+    assert!(!verdict.cannot_commit);
+}
+
+/// Requires that a condition which begins again and again, and lasts this long each time, changes no verdict.
+fn assert_tolerated(start: &Sample, millis: u64, change: impl Fn(&mut Sample)) {
+    let mut verdict = Verdict::default();
+    for round in 0..10 {
+        let mut sample = Sample { applied: round, last_log: round, ..start.clone() };
+        verdict.update(&sample);
+        for _ in 0..Duration::from_millis(millis).as_millis() / STEP.as_millis() {
+            change(&mut sample);
+            verdict.update(&sample);
+            assert_eq!(verdict.outage, None);
+            assert!(!verdict.cannot_commit);
+        }
+    }
+}
+
+#[test]
+fn a_brief_interruption_or_an_election_with_a_split_vote_is_no_outage() {
+    assert_tolerated(&Sample { peers: [].into(), ..healthy(2) }, 2000, miss_probe);
+
+    let mut election = Sample { leader: None, ..healthy(2) };
+    election.peers.remove(&1);
+    election.peer(3).unconfirmed = Millis(1000);
+    assert_tolerated(&election, 4000, miss_probe);
+}
+
+#[test]
+fn a_follower_that_catches_up_with_a_burst_is_not_behind() {
+    let trails = |sample: &mut Sample| sample.peer(1).applied = sample.applied + 1;
+    assert_tolerated(&healthy(2), 1500, trails);
+
+    let mut receiving = healthy(2);
+    receiving.own.intake = 1 << 20;
+    assert_tolerated(&receiving, 4000, trails);
+}
+
+#[test]
+fn a_follower_that_is_one_heartbeat_behind_is_not_lagging() {
+    let mut sample = healthy(2);
+    let mut verdict = Verdict::default();
+    for applied in 0..100 {
+        sample.applied = applied;
+        sample.peer(1).applied = applied + 2;
+        verdict.update(&sample);
+        assert!(!verdict.is_lagging);
+    }
+}
+
+#[test]
+fn a_resent_packet_or_a_long_fsync_rejects_no_write() {
+    assert_tolerated(&healthy(1), 2000, |sample| sample.last_log += 1);
+    assert_tolerated(&healthy(1), 20_000, |sample| {
+        sample.last_log += 1;
+        sample.own.delay += STEP;
+    });
+}
+
+#[test]
+fn a_leader_is_isolated_only_after_it_has_run_without_a_majority() {
+    let mut sample = Sample { peers: [].into(), ..healthy(1) };
+    sample.own.unconfirmed = Duration::from_millis(500);
+    assert!(!sample.is_isolated(), "a pause has outdated the reports");
+
+    sample.own.unconfirmed = Duration::from_secs(1);
+    assert!(sample.is_isolated());
+
+    sample.peers = healthy(1).peers;
+    assert!(!sample.is_isolated(), "only its probes are late");
 }

@@ -98,6 +98,34 @@ fn the_renewal_of_a_listed_session_waits_for_the_log() {
 }
 
 #[test]
+fn an_unlogged_renewal_is_valid_for_as_long_as_a_successor_would_grant() {
+    let (mut table, t0) = new_table();
+    let id = SessionId(1);
+    table.inherit(&session(1, 1), TTL);
+    table.list(id);
+    serve(&mut table, TTL / 3);
+    assert_eq!(table.announce_elapsed(&[]), TTL / 3);
+    assert_eq!(table.renew(id, t0 + TTL / 3), RenewalOutcome::Unlogged(TTL * 2 / 3));
+
+    serve(&mut table, TTL / 3);
+    assert_eq!(table.announce_elapsed(&[]), TTL / 3, "the entry lacks the renewal");
+    assert_eq!(table.announce_elapsed(&[id]), TTL * 2 / 3);
+}
+
+#[test]
+fn a_pause_counts_unless_a_live_holder_could_not_outlast_it() {
+    let (mut table, t0) = new_table();
+    table.arm(&session(1, 1), t0);
+    for (pause, expected) in
+        [(TTL / 2, TTL / 2), (TTL / 2, TIME_AFTER_PAUSE), (TTL / 2, TIME_AFTER_PAUSE), (TTL, TTL)]
+    {
+        table.record_pause(pause, table.confirmed() + pause);
+        outage(&mut table, pause);
+        assert_eq!(table.remaining(&session(1, 1), table.confirmed()), Some(expected));
+    }
+}
+
+#[test]
 fn renewal_moves_deadline_and_stale_queue_entry_is_skipped() {
     let (mut table, t0) = new_table();
     table.arm(&session(1, 1), t0);

@@ -13,9 +13,6 @@ use super::index::{OpenBlock, OpenIndex};
 
 /// The most queued changes that a reader takes at once.
 const QUEUE_SLICE: u64 = 1024;
-/// The most that one change counts in the backlog. Requests are smaller, so a larger change consists mostly of values
-/// that it has removed from the state, and queueing it takes no additional memory.
-const MAX_BACKLOG_PER_CHANGE: u64 = 4 << 20;
 
 /// Consecutive revisions in one segment. A segment has several parts if it has gaps or has lost blocks.
 #[derive(Debug, Clone, Copy)]
@@ -54,7 +51,7 @@ pub(super) struct Catalog {
     /// The changes that are not written yet.
     pub queue: VecDeque<Arc<Change>>,
     pub queued_bytes: u64,
-    /// Like `queued_bytes`, but with a bound for each change.
+    /// The sum of [`added_bytes`] of those changes.
     pub backlog_bytes: u64,
     /// The segments in which a read has failed.
     pub suspects: BTreeSet<u64>,
@@ -165,10 +162,9 @@ impl Catalog {
 
     /// Queues the change that follows `end`.
     pub fn enqueue(&mut self, change: Arc<Change>) {
-        let bytes = change.bytes() as u64;
         self.end = change.revision;
-        self.queued_bytes += bytes;
-        self.backlog_bytes += bytes.min(MAX_BACKLOG_PER_CHANGE);
+        self.queued_bytes += change.bytes() as u64;
+        self.backlog_bytes += added_bytes(&change);
         self.queue.push_back(change);
     }
 
@@ -176,9 +172,9 @@ impl Catalog {
     pub fn dequeue(&mut self, upto: Revision) -> Vec<Arc<Change>> {
         let count = self.queue.partition_point(|change| change.revision <= upto);
         let removed: Vec<_> = self.queue.drain(..count).collect();
-        for bytes in removed.iter().map(|change| change.bytes() as u64) {
-            self.queued_bytes -= bytes;
-            self.backlog_bytes -= bytes.min(MAX_BACKLOG_PER_CHANGE);
+        for change in &removed {
+            self.queued_bytes -= change.bytes() as u64;
+            self.backlog_bytes -= added_bytes(change);
         }
         removed
     }
@@ -187,4 +183,12 @@ impl Catalog {
     pub fn retained_parts(&self) -> &[Part] {
         &self.parts[self.parts.partition_point(|part| part.run.last <= self.compacted)..]
     }
+}
+
+/// Returns the size of a change without the values that it has deleted. Those have only moved from the state to the queue,
+/// so they take no more memory than before.
+fn added_bytes(change: &Change) -> u64 {
+    let deleted = change.events.iter().filter(|event| event.record.is_none());
+    let moved: usize = deleted.filter_map(|event| event.previous.as_ref()).map(|it| it.value.len()).sum();
+    change.bytes().saturating_sub(moved) as u64
 }

@@ -1,7 +1,8 @@
 //! Connects the state machine and the checkpoint to the writer: queues changes, limits the queue, and waits for syncs.
 //!
-//! A slow writer slows down applying. A writer that fails or stalls does not, because the entries that free space must
-//! still be applied. Instead, the node rejects other proposals, and as a last resort drops the oldest queued changes.
+//! The *backlog* is the memory that the queue adds. A leader limits it by holding back writes (`request::admission`). A
+//! follower whose disk is slower than the leader's applies more slowly, unless its writer fails or stalls, because the entries
+//! that free space must still be applied. As a last resort, a node drops the oldest queued changes.
 
 use std::io;
 use std::sync::Arc;
@@ -18,12 +19,12 @@ use crate::runtime::{files, priority};
 
 /// The writer is woken when the queue reaches this many batches.
 const WAKE_BATCHES: u64 = 4;
-/// Above this size of the queue, the writer does not pause, and syncs less often.
-const HURRY_BYTES: u64 = 4 << 20;
-/// Above this size of the backlog, applying waits for the writer.
-const BEHIND_BYTES: u64 = 16 << 20;
-/// The size of the queue while the writer fails or stalls.
-const MAX_QUEUE_BYTES: u64 = 96 << 20;
+/// Above this fraction of the backlog's limit, the writer does not pause, and syncs less often.
+const HURRY_DIVISOR: u64 = 4;
+/// Above this multiple of the limit, a follower waits for the writer. A leader holds back writes well before that.
+const WAIT_FACTOR: u64 = 2;
+/// The backlog grows to this multiple of its limit while the writer fails or stalls.
+const DROP_FACTOR: u64 = 6;
 /// A writer that has written nothing for this long, although it is behind, has stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long after the writer's first failure a checkpoint still waits for it. A compaction normally frees space sooner.
@@ -54,7 +55,7 @@ impl Archive {
             wakes |= !catalog.dequeue(compacted).is_empty() || !catalog.segments.is_empty();
         }
 
-        if catalog.queued_bytes > MAX_QUEUE_BYTES && shared.is_stuck() {
+        if catalog.backlog_bytes > DROP_FACTOR * shared.max_backlog_bytes && shared.is_stuck() {
             self.drop_oldest(&mut catalog);
         }
 
@@ -68,7 +69,7 @@ impl Archive {
     /// Drops a quarter of the queue's limit more than necessary, so that this is rare.
     fn drop_oldest(&self, catalog: &mut Catalog) {
         let after = catalog.queue_start();
-        while catalog.queued_bytes > MAX_QUEUE_BYTES / 4 * 3 {
+        while catalog.backlog_bytes > DROP_FACTOR * self.max_backlog_bytes() / 4 * 3 {
             catalog.dequeue(catalog.queue_start().next());
         }
         let last = catalog.queue_start();
@@ -80,26 +81,33 @@ impl Archive {
         );
     }
 
-    /// Waits while the backlog is long and the writer makes progress.
-    pub async fn wait_for_writer(&self) {
-        let shared = &self.shared;
-        let mut progress = None;
-        while shared.backlog_bytes.load(Ordering::Acquire) > BEHIND_BYTES && !shared.is_stuck() {
-            let written = shared.counters.written_bytes.load(Ordering::Relaxed);
-            let now = Instant::now();
-            let (_, since) =
-                *progress.insert(progress.filter(|(seen, _)| *seen == written).unwrap_or((written, now)));
-            if now - since >= STALL_TIMEOUT {
-                shared.stalled_at.store(written, Ordering::Release);
-            }
+    /// Waits while the backlog is far beyond its limit, the writer makes progress, and `may_wait` agrees.
+    pub async fn wait_for_writer(&self, may_wait: impl Fn() -> bool) {
+        while self.backlog_bytes() > WAIT_FACTOR * self.max_backlog_bytes()
+            && !self.shared.is_stuck()
+            && may_wait()
+        {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Returns whether the queue is long and does not shrink, so that proposals that add to it should be rejected.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        self.shared.backlog_bytes.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn max_backlog_bytes(&self) -> u64 {
+        self.shared.max_backlog_bytes
+    }
+
+    /// Returns whether the writer has more to do than it normally lets gather.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.shared.must_hurry()
+    }
+
+    /// Returns whether the backlog is beyond its limit and does not shrink.
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        self.shared.queued_bytes.load(Ordering::Acquire) > BEHIND_BYTES && self.shared.is_stuck()
+        self.backlog_bytes() > self.max_backlog_bytes() && self.shared.is_stuck()
     }
 
     /// Returns whether the last write failed because the disk is full.
@@ -176,13 +184,12 @@ fn skip_to(catalog: &mut Catalog, revision: Revision) {
 
 impl Shared {
     pub(super) fn publish_queue(&self, catalog: &Catalog) {
-        self.queued_bytes.store(catalog.queued_bytes, Ordering::Release);
         self.backlog_bytes.store(catalog.backlog_bytes, Ordering::Release);
     }
 
-    /// Returns whether the queue is so long that the writer's throughput matters more than its effect on requests.
+    /// Returns whether the backlog is so long that the writer's throughput matters more than its effect on requests.
     pub(super) fn must_hurry(&self) -> bool {
-        self.queued_bytes.load(Ordering::Relaxed) >= HURRY_BYTES
+        self.backlog_bytes.load(Ordering::Relaxed) >= self.max_backlog_bytes / HURRY_DIVISOR
     }
 
     pub(super) fn pause_unless_behind(&self) {
@@ -195,10 +202,13 @@ impl Shared {
         self.status.borrow().failing_since
     }
 
-    /// Returns whether the writer is failing, or has written nothing since it was found stalled.
+    /// Returns whether the writer is failing, or has written nothing for a while. Call it only while the backlog is long.
     fn is_stuck(&self) -> bool {
         let written = self.counters.written_bytes.load(Ordering::Relaxed);
-        self.stalled_at.load(Ordering::Acquire) == written || self.failing_since().is_some()
+        let mut progress = lock(&self.progress);
+        progress.take_if(|(seen, _)| *seen != written);
+        let (_, since) = progress.get_or_insert_with(|| (written, Instant::now()));
+        since.elapsed() >= STALL_TIMEOUT || self.failing_since().is_some()
     }
 
     /// Records whether the writer's last step has failed.

@@ -305,6 +305,16 @@ impl Wal {
         self.inner.shared.segments()
     }
 
+    /// Returns the bytes that wait for the writer to finish its current batch.
+    pub(crate) fn queued_bytes(&self) -> u64 {
+        self.inner.shared.lock().pending.bytes.len() as u64
+    }
+
+    /// Makes an idle writer sync a record, so that [`Self::stats`] shows how the disk responds now.
+    pub(crate) fn probe_disk(&self) {
+        self.inner.shared.probe_disk();
+    }
+
     /// Counters since the log was opened.
     #[must_use]
     pub fn stats(&self) -> Arc<WalStats> {

@@ -320,6 +320,16 @@ impl WalShared {
         Ok(())
     }
 
+    /// Repeats the committed log ID with a sync, unless the writer is busy or the disk is full.
+    pub fn probe_disk(&self) {
+        let mut state = self.lock();
+        if state.writer != WriterActivity::Busy && !self.is_full() {
+            state.put_committed();
+            state.pending.sync = true;
+            self.wake_writer(&mut state);
+        }
+    }
+
     /// Locates the entries in `start..end` that the log contains. With a limit in bytes the result may be shorter, but
     /// it has at least one entry if there is one.
     pub fn find(&self, start: u64, end: u64, limit: Option<usize>) -> LocatedEntries {
@@ -420,13 +430,17 @@ impl State {
         self.first = before.first;
     }
 
+    fn put_committed(&mut self) {
+        self.committed_changed = false;
+        let committed = self.stamp.committed;
+        let put = |out: &mut Vec<u8>| codec::put_option(out, committed.as_ref(), codec::put_log_id);
+        self.pending.put(RecordKind::Committed, put);
+    }
+
     /// Moves the pending records into the empty `batch`, and returns its number. Returns `None` if nothing is pending.
     pub fn take(&mut self, batch: &mut WalBatch) -> Option<u64> {
         if self.committed_changed {
-            self.committed_changed = false;
-            let committed = self.stamp.committed;
-            let put = |out: &mut Vec<u8>| codec::put_option(out, committed.as_ref(), codec::put_log_id);
-            self.pending.put(RecordKind::Committed, put);
+            self.put_committed();
         }
         if self.pending.records == 0 {
             return None;

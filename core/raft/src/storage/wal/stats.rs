@@ -58,7 +58,8 @@ pub struct WalStats {
     pub(crate) appends: RecentAppends,
     /// Zero before the first fsync.
     last_sync_micros: AtomicU64,
-    previous_sync_micros: AtomicU64,
+    /// See [`Self::sustained_sync_time`], and when it was measured.
+    sustained_sync: Mutex<Option<(Duration, Instant)>>,
     entries: AtomicU64,
     bytes: AtomicU64,
     segments: AtomicU64,
@@ -80,14 +81,16 @@ impl WalStats {
     pub(super) fn synced(&self, took: Duration) {
         self.sync_micros.time(took);
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
-        self.previous_sync_micros.store(self.last_sync_micros.swap(micros, Relaxed), Relaxed);
+        let previous = Duration::from_micros(self.last_sync_micros.swap(micros, Relaxed));
+        *self.sustained_sync.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((took.min(previous), Instant::now()));
     }
 
-    /// The shorter of the last two fsyncs, so that a single stall does not count.
+    /// The shorter of the last two fsyncs, so that a single stall does not count. It is zero once another such fsync could
+    /// have ended: the disk is then idle, or [`Self::busy_for`] shows the delay.
     pub(crate) fn sustained_sync_time(&self) -> Duration {
-        Duration::from_micros(
-            self.last_sync_micros.load(Relaxed).min(self.previous_sync_micros.load(Relaxed)),
-        )
+        let sustained = *self.sustained_sync.lock().unwrap_or_else(PoisonError::into_inner);
+        sustained.filter(|(took, ended)| ended.elapsed() <= *took).map_or(Duration::ZERO, |(took, _)| took)
     }
 
     /// The duration of the last fsync, in microseconds.

@@ -106,27 +106,26 @@ async fn the_queue_of_a_failing_writer_is_bounded_and_what_it_drops_is_a_hole() 
         assert!(revision.0 > 1 || !fixture.settle());
         assert!(fixture.archive.stats().queued_bytes <= 96 << 20);
         assert_eq!(fixture.archive.is_behind(), revision.0 >= 16, "{revision:?}");
-        assert!(fixture.archive.wait_for_writer().now_or_never().is_some(), "applying must not wait");
+        assert!(fixture.archive.wait_for_writer(|| true).now_or_never().is_some(), "applying must not wait");
     }
     let dropped = fixture.archive.stats().dropped_changes;
     assert_eq!(fixture.holes(), [(0, dropped)]);
 }
 
-/// Regression test: after a range deletion of 240 MB, all writes waited for seconds until it was archived.
 #[tokio::test(start_paused = true)]
-async fn applying_waits_for_a_backlog_but_not_for_one_huge_change() {
+async fn applying_waits_for_a_long_backlog_only_if_it_may() {
     let mut history = History::new(0, 0);
-    history.push((0..20).map(|name| put(&name.to_string(), vec![0; MIB])).collect(), 1, false);
-    for name in 20..36 {
+    for name in 0..33 {
         history.push(vec![put(&name.to_string(), vec![0; MIB])], 1, false);
     }
     let mut fixture = Fixture::new(0, 16 << 20, history);
-    for (upto, waits) in [(1, false), (5, false), (17, true)] {
+    for (upto, waits) in [(20, false), (33, true)] {
         fixture.evict_to(upto);
-        assert_eq!(fixture.archive.wait_for_writer().now_or_never().is_none(), waits, "upto={upto}");
+        assert_eq!(fixture.archive.wait_for_writer(|| true).now_or_never().is_none(), waits, "upto={upto}");
     }
+    assert!(fixture.archive.wait_for_writer(|| false).now_or_never().is_some());
     assert!(fixture.settle());
-    assert!(fixture.archive.wait_for_writer().now_or_never().is_some());
+    assert!(fixture.archive.wait_for_writer(|| true).now_or_never().is_some());
 }
 
 #[tokio::test(start_paused = true)]

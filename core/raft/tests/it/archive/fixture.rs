@@ -43,7 +43,14 @@ fn open(
 ) -> std::io::Result<(Archive, ArchiveWriter)> {
     let compacted = Revision(at.compacted);
     let tail_start = Revision(at.end);
-    let options = ArchiveOptions { directory: DIRECTORY.into(), owner, segment_bytes, compacted, tail_start };
+    let options = ArchiveOptions {
+        directory: DIRECTORY.into(),
+        owner,
+        segment_bytes,
+        max_backlog_bytes: 16 << 20,
+        compacted,
+        tail_start,
+    };
     Archive::open(Arc::new(disk.clone()), options)
 }
 

@@ -1,0 +1,172 @@
+//! Large or lasting work on slow disks, which must cost neither a lock nor unbounded memory. All durations are simulated.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_app::App;
+use coracle_raft::{Node, RenewError, Timing, Unavailable};
+use coracle_store::command::{DeleteRange, OpenSession};
+use coracle_store::etcd::{EtcdCommand, EtcdOp, EtcdPut, EtcdTxn};
+use coracle_store::{Action, Command, Key, Millis, Operation, Principal, ResourceType, SessionId};
+use futures::future::{join, join_all};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::timing::{open_session, ready, renew, run};
+use crate::cluster::{Cluster, Machine, until};
+use crate::drill::half_failure::{Direction, HalfFailure, Traffic};
+
+const LONG: Duration = Duration::from_mins(5);
+const MIB: usize = 1 << 20;
+/// Less than any wait for a slow disk.
+const PROMPT: Duration = Duration::from_millis(100);
+
+async fn propose(machine: &Machine, action: Action) -> Result<(), Unavailable> {
+    let command =
+        Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
+    let reply =
+        machine.operate(async move |node: Node, app: App| node.propose(&command, app.deadline()).await);
+    reply.await.expect("the node runs")?.result.expect("the state machine accepts the command");
+    Ok(())
+}
+
+fn key(number: u8) -> Key {
+    Key::new(ResourceType::KV, format!("key-{number:03}").as_bytes())
+}
+
+fn put(number: u8, bytes: usize) -> Action {
+    let value = Some(vec![number; bytes].into());
+    let put = EtcdPut { key: key(number), value, lease: None, keeps_lease: false, return_previous: false };
+    Action::Etcd(EtcdCommand::Transact(EtcdTxn::single(EtcdOp::Put(put))))
+}
+
+fn open(id: SessionId, ttl: Millis) -> Action {
+    Action::One(Operation::OpenSession(OpenSession::new(id, ttl)))
+}
+
+fn slow_down_disks(cluster: &Cluster, each: Duration) {
+    for machine in cluster.machines() {
+        machine.host.slow_down_disk(each, LONG);
+    }
+}
+
+fn stall_disks(cluster: &Cluster, lasts: Duration) {
+    for machine in cluster.machines() {
+        machine.host.stall_disk(lasts);
+    }
+}
+
+/// Requires prompt renewals and reads at every node for this long.
+async fn serves_promptly(cluster: &Cluster, lasts: Duration) {
+    let end = Instant::now() + lasts;
+    while Instant::now() < end {
+        for machine in cluster.machines() {
+            timeout(PROMPT, renew(&machine)).await.expect("a renewal does not wait").unwrap();
+            let read = async |node: Node, _| node.read_barrier(Instant::now() + PROMPT).await;
+            assert_eq!(machine.operate(read).await, Ok(Ok(())));
+        }
+        sleep(PROMPT).await;
+    }
+}
+
+fn on_one_and_three_nodes(steps: impl AsyncFnOnce(Rc<Cluster>) + Copy + 'static) {
+    run([Timing::DEFAULT; 1], Duration::ZERO, steps);
+    run([Timing::DEFAULT; 3], Duration::ZERO, steps);
+}
+
+#[test]
+fn a_large_delete_on_slow_disks_holds_up_no_renewal_and_no_write() {
+    on_one_and_three_nodes(async |cluster| {
+        let leader = ready(&cluster).await;
+        open_session(&leader).await;
+        for number in 0..40 {
+            propose(&leader, put(number, MIB)).await.unwrap();
+        }
+
+        slow_down_disks(&cluster, Duration::from_millis(500));
+        let delete = |first: u8| {
+            let range = DeleteRange { start: key(first), end: Some(key(first + 2)) };
+            propose(&leader, Action::One(Operation::DeleteRange(range)))
+        };
+        let writes = async {
+            assert_eq!(join_all((0..40).step_by(2).map(delete)).await, vec![Ok(()); 20]);
+            let queued = leader.inspect(|node| node.archive().stats().queued_bytes).unwrap();
+            assert!(queued > 24 << 20, "the archive has only {queued} bytes to write");
+            propose(&leader, put(0, 8 << 10)).await.unwrap();
+        };
+        join(writes, serves_promptly(&cluster, Duration::from_secs(10))).await;
+    });
+}
+
+#[test]
+fn writes_that_have_timed_out_still_count_and_leave_room_for_sessions() {
+    on_one_and_three_nodes(async |cluster| {
+        let leader = ready(&cluster).await;
+        stall_disks(&cluster, Duration::from_secs(11));
+
+        let mut results = Vec::new();
+        for _ in 0..2 {
+            results = join_all((0..20).map(|number| propose(&leader, put(number, MIB)))).await;
+        }
+        assert_eq!(results, vec![Err(Unavailable::Overloaded); 20]);
+
+        propose(&leader, open(SessionId(2), Millis(60_000)))
+            .await
+            .expect("it is committed when the stall ends");
+        let results = join_all((0..20).map(|number| propose(&leader, put(number, MIB)))).await;
+        assert_eq!(results, vec![Ok(()); 20], "a burst only waits on fast disks");
+    });
+}
+
+#[test]
+fn a_leader_that_cannot_commit_rejects_only_writes() {
+    on_one_and_three_nodes(async |cluster| {
+        let leader = ready(&cluster).await;
+        open_session(&leader).await;
+        stall_disks(&cluster, Duration::from_secs(50));
+        assert_eq!(propose(&leader, put(0, 1)).await, Err(Unavailable::CommitTimeout));
+
+        serves_promptly(&cluster, Duration::from_secs(40)).await;
+        for machine in cluster.machines() {
+            assert_eq!(timeout(PROMPT, propose(&machine, put(0, 1))).await, Ok(Err(Unavailable::Overloaded)));
+        }
+        ready(&cluster).await;
+    });
+}
+
+#[test]
+fn no_renewal_is_acknowledged_while_the_expiry_waits_for_a_disk() {
+    on_one_and_three_nodes(async |cluster| {
+        let leader = ready(&cluster).await;
+        let id = SessionId(2);
+        propose(&leader, open(id, Millis(1000))).await.unwrap();
+        stall_disks(&cluster, Duration::from_secs(20));
+        sleep(Duration::from_secs(2)).await;
+
+        loop {
+            let renew =
+                leader.operate(async move |node: Node, app: App| node.renew(id, app.deadline()).await);
+            if renew.await.unwrap().unwrap_err() == RenewError::Expired {
+                break;
+            }
+        }
+    });
+}
+
+#[test]
+fn disks_that_were_slow_do_not_delay_a_later_failover() {
+    run([Timing::DEFAULT; 3], Duration::ZERO, async |cluster| {
+        let leader = ready(&cluster).await;
+        slow_down_disks(&cluster, Duration::from_secs(3));
+        for _ in 0..3 {
+            let _ = propose(&leader, Action::Noop).await;
+        }
+        sleep(Duration::from_secs(10)).await;
+        slow_down_disks(&cluster, Duration::ZERO);
+        sleep(Duration::from_secs(10)).await;
+
+        let firewall = HalfFailure::Network(Direction::Inbound, Traffic::Connections);
+        firewall.inject(&cluster, &leader, Duration::from_secs(3)).await;
+        let is_replaced = || cluster.leader().is_some_and(|it| !Rc::ptr_eq(&it, &leader));
+        timeout(PROMPT, until(is_replaced)).await.expect("another leader is elected");
+    });
+}
