@@ -18,7 +18,7 @@ extended=(
 	'readme:40m slow_tests:90m debug_crashes:40m threaded_faults:45m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
 	client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m
-	company:75m company_nginx:60m company_haproxy:60m half_failures:30m library_benchmarks:30m job_benchmarks:30m
+	company:75m company_nginx:60m company_haproxy:60m half_failures:75m library_benchmarks:30m job_benchmarks:30m
 	generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
 	doc_links:20m other_systems:30m server_packages:40m packages:60m kubernetes:150m release_artifacts:45m'
 )
@@ -160,6 +160,7 @@ step_threaded_faults() {
 
 step_half_failures() {
 	install_packages iproute2 nftables e2fsprogs
+	with_release tests/half_failures/run --nodes 1
 	with_release tests/half_failures/run
 	with_release tests/half_failures/run --nodes 5
 }

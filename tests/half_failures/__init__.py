@@ -1,1 +1,1 @@
-"""Tests and measures clusters of real processes in which one node half fails."""
+"""Tests and measures clusters of real processes in which one node or all nodes half fail."""

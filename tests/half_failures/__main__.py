@@ -10,11 +10,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from . import faults
+from . import common_faults, faults
 from .trial import Result
 
 LOGS = Path("target/half-failures")
-ALL = [f"{role}:{fault}" for role in ("leader", "follower") for fault in faults.NAMES]
+OF_ONE_NODE = [f"{role}:{fault}" for role in ("leader", "follower") for fault in faults.NAMES]
+COMMON = [f"every:{fault}" for fault in common_faults.NAMES]
+ALL = [*OF_ONE_NODE, *COMMON]
 SAMPLE = [
     "leader:inbound-connections",
     "leader:inbound-large-packets",
@@ -25,6 +27,7 @@ SAMPLE = [
     "follower:inbound-large-packets",
     "follower:outbound-connections",
     "follower:hung-disk",
+    *COMMON,
 ]
 
 
@@ -50,11 +53,13 @@ def failures(case: str, result: Result) -> Iterator[str]:
         yield f"{result.lost} locks and registrations were lost"
     if result.is_watch_blind:
         yield "a watch at the faulty node was blind"
-    if result.elections and case.startswith("follower"):
-        yield "a follower's fault caused an election"
+    if result.is_watch_ended:
+        yield "a watch has ended, although no node was better"
+    if result.elections and not case.startswith("leader"):
+        yield "the fault caused a needless election"
     if result.late_elections:
         yield "elections continued"
-    if result.problem is None and faults.is_reported(case):
+    if result.problem is None and case in OF_ONE_NODE and faults.is_reported(case):
         yield "the summary does not name the faulty node"
 
 
@@ -72,7 +77,8 @@ def main() -> int:
     parser.add_argument("--etcd", metavar="PROGRAM", help="measure this etcd beside each case")
     parser.add_argument("--jobs", type=int, default=1, help="the number of cases that run at once")
     options = parser.parse_args()
-    cases = ALL if options.cases == ["all"] else options.cases or SAMPLE
+    default = SAMPLE if options.nodes > 1 else COMMON
+    cases = ALL if options.cases == ["all"] else options.cases or default
     if unknown := set(cases) - set(ALL):
         parser.error(f"unknown cases: {', '.join(sorted(unknown))}")
     shutil.rmtree(LOGS, ignore_errors=True)
@@ -80,9 +86,9 @@ def main() -> int:
 
     def run(case: str) -> tuple[str, list[str]]:
         ours = trial("coracle", os.environ["CORACLE_BIN"], options.nodes, case)
-        theirs = (
-            describe(trial("etcd", options.etcd, options.nodes, case)) if options.etcd else "- | -"
-        )
+        # The large delete uses Coracle's own API.
+        compares = options.etcd and case != "every:large-delete"
+        theirs = describe(trial("etcd", options.etcd, options.nodes, case)) if compares else "- | -"
         row = f"| {case} | {describe(ours)} | {theirs} | {ours.elections} | {ours.problem or '-'} |"
         return row, [f"{case}: {failure}" for failure in failures(case, ours)]
 

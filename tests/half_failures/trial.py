@@ -7,13 +7,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import asdict, dataclass
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from threading import Event
 
-from . import faults, machines
+from . import common_faults, faults, machines
 from .machines import Machine
 from .services import TTL_SECONDS, Coracle, Etcd, Service, UnavailableError, expect, status
 
@@ -37,12 +37,14 @@ class Result:
     # Whether a watch at the faulty node has neither ended nor seen the last quarter's writes.
     # Only for Coracle.
     is_watch_blind: bool = False
+    # Whether a watch has ended although no node was better. Only for Coracle.
+    is_watch_ended: bool = False
     # What the summary reports about the faulty node. Only for Coracle.
     problem: str | None = None
 
 
 class Clients:
-    """Each method is one client, and runs until `stop` is set."""
+    """Each client runs until `stop` is set."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -56,6 +58,17 @@ class Clients:
                 self._service.put(machine, key, value)
                 times.append(time.monotonic())
         return times
+
+    def start_holders(
+        self, nodes: list[Machine], threads: ThreadPoolExecutor
+    ) -> list[Future[bool]]:
+        """Starts renewing a lock and a registration at each node."""
+        rotations = [nodes[first:] + nodes[:first] for first in range(len(nodes))]
+        return [
+            threads.submit(self.renew, order, held)
+            for order in rotations
+            for held in self._service.hold(order[0], order[0].name)
+        ]
 
     def renew(self, nodes: list[Machine], held: str) -> bool:
         """Returns whether the claim was kept.
@@ -133,12 +146,7 @@ def measure(
     watch = Watch(victim) if isinstance(service, Coracle) and fault != "frozen" else None
     if watch:
         threads.submit(watch.follow)
-    rotations = [nodes[first:] + nodes[:first] for first in range(len(nodes))]
-    holders = [
-        threads.submit(clients.renew, order, held)
-        for order in rotations
-        for held in service.hold(order[0], order[0].name)
-    ]
+    holders = clients.start_holders(nodes, threads)
     writers = [
         threads.submit(clients.write, machine, "small", "v", PAUSE_SECONDS) for machine in others
     ]
@@ -179,6 +187,40 @@ def measure(
         clients.stop.set()
 
 
+def measure_common_fault(
+    service: Service, nodes: list[Machine], fault: str, threads: ThreadPoolExecutor
+) -> Result:
+    """Writes may stop during the fault, so they must only resume after it."""
+    common_faults.prepare(fault, find_leader(service, nodes))
+    leader = find_leader(service, nodes)
+    term = int(status(leader)["raftTerm"])
+
+    clients = Clients(service)
+    watches = [Watch(machine) for machine in nodes if isinstance(service, Coracle)]
+    for watch in watches:
+        threads.submit(watch.follow)
+
+    try:
+        holders = clients.start_holders(nodes, threads)
+        began = time.monotonic()
+        writer = threads.submit(clients.write, nodes[0], "small", "v", PAUSE_SECONDS)
+        common_faults.run(fault, sorted(nodes, key=lambda machine: machine is not leader))
+        ended = time.monotonic()
+        time.sleep(TTL_SECONDS)
+    finally:
+        clients.stop.set()
+
+    successes = [began, *writer.result()]
+    return Result(
+        write_gap=max((b - a for a, b in itertools.pairwise(successes)), default=0),
+        has_resumed=successes[-1] > ended,
+        lost=sum(not holder.result() for holder in holders),
+        elections=int(status(leader)["raftTerm"]) - term,
+        late_elections=0,
+        is_watch_ended=any(watch.has_ended for watch in watches),
+    )
+
+
 def main(kind: str, program: str, count: str, role: str, fault: str, logs: str) -> None:
     service: Service = Coracle(program) if kind == "coracle" else Etcd(program)
     nodes = machines.create(
@@ -188,7 +230,11 @@ def main(kind: str, program: str, count: str, role: str, fault: str, logs: str) 
         try:
             for machine in nodes:
                 machine.start(service.command(machine, nodes))
-            print(json.dumps(asdict(measure(service, nodes, role, fault, threads))))
+            if role == "every":
+                result = measure_common_fault(service, nodes, fault, threads)
+            else:
+                result = measure(service, nodes, role, fault, threads)
+            print(json.dumps(asdict(result)))
         finally:
             for machine in nodes:
                 machine.kill()
