@@ -15,7 +15,7 @@ from .server import MIB, Server
 
 QUOTA_EXCEEDED = 507
 LARGE = os.urandom(MIB)
-# The largest bodies that `--max-unsent` does not count.
+# This fills the read buffer of a connection.
 MEDIUM = os.urandom(60_000)
 WAITS = (
     "POST /v1/locks/held/acquire?ttl=1h&wait=10m",

@@ -14,8 +14,8 @@ const MIB: u64 = 1024 * KIB;
 /// What a busy node needs whatever its limit: its code and threads, the history's tail, tombstones, the checkpoint's
 /// cache, and the minimum space for stored replies.
 const FIXED_BYTES: u64 = 80 * MIB;
-/// A connection with its buffers, and with one request, waiter or stream.
-const CONNECTION_BYTES: u64 = 40 * KIB;
+/// A connection with one request, waiter or stream. A new one takes a third of this, but large requests grow its buffer.
+const CONNECTION_BYTES: u64 = 64 * KIB;
 /// One of the watches on an etcd stream.
 const ETCD_WATCH_BYTES: u64 = 500;
 /// The record of a session's last renewal, in a table that is half empty.
@@ -29,6 +29,8 @@ pub struct MemoryBudget {
     pub quota: u64,
     /// Writes that are proposed and not yet applied. They take about three times this much memory.
     pub pending_writes: u64,
+    /// The largest state that keeps serving while a snapshot is loaded beside it.
+    pub state_beside_snapshot: u64,
     /// Large request and response bodies in transit.
     pub bodies: u64,
     /// The log between two checkpoints.
@@ -57,8 +59,9 @@ impl MemoryBudget {
 
         Self {
             quota: (max_quota(memory) / MIB * MIB).clamp(MIB, Settings::default().quota_bytes),
-            pending_writes: (memory / 64).clamp(2 * MIB, 256 * MIB),
-            bodies: (memory / 16).clamp(4 * MIB, 256 * MIB),
+            pending_writes: (memory / 64).clamp(2 * MIB, 64 * MIB),
+            state_beside_snapshot: memory / 32,
+            bodies: (divisible / 12).min(memory / 16).clamp(4 * MIB, 256 * MIB),
             checkpoint_bytes: (memory / 16).clamp(4 * MIB, 64 * MIB),
             log_cache: to_usize((memory / 64).min(8 * MIB)),
             pool_cache: to_usize((divisible / 24).min(128 * MIB)),
@@ -125,7 +128,7 @@ mod tests {
 
     #[test]
     fn ample_memory_keeps_the_documented_defaults() {
-        for memory in [None, Some(2 * GIB), Some(64 * GIB)] {
+        for memory in [None, Some(4 * GIB), Some(64 * GIB)] {
             let config = MemoryBudget::of(memory).apply_to(Config::default());
             assert_eq!(config.values(), Config::default().values());
         }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 pub use packed::{Packed, Packer, pack};
 
-/// Bodies of up to this many bytes are not counted, because a connection buffers that much anyway.
+/// Responses of up to this many bytes are not counted, because a connection buffers that much anyway.
 pub const SMALL: usize = 64 * 1024;
 /// The size of the chunks in which a larger body is given to a connection.
 const CHUNK_BYTES: usize = 32 * 1024;

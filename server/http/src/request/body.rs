@@ -26,6 +26,8 @@ use crate::response::problem::{HandlerResult, bad_body, bad_header, too_large};
 
 /// Size limit for JSON bodies other than raw values. It allows several values in a transaction of 128 operations.
 pub const JSON_BYTES: usize = 4 * 1024 * 1024;
+/// A body up to this size needs no space in `--max-unsent`, so large uploads cannot displace claims and renewals.
+const UNCOUNTED_BYTES: usize = 16 * 1024;
 
 /// How a body is read.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -121,8 +123,11 @@ pub async fn read(request: Request, kind: BodyKind) -> HandlerResult<(Call, Head
         if let Some(actual) = announced.filter(|actual| *actual > max as u64) {
             return Err(too_large(limit, max as u64, Some(actual)));
         }
+
+        let declared = announced.and_then(|length| usize::try_from(length).ok()).unwrap_or(0);
         // Most bodies have already arrived, so poll once before paying for a timer.
-        let mut collecting = pin!(collect(body, limit, max, &call.state, &mut call.body_reservation));
+        let mut collecting =
+            pin!(collect(body, declared, limit, max, &call.state, &mut call.body_reservation));
         bytes = match poll_fn(|context| Poll::Ready(collecting.as_mut().poll(context))).await {
             Poll::Ready(done) => done?,
             Poll::Pending => {
@@ -147,6 +152,7 @@ pub async fn read(request: Request, kind: BodyKind) -> HandlerResult<(Call, Head
 
 async fn collect(
     mut body: Body,
+    declared: usize,
     limit: &'static str,
     max: usize,
     app: &App,
@@ -154,35 +160,38 @@ async fn collect(
 ) -> HandlerResult<Bytes> {
     let mut first = Bytes::new();
     let mut rest: Option<BytesMut> = None;
+    let mut reserved = 0;
     while !body.is_end_stream()
         && let Some(frame) = body.frame().await
     {
         let frame = frame.map_err(|e| bad_body(format!("failed to read the request body: {e}")))?;
         let Ok(data) = frame.into_data() else { continue };
 
-        let so_far = rest.as_ref().map_or(first.len(), BytesMut::len);
-        if so_far + data.len() > max {
+        let length = rest.as_ref().map_or(first.len(), BytesMut::len) + data.len();
+        if length > max {
             return Err(too_large(limit, max as u64, None));
         }
-        if so_far + data.len() > SMALL
-            && !taken_in
-                .get_or_insert_with(|| BudgetReservation::empty(app.body_budget.clone()))
-                .reserve(data.len())
-        {
-            app.count_rejection(ErrorCode::Overloaded);
-            let detail = "too many large requests are in progress; retry later";
-            return Err(Problem::from_code(ErrorCode::Overloaded, detail).into());
+
+        // A body that has proved to be large gets all of its space at once. A buffer that doubles takes three times as much.
+        let capacity = declared.min(if length > SMALL { max } else { SMALL }).max(length);
+        if capacity > UNCOUNTED_BYTES.max(reserved) {
+            let reservation =
+                taken_in.get_or_insert_with(|| BudgetReservation::empty(app.body_budget.clone()));
+            if !reservation.reserve(capacity - reserved) {
+                app.count_rejection(ErrorCode::Overloaded);
+                let detail = "too many large requests are in progress; retry later";
+                return Err(Problem::from_code(ErrorCode::Overloaded, detail).into());
+            }
+            reserved = capacity;
         }
 
-        match &mut rest {
-            Some(rest) => rest.extend_from_slice(&data),
-            None if first.is_empty() => first = data,
-            None => {
-                let mut all = BytesMut::with_capacity((first.len() + data.len()) * 2);
-                all.extend_from_slice(&first);
-                all.extend_from_slice(&data);
-                rest = Some(all);
-            }
+        if length == data.len() {
+            first = data;
+        } else {
+            let all = rest.get_or_insert_default();
+            all.reserve(capacity - all.len());
+            all.extend_from_slice(&std::mem::take(&mut first));
+            all.extend_from_slice(&data);
         }
     }
     Ok(rest.map_or(first, BytesMut::freeze))
