@@ -32,9 +32,19 @@ class Server:
     async def start(self) -> None:
         """Waits until the node has applied the whole log."""
         node = self.node
-        limited = ["unshare", "--map-root-user", "--mount", "sh", "-ec", _WITH_LIMIT, str(self.limit)]
+        limited = [
+            "unshare",
+            "--map-root-user",
+            "--mount",
+            "sh",
+            "-ec",
+            _WITH_LIMIT,
+            str(self.limit),
+        ]
         serve = [os.environ["CORACLE_BIN"], "serve", "--name", node.name, "--data", node.name]
-        node.spawn([*limited, *serve, "--listen", node.address, "--peer-listen", node.peer, *self._flags])
+        node.spawn(
+            [*limited, *serve, "--listen", node.address, "--peer-listen", node.peer, *self._flags]
+        )
 
         reading = asyncio.create_task(self.call("GET /v1/locks?limit=1"))
         while not reading.done():
