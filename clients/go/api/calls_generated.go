@@ -1283,6 +1283,7 @@ type QueuesReceiveParams struct {
 	TTL        *Duration `query:"ttl"`
 	IfHeld     []string  `query:"if_held"`
 	Keep       *bool     `query:"keep"`
+	Detach     *bool     `query:"detach"`
 }
 
 // QueuesReceive sends POST /v1/queues/{name}/receive. Receive messages, or wait for them. The result is nil if
@@ -1979,6 +1980,7 @@ type TopicsSubscriptionsReceiveParams struct {
 	Session    string    `query:"session"`
 	TTL        *Duration `query:"ttl"`
 	IfHeld     []string  `query:"if_held"`
+	Detach     *bool     `query:"detach"`
 }
 
 // TopicsSubscriptionsReceive sends POST /v1/topics/{topic}/subscriptions/{name}/receive. Receive messages to

@@ -574,7 +574,7 @@ export class Api extends ApiBase {
   }
 
   /** Receive messages, or wait for them. */
-  queuesReceive(params: { name: string; max?: number; visibility?: Duration; ack?: boolean; after?: number; acks?: readonly string[]; owner?: string; wait?: Duration; session?: string; ttl?: Duration; keep?: boolean }, options?: WriteOptions): Promise<api.QueueReceived | undefined> {
+  queuesReceive(params: { name: string; max?: number; visibility?: Duration; ack?: boolean; after?: number; acks?: readonly string[]; owner?: string; wait?: Duration; session?: string; ttl?: Duration; keep?: boolean; detach?: boolean }, options?: WriteOptions): Promise<api.QueueReceived | undefined> {
     return this.call('POST /v1/queues/{name}/receive?format=json', params, options);
   }
 
@@ -874,7 +874,7 @@ export class Api extends ApiBase {
   }
 
   /** Receive messages to acknowledge by receipt. */
-  topicsSubscriptionsReceive(params: { topic: string; name: string; max?: number; wait?: Duration; visibility?: Duration; ack?: boolean; acks?: readonly string[]; session?: string; ttl?: Duration }, options?: WriteOptions): Promise<api.TopicReceived | undefined> {
+  topicsSubscriptionsReceive(params: { topic: string; name: string; max?: number; wait?: Duration; visibility?: Duration; ack?: boolean; acks?: readonly string[]; session?: string; ttl?: Duration; detach?: boolean }, options?: WriteOptions): Promise<api.TopicReceived | undefined> {
     return this.call('POST /v1/topics/{topic}/subscriptions/{name}/receive?format=json', params, options);
   }
 

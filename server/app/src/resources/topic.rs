@@ -18,7 +18,7 @@ use crate::{ApiError, App, Caller};
 
 pub use consume::{SubscriptionConsumer, SubscriptionDelivered, hold};
 pub use messages::{TopicMessagePage, TopicReadRequest, TopicStart, message, position, read};
-pub use receive::{SubscriptionReceived, receive};
+pub use receive::{SubscriptionReceived, receive, receive_detached};
 pub use subscription::{
     ListedSubscription, Subscribed, SubscriptionSettled, SubscriptionSnapshot, count_lag, list,
     read as read_subscription, receipts, seek, settle, subscribe, unsubscribe,

@@ -4,17 +4,19 @@
 //! its watch, so the number of times that it wakes does not grow with the rate of writes.
 
 mod digest;
+mod watches;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_raft::node::Watch;
-use coracle_store::{Change, HistoryError, Principal, ResourceType, Revision, Selection, Store};
+use coracle_store::{Change, HistoryError, Principal, ResourceType, Revision, Selection, SessionId, Store};
 use tokio::time::Instant;
 
 use self::digest::Digest;
+use self::watches::Watches;
 use crate::auth::ReadFilter;
-use crate::request::read::{Freshness, first_change};
+use crate::request::read::Freshness;
 use crate::stream::watch::{ResourceFilter, check_readable};
 use crate::wait::wakeup::{EvictionReason, WakeReason};
 use crate::{AdmissionSlot, ApiError, App, Caller};
@@ -31,6 +33,8 @@ const PROGRESS_RETRY: Duration = Duration::from_secs(1);
 /// What a stream of changed names reports, and how often.
 pub struct ChangesRequest {
     pub filter: ResourceFilter,
+    /// Include only these sessions, and what is attached to them.
+    pub sessions: Option<BTreeSet<SessionId>>,
     /// Start after this revision. `None` starts at the current revision.
     pub after: Option<Revision>,
     /// The shortest time between two [`ChangesFrame::Changed`] frames.
@@ -64,7 +68,7 @@ pub struct ChangesStream {
     request: ChangesRequest,
     /// Covers the keys that matter to the client.
     selections: Vec<Selection>,
-    watch: Watch,
+    watches: Watches,
     stage: Stage,
     /// Every change up to this revision was reported or does not concern the client.
     after: Revision,
@@ -104,12 +108,16 @@ impl App {
         // A session also changes with each key that is attached to it, whatever its resource type.
         let has_sessions = request.filter.includes(ResourceType::SESSION);
         let selection = if has_sessions { Selection::All } else { request.filter.selection() };
-        let watch = self.node.watch(selection.clone());
+        let watched = match &request.sessions {
+            Some(sessions) => sessions.iter().copied().map(Selection::Session).collect(),
+            None => vec![selection.clone()],
+        };
+        let watches = Watches::new(self, &watched);
         self.prepare_read(caller, &selection, request.freshness).await?;
 
         let position = request.after.unwrap_or_default().0;
         let is_foreign = self.is_beyond_cluster(caller, position, |store| store.revision().0).await?;
-        let selections = if has_sessions { vec![selection] } else { request.filter.selections() };
+        let selections = if has_sessions { watched } else { request.filter.selections() };
         if let Some(after) = request.after {
             check_readable(self, &selections, after).await?;
         }
@@ -119,7 +127,7 @@ impl App {
             app: self.clone(),
             principal: caller.principal.clone(),
             selections,
-            watch,
+            watches,
             is_caught_up: false,
             stage: Stage::New { is_foreign },
             after: request.after.unwrap_or(revision),
@@ -187,9 +195,8 @@ impl ChangesStream {
                 }
             }
 
-            let woken = self.app.wait_for_wakeup(self.watch.changed(), Some(heartbeat_due)).await;
-            if let Some(first) = self.unless_evicted(woken, heartbeat_due).await? {
-                self.skip_before(first);
+            let woken = self.app.wait_for_wakeup(self.watches.changed(), Some(heartbeat_due)).await;
+            if self.unless_evicted(woken, heartbeat_due).await?.is_some() {
                 continue;
             }
 
@@ -217,8 +224,7 @@ impl ChangesStream {
     /// Advances as far as the watch shows that nothing has changed. Returns whether that is the current revision, or
     /// `None` if this is unknown. The stream must have caught up.
     async fn skip_unchanged(&mut self) -> Option<bool> {
-        let found = Box::pin(first_change(&self.app.node, &mut self.watch, self.app.deadline())).await;
-        let (first, revision) = found.ok()?;
+        let (first, revision) = Box::pin(self.watches.take_first(&self.app)).await?;
         match first {
             Some(first) => self.skip_before(first),
             None => self.after = self.after.max(revision),
@@ -229,7 +235,7 @@ impl ChangesStream {
     /// Skips the revisions before a notification. They need not be read, and may have left the tail by now.
     fn skip_before(&mut self, first: Revision) {
         self.is_caught_up = false;
-        if self.watch.imprecise_up_to() <= self.after {
+        if self.watches.imprecise_up_to() <= self.after {
             self.after = self.after.max(Revision(first.0.saturating_sub(1)));
         }
     }
@@ -269,12 +275,12 @@ impl ChangesStream {
 
             let permissions = self.app.node.read(|store| ReadFilter::of(store, &self.principal));
             for (count, event) in (1..).zip(changes.iter().flat_map(|change| &change.events)) {
-                digest.add(event, &self.request.filter, &permissions);
+                digest.add(event, &self.request, &permissions);
                 if count % BATCH == 0 {
                     tokio::task::yield_now().await;
                 }
             }
-            digest.add_affected_sessions(&self.app, &self.request.filter, &permissions).await;
+            digest.add_affected_sessions(&self.app, &self.request, &permissions).await;
         }
 
         self.after = after;

@@ -3,6 +3,7 @@
 mod archived_causes;
 mod archived_changes;
 pub mod attention;
+mod catch_up;
 mod change_streams;
 mod changed_names;
 mod filters;

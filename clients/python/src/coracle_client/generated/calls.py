@@ -1170,14 +1170,14 @@ class AsyncApi(PlainCalls):
         self, name: str, *, max: int | None = None, visibility: Duration | None = None, ack: bool | None = None,
         after: int | None = None, acks: Sequence[str] | None = None, owner: str | None = None,
         wait: Duration | None = None, session: str | None = None, ttl: Duration | None = None,
-        if_held: Sequence[str] | None = None, keep: bool | None = None,
+        if_held: Sequence[str] | None = None, keep: bool | None = None, detach: bool | None = None,
     ) -> models.QueueReceived | None:
         """Receive messages, or wait for them."""
         return await self._call_optional(
             "POST", f"/v1/queues/{segment(name, 'name')}/receive", models.QueueReceived, {"max": max,
             "visibility": milliseconds(visibility, "visibility"), "ack": ack, "after": after, "acks": acks,
             "owner": owner, "wait": wait, "session": session, "ttl": milliseconds(ttl, "ttl"), "if_held": if_held,
-            "keep": keep, "format": "json"}, needs_key=True,
+            "keep": keep, "detach": detach, "format": "json"}, needs_key=True,
         )
 
     async def queues_redrive(
@@ -1816,13 +1816,14 @@ class AsyncApi(PlainCalls):
         self, topic: str, name: str, *, max: int | None = None, wait: Duration | None = None,
         visibility: Duration | None = None, ack: bool | None = None, acks: Sequence[str] | None = None,
         session: str | None = None, ttl: Duration | None = None, if_held: Sequence[str] | None = None,
+        detach: bool | None = None,
     ) -> models.TopicReceived | None:
         """Receive messages to acknowledge by receipt."""
         return await self._call_optional(
             "POST", f"/v1/topics/{segment(topic, 'topic')}/subscriptions/{segment(name, 'name')}/receive",
             models.TopicReceived, {"max": max, "wait": wait, "visibility": milliseconds(visibility, "visibility"),
             "ack": ack, "acks": acks, "session": session, "ttl": milliseconds(ttl, "ttl"), "if_held": if_held,
-            "format": "json"}, needs_key=True,
+            "detach": detach, "format": "json"}, needs_key=True,
         )
 
     async def topics_subscriptions_renew(

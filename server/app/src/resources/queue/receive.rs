@@ -59,6 +59,9 @@ pub struct QueueReceived {
 /// With `options.keep` and a session of the client, the position outlasts the wait, and the next such receive continues
 /// from it without writing. One that does not wait gives the position up.
 ///
+/// With a session of the client, the deliveries of a `single_active` queue are bound whatever the terms say, because they
+/// must end before the next consumer starts.
+///
 /// # Errors
 /// The queue does not allow this kind of receive, or the write fails.
 pub async fn receive(
@@ -67,8 +70,12 @@ pub async fn receive(
     mut options: WaitOptions,
     request: ReceiveRequest,
 ) -> Result<Deferred<AppReply<QueueReceived>>, ApiError> {
-    let ReceiveRequest { queue, terms, acks, owner } = request;
+    let ReceiveRequest { queue, mut terms, acks, owner } = request;
     check_owner_supported(app, &caller, owner.as_deref()).await?;
+
+    if !terms.bound && matches!(options.attach, Attach::Session(_)) {
+        terms.bound = app.node.read(|store| queue::config(store.view(), &queue).single_active);
+    }
 
     let wait = options.wait.is_some_and(|wait| !wait.is_zero());
     if wait && options.attach == Attach::None {

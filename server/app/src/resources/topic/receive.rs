@@ -10,7 +10,7 @@ use std::time::Duration;
 use coracle_api::{ErrorCode, Span};
 use coracle_recipes as recipes;
 use coracle_recipes::topic::{
-    self, Nack, Operation, Outcome, Receipt, Receive, Received, Settle, SubscriptionName,
+    self, Mode, Nack, Operation, Outcome, Receipt, Receive, Received, Settle, SubscriptionName,
 };
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, InjectedBug, Revision, SessionId};
@@ -52,9 +52,37 @@ pub async fn receive(
     receive: Receive,
     wait: Span,
 ) -> Result<Deferred<AppReply<SubscriptionReceived>>, ApiError> {
-    let received = caller.received;
-    let mut receiving = SubscriptionReceiver::new(app, caller, receive);
+    run(app, SubscriptionReceiver::new(app, caller, receive), wait).await
+}
 
+/// Like [`receive`], but the deliveries are attached to the session only if the subscription is exclusive. Nothing is
+/// delivered once this node knows that the session has ended.
+///
+/// # Errors
+/// As [`receive`].
+pub async fn receive_detached(
+    app: &App,
+    caller: Caller,
+    receive: Receive,
+    wait: Span,
+) -> Result<Deferred<AppReply<SubscriptionReceived>>, ApiError> {
+    let mut receiving = SubscriptionReceiver::new(app, caller, receive);
+    if let Attach::Session(session) = receiving.receive.attach {
+        // The session may have just been opened through another node.
+        if app.node.read(|store| store.session(session).is_none()) {
+            app.read_barrier(receiving.caller.deadline).await?;
+        }
+        receiving.detached_from = Some(session);
+    }
+    run(app, receiving, wait).await
+}
+
+async fn run(
+    app: &App,
+    mut receiving: SubscriptionReceiver,
+    wait: Span,
+) -> Result<Deferred<AppReply<SubscriptionReceived>>, ApiError> {
+    let received = receiving.caller.received;
     let idle = if wait.is_zero() { None } else { receiving.confirm_idle().await? };
     let mut answered = match idle {
         Some(empty) => empty,
@@ -89,6 +117,8 @@ pub(super) struct SubscriptionReceiver {
     part: u64,
     settled: Vec<bool>,
     private: Option<ReceiverSession>,
+    /// The request's session, if the deliveries are to outlast it.
+    detached_from: Option<SessionId>,
     replayed: bool,
     /// An earlier request with this key continued past the last entry, or undid its delivery.
     is_behind: bool,
@@ -139,6 +169,7 @@ impl SubscriptionReceiver {
             part: 0,
             settled: Vec::new(),
             private,
+            detached_from: None,
             replayed: false,
             is_behind: false,
             missed: None,
@@ -171,6 +202,22 @@ impl SubscriptionReceiver {
         })
     }
 
+    /// Returns the operation to propose. It keeps a session that has ended or is another client's, so that the log rejects
+    /// it, or replays what an earlier request was delivered.
+    fn operation(&self) -> recipes::Operation {
+        let attached: recipes::Operation = Operation::Receive(self.receive.clone()).into();
+        let Some(session) = self.detached_from else { return attached };
+
+        let can_detach = self.app.node.read(|store| {
+            let subscription = topic::subscription(store.view(), &self.receive.from);
+            store.session(session).is_some() && subscription.is_none_or(|it| it.settings.mode == Mode::Shared)
+        });
+        if can_detach && self.app.is_authorized(&self.caller, &attached) {
+            return Operation::Receive(Receive { attach: Attach::None, ..self.receive.clone() }).into();
+        }
+        attached
+    }
+
     /// Proposes the receive.
     pub async fn propose(&mut self) -> Result<ReceiveAttempt, ApiError> {
         let caller = self.caller.part(self.part).with_deadline(self.app.deadline());
@@ -178,7 +225,7 @@ impl SubscriptionReceiver {
         // Messages that are acknowledged on delivery cannot be requeued.
         let from = (!self.receive.ack).then(|| self.receive.from.clone());
         let undo = Box::new(move |outcome: &recipes::Outcome| undo_receive(from?, outcome));
-        let operation = Operation::Receive(self.receive.clone()).into();
+        let operation = self.operation();
 
         let DeliveryReply { done, undo_guard, was_undone: was_given_back } =
             match self.app.deliver(caller, &operation, undo).await {
@@ -187,6 +234,12 @@ impl SubscriptionReceiver {
                 }
                 Err(error) if error.code == ErrorCode::SessionExpired && self.private.is_some() => {
                     return Err(private_session_lost(claiming_session(&self.receive.attach)));
+                }
+                // The subscription has just become exclusive.
+                Err(error) if error.code == ErrorCode::SessionRequired && self.detached_from.is_some() => {
+                    self.detached_from = None;
+                    self.is_behind = true;
+                    return Ok(ReceiveAttempt::Received(self.app.revision(), Received::default()));
                 }
                 handed => handed?,
             };

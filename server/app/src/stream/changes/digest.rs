@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use coracle_recipes::{self as recipes, etcd_v2};
 use coracle_store::{Cause, Event, ResourceType, SessionId, Store, session};
 
-use super::BATCH;
+use super::{BATCH, ChangesRequest};
 use crate::App;
 use crate::auth::ReadFilter;
 use crate::stream::watch::ResourceFilter;
 
-/// The maximum number of names listed per resource type.
+/// The maximum number of names listed per resource type, unless the request selects more sessions.
 const MAX_NAMES: usize = 100;
 /// A longer key, which only etcd's API can write, is not listed.
 const MAX_NAME_BYTES: usize = 1024;
@@ -38,10 +38,21 @@ impl Digest {
         self.names.into_iter().map(of_type).collect()
     }
 
-    pub fn add(&mut self, event: &Event, filter: &ResourceFilter, permissions: &ReadFilter) {
+    pub fn add(&mut self, event: &Event, request: &ChangesRequest, permissions: &ReadFilter) {
+        let filter = &request.filter;
         let resource_type = event.key.resource_type();
         let sessions =
             [&event.previous, &event.record].map(|record| record.as_ref().and_then(|it| it.session()));
+        if let Some(selected) = &request.sessions
+            && !sessions
+                .into_iter()
+                .chain([session::id_of(&event.key)])
+                .flatten()
+                .any(|id| selected.contains(&id))
+        {
+            return;
+        }
+
         let affects_sessions = sessions != [None, None] && self.wants(filter, ResourceType::SESSION);
         let is_wanted = self.wants(filter, resource_type);
         if !is_wanted && !affects_sessions {
@@ -73,7 +84,8 @@ impl Digest {
             self.affected_sessions.extend(sessions.into_iter().flatten());
         }
         if is_readable && is_wanted && is_selected {
-            self.insert(resource_type, name);
+            let selected = request.sessions.as_ref().map_or(0, BTreeSet::len);
+            self.insert(resource_type, name, MAX_NAMES.max(selected));
         }
     }
 
@@ -81,7 +93,7 @@ impl Digest {
     pub async fn add_affected_sessions(
         &mut self,
         app: &App,
-        filter: &ResourceFilter,
+        request: &ChangesRequest,
         permissions: &ReadFilter,
     ) {
         let ids = Vec::from_iter(std::mem::take(&mut self.affected_sessions));
@@ -95,7 +107,7 @@ impl Digest {
                 app.node.read(|store| ids.iter().filter_map(|id| as_event(store, id)).collect());
 
             for event in &events {
-                self.add(event, filter, permissions);
+                self.add(event, request, permissions);
             }
             tokio::task::yield_now().await;
         }
@@ -107,11 +119,11 @@ impl Digest {
     }
 
     /// Adds a name. `None` is a name that cannot be listed.
-    fn insert(&mut self, resource_type: ResourceType, name: Option<String>) {
+    fn insert(&mut self, resource_type: ResourceType, name: Option<String>, max_names: usize) {
         let listed = self.names.entry(resource_type).or_insert_with(|| Some(BTreeSet::new()));
         *listed = listed.take().zip(name).and_then(|(mut names, name)| {
             names.insert(name);
-            (names.len() <= MAX_NAMES).then_some(names)
+            (names.len() <= max_names).then_some(names)
         });
     }
 }

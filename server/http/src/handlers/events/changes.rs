@@ -1,5 +1,7 @@
 //! Handler for `/v1/changes`, which streams the names of the objects that change.
 
+use std::collections::BTreeSet;
+
 use coracle_api::ChangedNames;
 use coracle_app::stream::changes::{ChangesFrame, ChangesRequest};
 
@@ -24,11 +26,15 @@ pub fn routes() -> Routes {
 pub const INTERVAL_MIN: Span = Span::from_millis_saturating(50);
 pub const INTERVAL_MAX: Span = Span::from_millis_saturating(60_000);
 const INTERVAL_DEFAULT: Span = Span::from_millis_saturating(500);
+const MAX_SESSIONS: usize = 200;
 
 params! {
     /// The response is always a stream, so `watch` has no effect.
     struct ChangesParams {
         filter: FilterParams,
+        /// Include only these sessions and what is attached to them: up to 200 IDs, separated by commas. A frame then
+        /// lists all of them that have changed, and never sets `many` for sessions.
+        sessions: Option<String> = param().example("7587d8aa00000001").header("Coracle-Sessions", "7587d8aa00000001"),
         /// The shortest time between two `changed` frames. Defaults to 500ms.
         interval: Option<Span> = duration(INTERVAL_MIN, INTERVAL_MAX),
         _watch: bool = watch::WATCH,
@@ -41,7 +47,8 @@ async fn stream(
     QueryParams(params): QueryParams<ChangesParams>,
     mut call: Call,
 ) -> HandlerResult<UntypedReply> {
-    let ChangesParams { filter, interval, after, stream, .. } = params;
+    let ChangesParams { filter, sessions, interval, after, stream, .. } = params;
+    let sessions = sessions.as_deref().map(parse_sessions).transpose()?;
     let interval = interval.unwrap_or(INTERVAL_DEFAULT);
     let after = after.map(|after| after.revision);
     let heartbeat = stream.heartbeat();
@@ -49,7 +56,8 @@ async fn stream(
     let StreamParams { limit, freshness, .. } = stream;
 
     let filter = filter.authorize(&mut call).await?;
-    let request = ChangesRequest { filter, after, interval: interval.as_duration(), heartbeat, freshness };
+    let request =
+        ChangesRequest { filter, sessions, after, interval: interval.as_duration(), heartbeat, freshness };
     let (revision, stream) = call.state.watch_changes(&call.plain_caller(), request).await?;
 
     let feed = (call.state.clone(), stream, FrameBuffer::new(sse), limit);
@@ -66,6 +74,13 @@ async fn stream(
         Some((frames.take(), (left != Some(0)).then_some((state, stream, frames, left))))
     });
     Ok(frame::response(sse, revision, pieces))
+}
+
+fn parse_sessions(text: &str) -> HandlerResult<BTreeSet<SessionId>> {
+    let sessions: Option<BTreeSet<SessionId>> = text.split(',').map(|id| id.trim().parse().ok()).collect();
+    sessions.filter(|sessions| sessions.len() <= MAX_SESSIONS).ok_or_else(|| {
+        bad_query("sessions", format!("must be 1 to {MAX_SESSIONS} session IDs, separated by commas"))
+    })
 }
 
 /// Appends a frame, and returns the revision after which a client resumes once it has read the frame.

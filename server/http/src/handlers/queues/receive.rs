@@ -11,7 +11,7 @@ use super::{body, duration_from, receipt};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::claims;
 use crate::handlers::shared::holds::{self, PreparedHold};
-use crate::handlers::shared::messages::{ACK, META};
+use crate::handlers::shared::messages::{ACK, DETACH, META, check_detach};
 use crate::handlers::topics::body::topic_header;
 use crate::response::frame::FrameBuffer;
 use crate::response::json;
@@ -62,6 +62,7 @@ params! { struct ReceiveParams {
     /// Keep the session's position in the wait queue if the wait times out. Its next receive with `keep` continues
     /// there, and one without `wait` gives the position up. Requires `session`.
     keep: bool = param().requires("session=7587d8aa00000001"),
+    detach: bool = DETACH,
     format: Format = JSON_OR_RAW,
     lifetime: Lifetime,
 }}
@@ -71,7 +72,8 @@ async fn receive(
     QueryParams(params): QueryParams<ReceiveParams>,
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::queue::ReceivedBatch> {
-    let ReceiveParams { max, visibility, ack, after, acks, owner, wait, keep, format, lifetime } = params;
+    let ReceiveParams { max, visibility, ack, after, acks, owner, wait, keep, detach, format, lifetime } =
+        params;
     let at_most_once = ack;
 
     if app::is_broadcast(&call.state, &call.plain_caller(), &name, after.is_some()).await? {
@@ -89,11 +91,12 @@ async fn receive(
     if keep && !matches!(lifetime.attach, Attach::Session(_)) {
         return Err(bad_query("keep", "requires session, which keeps the position between two requests"));
     }
+    check_detach(detach, &lifetime)?;
     let acks = parse_acks(&acks)?;
     let owner = Some(owner).filter(|owner| !owner.is_empty());
 
     let prepared = holds::prepare_deliveries(&call, lifetime.hold, is_raw, !acks.is_empty())?;
-    let bound = lifetime.is_given();
+    let bound = lifetime.is_given() && !detach;
     let Lifetime { attach, private, .. } = lifetime;
     let terms = QueueReceiveOptions { max: max.into(), visibility, bound, at_most_once, node: None };
     let queue = name.as_str().into();

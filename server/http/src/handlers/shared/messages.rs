@@ -18,6 +18,18 @@ pub const ACK: Param =
     param().description("Acknowledge the messages on delivery, for at-most-once processing.");
 pub const COUNT: Param =
     param().description("With `false`, this delivery does not count toward `max_deliveries`.");
+pub const DETACH: Param = param().requires("session=7587d8aa00000001").description(
+    "Use `session` only for the wait, so that deliveries outlast it and end by their visibility timeout. Those of a \
+     `single_active` queue or exclusive subscription are still attached, and the response then has `session`.",
+);
+
+/// Rejects `detach` without `session`.
+pub fn check_detach(detach: bool, lifetime: &Lifetime) -> HandlerResult<()> {
+    if detach && !matches!(lifetime.attach, coracle_store::Attach::Session(_)) {
+        return Err(bad_query("detach", "requires session"));
+    }
+    Ok(())
+}
 
 /// The body of a send: one message with its headers, or a batch `B` with `batch=true`.
 pub enum Messages<B> {

@@ -1,6 +1,7 @@
 //! Parses the parameters of a watch, defines its scope, and opens it. [`feed`] writes the stream.
 
 mod feed;
+mod limit;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,8 @@ use futures::StreamExt as _;
 use serde::Serialize;
 
 use self::feed::WatchFeed;
+use self::limit::CatchUp;
+pub use self::limit::FrameLimit;
 use crate::handlers::prelude::*;
 use crate::request::headers::last_event_id;
 use crate::request::query;
@@ -62,6 +65,8 @@ params! {
         heartbeat: Option<Span> = duration(Span::from_millis_saturating(1000), WAIT_MAX),
         /// End the stream after this many frames.
         limit: Option<u64> = positive(),
+        /// Exceed `limit` until `synced`, by up to about 1 MiB, so that one response has a whole backlog.
+        catch_up: Option<CatchUp> = param().header("Coracle-Catch-Up", "true"),
         format: Format = STREAM_FORMAT,
         freshness: Freshness,
     }
@@ -69,7 +74,7 @@ params! {
 
 /// The definition of an optional [`WatchParams`].
 pub const WATCH_PARAMS: Param =
-    IF_WATCH.documents(&["after", "initial", "heartbeat", "on_gap", "limit", "format"]);
+    IF_WATCH.documents(&["after", "initial", "heartbeat", "on_gap", "limit", "catch_up", "format"]);
 
 words!(OnGap { "snapshot" => Report, "error" => Fail });
 
@@ -114,6 +119,10 @@ impl WatchParams {
 }
 
 impl StreamParams {
+    pub fn frame_limit(&self) -> FrameLimit {
+        FrameLimit::new(self.limit, self.catch_up)
+    }
+
     pub fn heartbeat(&self) -> Duration {
         self.heartbeat.unwrap_or(HEARTBEAT).as_duration()
     }

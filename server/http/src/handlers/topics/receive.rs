@@ -10,7 +10,7 @@ use super::settle::{RECEIPT, VISIBILITY};
 use super::{CONSUME, body, receipts};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::holds::{self, PreparedHold};
-use crate::handlers::shared::messages::ACK;
+use crate::handlers::shared::messages::{ACK, DETACH, check_detach};
 use crate::response::frame::FrameBuffer;
 
 pub fn routes() -> Routes {
@@ -54,17 +54,18 @@ params! { struct ReceiveParams {
     ack: bool = ACK,
     /// A receipt to acknowledge in the same log entry. Can be repeated.
     acks: Vec<String> = RECEIPT,
+    detach: bool = DETACH,
     format: Format = JSON_OR_RAW,
     lifetime: Lifetime,
 }}
 
 async fn receive(
     PathParams(from): PathParams<SubscriptionName>,
-    QueryParams(ReceiveParams { max, wait, visibility, ack, acks, format, lifetime }): QueryParams<
-        ReceiveParams,
-    >,
+    QueryParams(params): QueryParams<ReceiveParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::TopicBatch> {
+    let ReceiveParams { max, wait, visibility, ack, acks, detach, format, lifetime } = params;
+    check_detach(detach, &lifetime)?;
     let receipts = receipts::parse_all(&acks)?;
     let raw = format.is_raw();
     if raw && max > 1 {
@@ -83,7 +84,12 @@ async fn receive(
         return Ok(holds::response(client, done.revision, done.outcome, delivered).into());
     }
 
-    let deferred = app::receive(&call.state, caller, receive, wait.unwrap_or_default()).await?;
+    let wait = wait.unwrap_or_default();
+    let deferred = if detach {
+        app::receive_detached(&call.state, caller, receive, wait).await?
+    } else {
+        app::receive(&call.state, caller, receive, wait).await?
+    };
     Ok(Reply::deferred(deferred, move |done: AppReply<SubscriptionReceived>| {
         let response = if raw {
             body::raw_delivery(&done).replayed(done.replayed)

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::body;
 use crate::handlers::prelude::*;
-use crate::handlers::shared::watch::StreamParams;
+use crate::handlers::shared::watch::{FrameLimit, StreamParams};
 use crate::response::frame::{self, FrameBuffer};
 use crate::response::{json, wire};
 use crate::state::HttpState;
@@ -27,7 +27,8 @@ pub async fn open(
 ) -> HandlerResult<UntypedReply> {
     let heartbeat = params.heartbeat();
     let sse = params.format.is_sse();
-    let StreamParams { limit, freshness, .. } = params;
+    let limit = params.frame_limit();
+    let StreamParams { freshness, .. } = params;
     let (revision, stream) =
         app::watch_messages(&call.state, &call.plain_caller(), subject.clone(), begin, freshness).await?;
 
@@ -39,7 +40,7 @@ pub async fn open(
         frames: FrameBuffer::new(sse),
         heartbeat,
         heartbeat_due: Instant::now() + heartbeat,
-        left: limit,
+        limit,
         ended: false,
     };
     let frames =
@@ -55,8 +56,7 @@ struct TopicFeed {
     heartbeat: Duration,
     /// When a `progress` frame is due.
     heartbeat_due: Instant,
-    /// Frames left to send.
-    left: Option<u64>,
+    limit: FrameLimit,
     /// The position from which a client resumes after reading all frames so far. Event IDs are also positions.
     after: u64,
     ended: bool,
@@ -69,7 +69,7 @@ impl TopicFeed {
             if self.ended {
                 return None;
             }
-            if self.left == Some(0) {
+            if self.limit.is_reached() {
                 self.end("bye", Some("limit"), self.after);
                 break;
             }
@@ -92,13 +92,15 @@ impl TopicFeed {
 
         self.heartbeat_due = Instant::now() + self.heartbeat;
         self.state.metrics.frames_sent(1);
-        Some(self.frames.take())
+        let bytes = self.frames.take();
+        self.limit.count_bytes(bytes.len());
+        Some(bytes)
     }
 
     /// Writes one frame per revision.
     async fn changes(&mut self, found: &[LocatedMessage]) {
         for found in found.chunk_by(|one, next| one.position.revision == next.position.revision) {
-            if self.left == Some(0) {
+            if self.limit.is_reached() {
                 return;
             }
             let Some(last) = found.last() else { continue };
@@ -125,11 +127,12 @@ impl TopicFeed {
         json::number_field(body, "revision", revision.0);
         json::number_field(body, "after", after);
         self.frames.end();
+        self.limit.end_catch_up();
         self.count(after);
     }
 
     fn count(&mut self, after: u64) {
-        self.left = self.left.map(|left| left.saturating_sub(1));
+        self.limit.count_frame();
         self.after = after;
     }
 

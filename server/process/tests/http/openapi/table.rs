@@ -18,7 +18,7 @@ const EVERYWHERE: &[&str] =
 /// Groups of parameters that the page explains under one word. The word replaces the group at its first parameter.
 const TOGETHER: &[(&str, &[&str])] = &[
     ("*pages*", &["cursor", "limit", "revision"]),
-    ("*watch*", &["watch", "after", "heartbeat", "initial", "limit", "on_gap"]),
+    ("*watch*", &["watch", "after", "heartbeat", "initial", "limit", "catch_up", "on_gap"]),
     ("*life*", &["hold", "on_disconnect", "session", "ttl"]),
 ];
 

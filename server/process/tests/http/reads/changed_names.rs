@@ -117,3 +117,26 @@ async fn unknown_changes_are_a_gap_and_the_stream_continues() {
         assert_eq!(frames.line().await, None);
     }
 }
+
+#[tokio::test]
+async fn selected_sessions_are_all_listed_and_no_others() {
+    let server = start(|_| {}).await;
+    let mut sessions = Vec::new();
+    for _ in 0..201 {
+        sessions.push(server.session().await);
+    }
+    sessions.sort();
+    server.expect(400, "GET", &format!("/v1/changes?sessions={}", sessions.join(",")), "").await;
+    server.expect(400, "GET", "/v1/changes?sessions=x", "").await;
+
+    let other = sessions.pop().unwrap();
+    let query = format!("family=sessions&interval=50ms&sessions={}", sessions.join(","));
+    assert_eq!(changes_after(&server, 0, &query).await[0]["names"], json!(sessions));
+
+    let mut frames = open(&server, &query).await;
+    for own in [&sessions[199], &sessions[0]] {
+        server.expect(201, "PUT", &format!("/v1/kv/other/{own}?session={other}"), "").await;
+        server.expect(201, "PUT", &format!("/v1/kv/{own}?session={own}"), "").await;
+        assert_eq!(frames.next_non_progress().await["changes"][0]["names"], json!([own]));
+    }
+}

@@ -206,3 +206,25 @@ async fn a_receiver_that_does_not_return_ends_only_its_own_position() {
     assert_eq!(tickets(), before[2..]);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn detached_deliveries_outlast_their_session_and_are_replayed_after_it() {
+    let server = start_with_queue().await;
+    server.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+
+    for (source, target) in [("/v1/queues/jobs", "/v1/queues/jobs"), (SUBSCRIPTION, "/v1/topics/orders")] {
+        server.expect(400, "POST", &format!("{source}/receive?detach=true"), "").await;
+        let session = server.session().await;
+        let path = format!("{source}/receive?detach=true&visibility=1h&session={session}");
+        let waiting = start_waiting(&server, format!("{path}&wait=1m"), source).await;
+        server.expect(201, "POST", &format!("{target}/messages"), "one").await;
+        assert_eq!(waiting.await.unwrap(), json!(["one"]));
+
+        server.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+        assert_eq!(receive_with_key(&server, &path, source).await, json!(["one"]));
+
+        server.expect(201, "POST", &format!("{target}/messages"), "two").await;
+        server.expect(410, "POST", &path, "").await;
+        assert_eq!(server.expect(200, "GET", source, "").await.json()["in_flight"], 1);
+    }
+}

@@ -118,6 +118,11 @@ impl QueueReceiver {
                         self.reset();
                         continue;
                     }
+                    Err(error) if self.must_bind(&error) => {
+                        self.entries -= 1;
+                        self.request.terms.bound = true;
+                        continue;
+                    }
                     reply => reply?,
                 };
 
@@ -280,6 +285,13 @@ impl QueueReceiver {
         let tried_its_old_session =
             self.private.is_some() && matches!(self.request.attach, Attach::Session(_));
         error.code == ErrorCode::SessionExpired && (self.ticket.is_some() || tried_its_old_session)
+    }
+
+    /// Whether the error means that the queue has become `single_active`, and the client's session can be its consumer.
+    fn must_bind(&self, error: &ApiError) -> bool {
+        error.code == ErrorCode::SessionRequired
+            && !self.request.terms.bound
+            && matches!(self.request.attach, Attach::Session(_))
     }
 
     /// Prepares to join the wait queue again. The request's receipts are already settled, and its private session may

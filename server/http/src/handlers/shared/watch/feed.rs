@@ -18,7 +18,7 @@ use coracle_app::wait::wakeup::EvictionReason;
 use coracle_store::{Change, HistoryError, ResourceType, Revision};
 use tokio::time::Instant;
 
-use super::{EventWriter, StreamParams};
+use super::{EventWriter, FrameLimit, StreamParams};
 use crate::response::event::add_details;
 use crate::response::frame::FrameBuffer;
 use crate::response::frame_cache::{CachedFrameKind, FrameCacheKey};
@@ -53,8 +53,7 @@ pub struct WatchFeed {
 /// The watch's progress after the frames built so far.
 #[derive(Clone, Copy)]
 struct FeedProgress {
-    /// Frames left to send.
-    left: Option<u64>,
+    limit: FrameLimit,
     /// The revision from which a client resumes after reading all of those frames.
     after: Revision,
 }
@@ -75,7 +74,7 @@ impl WatchFeed {
         shares: bool,
     ) -> Self {
         Self {
-            progress: FeedProgress { left: params.limit, after: Revision(stream.resume_position()) },
+            progress: FeedProgress { limit: params.frame_limit(), after: Revision(stream.resume_position()) },
             state,
             stream,
             write_event,
@@ -153,7 +152,7 @@ impl WatchFeed {
             if self.ended {
                 return None;
             }
-            if self.progress.left == Some(0) {
+            if self.progress.limit.is_reached() {
                 self.frames.bye("limit", Some(self.progress.after));
                 self.ended = true;
                 break;
@@ -178,7 +177,12 @@ impl WatchFeed {
 
         self.heartbeat_due = Instant::now() + self.heartbeat;
         self.state.metrics.frames_sent(1);
-        Some(self.frames.take())
+        let bytes = self.frames.take();
+        // A rebuild may split the frames differently, and must not reach the limit any sooner.
+        if !is_rebuild {
+            self.progress.limit.count_bytes(bytes.len());
+        }
+        Some(bytes)
     }
 
     /// Finds the sessions that the events of these changes name.
@@ -216,17 +220,19 @@ impl WatchFeed {
 
     fn mark(&mut self, kind: &'static str, revision: Revision) {
         self.frames.mark(kind, revision);
+        self.progress.limit.end_catch_up();
         self.count(revision);
     }
 
     fn count(&mut self, after: Revision) {
-        self.progress = FeedProgress { left: self.progress.left.map(|left| left.saturating_sub(1)), after };
+        self.progress.limit.count_frame();
+        self.progress.after = after;
     }
 
     /// Writes one frame for each revision that has an event within the scope.
     fn changes(&mut self, changes: &[Arc<Change>]) {
         for change in changes {
-            if self.progress.left == Some(0) {
+            if self.progress.limit.is_reached() {
                 return;
             }
 

@@ -875,7 +875,7 @@ public final class Api {
 
     /** Receive messages, or wait for them. <code>POST /v1/queues/{name}/receive</code>. */
     public Optional<Model.QueueReceived> queuesReceive(String name) { return queuesReceive(name, new Query()); }
-    /** Accepts max, visibility, ack, after, acks, owner, wait, session, ttl, if_held, keep. */
+    /** Accepts max, visibility, ack, after, acks, owner, wait, session, ttl, if_held, keep, detach. */
     public Optional<Model.QueueReceived> queuesReceive(String name, Query query) {
         return Blocking.await(() -> async.queuesReceive(name, query));
     }
@@ -1353,7 +1353,7 @@ public final class Api {
      * /v1/topics/{topic}/subscriptions/{name}/receive</code>.
      */
     public Optional<Model.TopicReceived> topicsSubscriptionsReceive(String topic, String name) { return topicsSubscriptionsReceive(topic, name, new Query()); }
-    /** Accepts max, wait, visibility, ack, acks, session, ttl, if_held. */
+    /** Accepts max, wait, visibility, ack, acks, session, ttl, if_held, detach. */
     public Optional<Model.TopicReceived> topicsSubscriptionsReceive(String topic, String name,
             Query query) {
         return Blocking.await(() -> async.topicsSubscriptionsReceive(topic, name, query));

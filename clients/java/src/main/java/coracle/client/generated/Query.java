@@ -35,6 +35,7 @@ public final class Query {
     public Query delay(@Nullable Duration delay) { set("delay", delay); return this; }
     public Query delimiter(@Nullable String delimiter) { set("delimiter", delimiter); return this; }
     public Query delta(long delta) { set("delta", delta); return this; }
+    public Query detach(boolean detach) { set("detach", detach); return this; }
     public Query end(@Nullable String end) { set("end", end); return this; }
     public Query exclude(@Nullable List<String> exclude) { set("exclude", exclude); return this; }
     public Query expectLastSeq(long expectLastSeq) { set("expect_last_seq", expectLastSeq); return this; }
