@@ -45,7 +45,7 @@ type Client struct {
 	transport *transport
 	log       *slog.Logger
 	releases  pendingReleases
-	losses    lossChannel
+	losses    lossChannels
 	tasks     taskGroup
 	// blockedSessions counts the closed sessions that are waiting for a block to return.
 	blockedSessions atomic.Int64
@@ -71,7 +71,6 @@ func New(config Config) (*Client, error) {
 	c := &Client{transport: newTransport(&config, endpoints), log: config.Logger}
 	c.open, c.stopOpen = context.WithCancelCause(context.Background())
 	c.cleanup, c.stopCleanup = context.WithCancelCause(context.Background())
-	c.losses.client, c.losses.sessions = c, map[string]*listenedSession{}
 	c.closeOnce = sync.OnceValue(c.shutDown)
 	return c, nil
 }

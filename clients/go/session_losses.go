@@ -3,6 +3,7 @@ package coracle
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"sync"
 	"time"
 
@@ -17,11 +18,39 @@ const (
 	lossInterval = 250 * time.Millisecond
 	// maxDoubtfulRenewals limits, per interval, the renewals of sessions that only may have changed.
 	maxDoubtfulRenewals = 5
-	// allSessions is the scope of a stream that is not limited to one session ID.
-	allSessions = "*"
+	// maxChannelSessions is the most sessions that the server accepts for one stream.
+	maxChannelSessions = 200
 )
 
-// lossChannel is a client's one stream of changes to its sessions. It only brings renewals forward: they decide what
+// lossChannels divides a client's sessions among as few streams as the server allows.
+type lossChannels struct {
+	mu  sync.Mutex
+	all []*lossChannel
+}
+
+func (l *lossChannels) add(session *Session, after int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, channel := range l.all {
+		if channel.add(session, after) {
+			return
+		}
+	}
+
+	channel := &lossChannel{client: session.client, sessions: map[string]*listenedSession{}}
+	channel.add(session, after)
+	l.all = append(l.all, channel)
+}
+
+func (l *lossChannels) remove(session *Session) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, channel := range l.all {
+		channel.remove(session)
+	}
+}
+
+// lossChannel is one stream of changes to a client's own sessions. It only brings renewals forward: they decide what
 // was lost, so a channel that fails or lags costs time but no safety.
 type lossChannel struct {
 	client *Client
@@ -31,6 +60,8 @@ type lossChannel struct {
 	isRunning bool
 	// position is the revision up to which the current stream has reported changes, or nil before it has started.
 	position *int64
+	// firstReport is when the current stream sent its first frame, or zero.
+	firstReport time.Time
 }
 
 type listenedSession struct {
@@ -39,17 +70,23 @@ type listenedSession struct {
 	// after is the revision up to which its changes are of no interest.
 	after                  int64
 	hasChanged, isDoubtful bool
+	// isCovered is whether the current stream was opened for it.
+	isCovered bool
 }
 
-func (l *lossChannel) add(session *Session, after int64) {
+func (l *lossChannel) add(session *Session, after int64) (hadRoom bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	hasMissed := l.position != nil && *l.position > after
-	l.sessions[session.id] = &listenedSession{session: session, since: time.Now(), after: after, isDoubtful: hasMissed}
+	if len(l.sessions) == maxChannelSessions {
+		return false
+	}
+
+	l.sessions[session.id] = &listenedSession{session: session, since: time.Now(), after: after}
 	if !l.isRunning {
 		l.isRunning = true
 		l.client.tasks.start(l.run)
 	}
+	return true
 }
 
 func (l *lossChannel) remove(session *Session) {
@@ -60,14 +97,16 @@ func (l *lossChannel) remove(session *Session) {
 
 // run keeps a stream open that covers all sessions, until none is left.
 func (l *lossChannel) run() {
-	scope, stop := "", func() {}
+	var scope []string
+	stop := func() {}
 	for sleep(l.client.open, lossInterval) {
-		// A client that once had several sessions is likely to have them again.
-		if wanted := l.renewChanged(); wanted != scope && (scope != allSessions || wanted == "") {
+		l.renewChanged()
+		if l.needsOtherStream(scope) {
 			stop()
-			scope, stop = wanted, l.open(wanted)
+			scope = l.cover()
+			stop = l.open(scope)
 		}
-		if scope == "" && l.finish() {
+		if len(scope) == 0 && l.finish() {
 			return
 		}
 	}
@@ -81,19 +120,47 @@ func (l *lossChannel) finish() (isFinished bool) {
 	return !l.isRunning
 }
 
-// renewChanged returns the scope that the stream needs: none, a session ID, or allSessions.
-func (l *lossChannel) renewChanged() (scope string) {
+func (l *lossChannel) needsOtherStream(scope []string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	// A steady flow of new sessions must not replace each stream before it has reported anything.
+	mayReplace := len(scope) < 2 || !l.firstReport.IsZero() && time.Since(l.firstReport) >= lossDelay
+	isInUse := false
+	for _, s := range l.sessions {
+		if mayReplace && !s.isCovered && time.Since(s.since) >= lossDelay {
+			return true
+		}
+		isInUse = isInUse || s.isCovered
+	}
+	return !isInUse
+}
+
+// cover returns the sessions for the next stream, which continues at the position of the last.
+func (l *lossChannel) cover() (scope []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id, s := range l.sessions {
+		if time.Since(s.since) >= lossDelay {
+			s.isDoubtful = s.isDoubtful || !s.isCovered && l.position != nil && *l.position > s.after
+			s.isCovered = true
+			scope = append(scope, id)
+		}
+	}
+
+	l.firstReport = time.Time{}
+	if len(scope) == 0 {
+		l.position = nil
+	}
+	return scope
+}
+
+func (l *lossChannel) renewChanged() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	doubtful := 0
-	for id, s := range l.sessions {
-		if time.Since(s.since) < lossDelay {
+	for _, s := range l.sessions {
+		if !s.isCovered {
 			continue
-		}
-		if scope == "" {
-			scope = id
-		} else {
-			scope = allSessions
 		}
 		if s.isDoubtful && !s.hasChanged {
 			doubtful++
@@ -103,12 +170,11 @@ func (l *lossChannel) renewChanged() (scope string) {
 			signal(s.session.renewNow)
 		}
 	}
-	return scope
 }
 
 // open starts the stream for a scope. stop waits for its end.
-func (l *lossChannel) open(scope string) (stop func()) {
-	if scope == "" {
+func (l *lossChannel) open(scope []string) (stop func()) {
+	if len(scope) == 0 {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(l.client.open)
@@ -120,17 +186,15 @@ func (l *lossChannel) open(scope string) (stop func()) {
 	return func() {
 		cancel()
 		<-done
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.position = nil
 	}
 }
 
-func (l *lossChannel) follow(ctx context.Context, scope string) {
-	// The watch of one session costs the node nothing while other sessions change.
-	request := wire.New("GET", "/v1/sessions/{id}", scope).Param("initial", false)
-	if scope == allSessions {
+func (l *lossChannel) follow(ctx context.Context, scope []string) {
+	// The watch of one session is precise with servers before 0.1.6 too.
+	request := wire.New("GET", "/v1/sessions/{id}", scope[0]).Param("initial", false)
+	if len(scope) > 1 {
 		request = wire.New("GET", "/v1/changes").Param("family", "sessions").Param("interval", lossInterval)
+		request.AddHeader("Coracle-Sessions", strings.Join(scope, ","))
 	}
 	reader := &lossReader{l, ctx, scope}
 	for {
@@ -150,7 +214,7 @@ func (l *lossChannel) follow(ctx context.Context, scope string) {
 type lossReader struct {
 	*lossChannel
 	ctx   context.Context
-	scope string
+	scope []string
 }
 
 func (r *lossReader) resume(request *wire.Request) {
@@ -181,14 +245,15 @@ func (r *lossReader) handle(frame *frame) error {
 	case "gap":
 		r.mark(frame.To, api.ChangedNames{Many: true})
 	case "change":
-		r.mark(frame.Revision, api.ChangedNames{Names: []string{r.scope}})
+		r.mark(frame.Revision, api.ChangedNames{Names: r.scope})
 	case "changed":
 		var changes []api.ChangedNames
 		if err := json.Unmarshal(frame.Changes, &changes); err != nil {
 			return err
 		}
 		for _, changed := range changes {
-			r.mark(frame.Revision, changed)
+			// Only a server before 0.1.6 reports "many", for the sessions of all clients.
+			r.mark(frame.Revision, api.ChangedNames{Names: changed.Names})
 		}
 		// Through a buffering proxy, each frame has its own request, so the node cannot keep the interval.
 		sleep(r.ctx, lossInterval/2)
@@ -211,4 +276,7 @@ func (r *lossReader) mark(revision int64, changed api.ChangedNames) {
 		}
 	}
 	r.position = &revision
+	if r.firstReport.IsZero() {
+		r.firstReport = time.Now()
+	}
 }

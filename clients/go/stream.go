@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"log/slog"
 	"time"
 
 	"coracle.invalid/client/internal/wire"
@@ -51,6 +52,7 @@ var errStopped = errors.New("the consumer left the loop")
 // stream is a series of connections that together deliver each frame once.
 type stream struct {
 	transport *transport
+	log       *slog.Logger
 	request   *wire.Request
 	handler   frameHandler
 	// interval is the heartbeat that the consumer has asked for.
@@ -63,6 +65,9 @@ type stream struct {
 	source cluster
 	// isBuffered is set while a proxy seems to hold back frames until the response ends.
 	isBuffered bool
+	pollsUntil time.Time
+	// timesHeldBack counts the consecutive attempts to stream that have failed in this way.
+	timesHeldBack int
 	// extraFrames makes room in a buffered response for the parts of a large snapshot.
 	extraFrames int
 	// hasSynced is set once the consumer has been told that the stream has caught up, until a connection fails.
@@ -79,7 +84,7 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 	defer stop()
 	s := &stream{
 		transport: c.transport, handler: handler, silence: max(heartbeat*5/2, time.Second),
-		request: request.Clone().Param("watch", true), interval: heartbeat,
+		request: request.Clone().Param("watch", true), interval: heartbeat, log: c.log,
 	}
 	started := time.Now()
 	for attempt := 1; ctx.Err() == nil; attempt++ {
@@ -128,6 +133,7 @@ func (s *stream) heartbeat() time.Duration {
 // connect reads one connection to its end. It returns why the connection failed, or an error from the handler. It
 // returns neither if the next connection simply continues this one.
 func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
+	s.isBuffered = s.isBuffered && (s.extraFrames > 0 || time.Now().Before(s.pollsUntil))
 	request := s.request.Clone().Param("heartbeat", s.heartbeat())
 	s.handler.resume(request)
 	ctx, finish := s.transport.whileResponsive(ctx, route)
@@ -138,7 +144,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	patience, isLimited := min(attemptTimeout, s.transport.timeout), s.isBuffered
 	if isLimited {
 		// The node ends the response after "synced" and one more frame, which makes it a long poll.
-		request.Param("limit", 2+s.extraFrames)
+		request.Param("limit", 2+s.extraFrames).AddHeader("Coracle-Catch-Up", "true")
 		patience += s.silence + time.Duration(s.extraFrames)*time.Second
 		watchdog.trust()
 	}
@@ -146,7 +152,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	head, failed := s.transport.open(ctx, route, request, "")
 	watchdog.stop()
 	if failed != nil && context.Cause(ctx) == errBuffered {
-		s.isBuffered = true
+		s.startPolling()
 		return nil, nil
 	} else if failed != nil {
 		return failed, nil
@@ -172,10 +178,9 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	lines := bufio.NewReader(&watchedReader{head.Body, watchdog, s.silence})
 	isInSnapshot := false
 	for hasFrames := false; ; hasFrames = true {
-		started := time.Now()
 		line, err := lines.ReadBytes('\n')
 		if context.Cause(ctx) == errBuffered {
-			s.isBuffered = true
+			s.startPolling()
 			return nil, nil
 		} else if ctx.Err() != nil || err != nil {
 			if err == nil || err == io.EOF {
@@ -200,14 +205,12 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 			return s.errorFrame(request, frame), nil
 		}
 		s.hasConnected = true
-		if hasFrames && time.Since(started) > unbufferedPause {
-			s.isBuffered = false
-		}
-		if frame.Type == "synced" || frame.Type == "summary" {
+		if !isLimited && (frame.Type == "synced" || frame.Type == "summary") {
+			s.timesHeldBack = 0
 			watchdog.trust()
 		}
 		if frame.Type == "synced" {
-			if isLimited && s.hasSynced {
+			if s.hasSynced {
 				frame.Type = "progress"
 			}
 			s.hasSynced = true

@@ -10,11 +10,24 @@ import (
 const (
 	// bufferedPause is how long a responsive node may send nothing on a stream that has not caught up yet.
 	bufferedPause = 2500 * time.Millisecond
-	// unbufferedPause between two frames of one response shows that the first was not held back.
-	unbufferedPause = 500 * time.Millisecond
+	// firstPolling is how long a stream polls before it tries to stream again. Each failed attempt quadruples that.
+	firstPolling = 2 * time.Second
+	maxPolling   = time.Minute
 )
 
 var errBuffered = errors.New("a proxy holds back the stream")
+
+// startPolling limits the next responses. A slow response looks the same as a buffering proxy, so that does not last.
+func (s *stream) startPolling() {
+	s.isBuffered = true
+	s.pollsUntil = time.Now().Add(min(firstPolling<<(2*min(s.timesHeldBack, 3)), maxPolling))
+	s.timesHeldBack++
+
+	if s.timesHeldBack == 2 {
+		s.log.Warn("coracle: a stream is held back, so it polls and may fall behind; turn off response buffering in the proxy",
+			"stream", s.request.String())
+	}
+}
 
 // watchdog ends a stream's connection if it is dead, or if a proxy buffers it.
 type watchdog struct {

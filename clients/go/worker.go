@@ -78,13 +78,17 @@ type worker[M any] struct {
 	leases *leases
 	// receiving is done when the shutdown starts, and handling when it cancels the handlers.
 	receiving, handling context.Context
-	// waiting is done once the shutdown has no open delivery left.
+	// waiting is done once the shutdown has no open delivery left, or the client closes.
 	waiting context.Context
+	// withdrawing is done when the shutdown no longer waits for its session to close.
+	withdrawing context.Context
 	// ownSession is nil while the worker has none. It does not try to open one before nextSession.
 	ownSession  *Session
 	nextSession time.Time
-	// nextKeep is when to try "keep" again after an older server has rejected it.
-	nextKeep time.Time
+	// legacyUntil is when to try "keep" and "detach" again after an older server has rejected them.
+	legacyUntil time.Time
+	// isSessionRequired is set once the server has shown that it identifies its one consumer by a session.
+	isSessionRequired bool
 	// wasEmpty is whether the last receive succeeded without a message.
 	wasEmpty bool
 	// busy counts the open deliveries, and freed is signaled when that falls.
@@ -126,8 +130,10 @@ func work[M any](
 		}
 	}()
 
-	var stopWaiting context.CancelFunc
-	w.waiting, stopWaiting = context.WithCancel(context.WithoutCancel(ctx))
+	var stopWaiting, stopWithdrawing context.CancelFunc
+	w.waiting, stopWaiting = either(context.WithoutCancel(ctx), c.open)
+	w.withdrawing, stopWithdrawing = outlasting(context.Background(), w.waiting, withdrawalTimeout)
+	defer stopWithdrawing()
 	context.AfterFunc(w.receiving, func() {
 		w.handlers.waitUntil(context.Background())
 		stopWaiting()
@@ -205,25 +211,32 @@ func (w *worker[M]) prepareLeases() error {
 type batch[M any] struct {
 	Items []*M     `json:"items"`
 	Gap   *api.Gap `json:"gap"`
+	// Session is set if the deliveries end with the session of the receive.
+	Session string `json:"session"`
 }
 
 // receive makes one call, and starts a handler for each message.
 func (w *worker[M]) receive(limit int) error {
+	// Closing the client waits until the messages in transit are requeued.
+	defer w.client.tasks.enter()()
+
 	w.wasEmpty = false
 	visibility := w.leases.visibility
-	session, err := w.receiveSession()
-	if err != nil {
-		return err
-	}
 	request := w.request("/receive").Param("max", limit).Param("visibility", visibility)
 	w.applyParams(request)
-	response, err := w.wait(request, session)
+	response, session, err := w.wait(request)
 	received, err := w.decode(response, err)
 	if isAny(err, ErrSubscriptionBusy) {
 		// Another session was the exclusive consumer for the whole wait.
 		return nil
 	} else if err != nil {
 		return err
+	}
+
+	if received.Session == "" {
+		session = w.session
+	} else {
+		w.isSessionRequired = true
 	}
 	w.wasEmpty = len(received.Items) == 0
 	waited, _ := time.ParseDuration(response.header.Get("Coracle-Waited"))
@@ -243,14 +256,22 @@ func (w *worker[M]) receive(limit int) error {
 		}
 	}
 	err = w.leases.confirm(w.receiving, doubtful)
+	late := 0
 	for i, lease := range leases {
 		w.busy.Add(1)
 		finish := w.handlers.enter()
 		w.leases.add(lease)
+		if lease.valid.Err() != nil {
+			late++
+		}
 		w.client.tasks.start(func() {
 			defer finish()
 			w.process(received.Items[i], lease)
 		})
+	}
+	if late > 0 && w.receiving.Err() == nil {
+		w.client.log.Warn("coracle: messages arrived after their delivery had ended, and are skipped; raise the visibility "+
+			"timeout above the time that a response takes, or they become dead letters", "from", w.label, "count", late)
 	}
 	if gap := received.Gap; gap != nil && w.onGap != nil {
 		w.onGap(*gap)

@@ -10,11 +10,8 @@ import (
 const (
 	// receiveWait stays below the timeouts of proxies, and reveals a dead connection.
 	receiveWait = 20 * time.Second
-	// keepRetryInterval is how long a worker assumes that the server is too old to keep its position.
-	keepRetryInterval = 10 * time.Minute
-	// maxSessionConcurrency stays clear of the 1,000 items that can be attached to a session.
-	maxSessionConcurrency = 900
-	maxSessionTTL         = 24 * time.Hour
+	// legacyInterval is how long a worker assumes that the server is too old for "keep" and "detach".
+	legacyInterval = 10 * time.Minute
 	// withdrawalTimeout limits how long a shutdown waits for the cluster to withdraw its receive.
 	withdrawalTimeout = 2 * time.Second
 )
@@ -29,13 +26,16 @@ func (w *worker[M]) receiveSession() (*Session, error) {
 		w.ownSession.closeOnce()
 		w.ownSession = nil
 	}
-	if w.ownSession != nil || w.concurrency > maxSessionConcurrency || time.Now().Before(w.nextSession) {
+	if !w.isSessionRequired && (time.Now().Before(w.legacyUntil) || time.Now().Before(w.nextSession)) {
+		return nil, nil
+	}
+	if w.ownSession != nil {
 		return w.ownSession, nil
 	}
-	// With a renewal every third of this TTL, the session outlasts any outage that a delivery would.
-	ttl := min(max(w.leases.visibility*3/2, defaultTTL), maxSessionTTL)
+
+	ttl := defaultTTL
 	session, err := w.client.openSession(w.receiving, &ttl, nil, nil)
-	if isAny(err, ErrQuotaExceeded, ErrDiskFull, ErrLimitReached) {
+	if !w.isSessionRequired && isAny(err, ErrQuotaExceeded, ErrDiskFull, ErrLimitReached) {
 		// A full cluster needs its workers most.
 		w.nextSession = time.Now().Add(receiveWait)
 		return nil, nil
@@ -44,45 +44,64 @@ func (w *worker[M]) receiveSession() (*Session, error) {
 	return session, err
 }
 
-// wait sends a receive that waits for messages. The session may be nil.
-func (w *worker[M]) wait(request *wire.Request, session *Session) (*response, error) {
-	request.Param("wait", receiveWait)
-	if session == nil {
-		return w.waitUntilShutdown(request)
+// wait sends a receive that waits for messages. It also returns the session that it used, if any.
+func (w *worker[M]) wait(terms *wire.Request) (*response, *Session, error) {
+	isLegacy := time.Now().Before(w.legacyUntil)
+	session, err := w.receiveSession()
+	if err != nil {
+		return nil, nil, err
 	}
-	request.Param("session", session.id)
-	if w.keepsPosition && time.Now().After(w.nextKeep) {
-		response, err := w.waitInSession(request.Clone().Param("keep", true), session)
-		if !isAny(err, ErrUnknownParameter) {
-			return response, err
-		}
-		w.nextKeep = time.Now().Add(keepRetryInterval)
+
+	request := terms.Clone().Param("wait", receiveWait)
+	if session != nil {
+		request.Param("session", session.id)
 	}
-	return w.waitInSession(request, session)
+	keeps := session != nil && w.keepsPosition && !isLegacy
+	if keeps {
+		request.Param("keep", true)
+	}
+	detaches := session != w.session && !isLegacy
+	if detaches {
+		request.Param("detach", true)
+	}
+
+	response, err := w.waitInSession(request, session)
+	switch {
+	case (keeps || detaches) && isAny(err, ErrUnknownParameter):
+		w.legacyUntil = time.Now().Add(legacyInterval)
+	case session == nil && isAny(err, ErrSessionRequired):
+		w.isSessionRequired = true
+	default:
+		return response, session, err
+	}
+	return w.wait(terms)
 }
 
 func (w *worker[M]) waitInSession(request *wire.Request, session *Session) (*response, error) {
 	if session == w.session {
-		return w.waitUntilShutdown(request)
+		return w.waitUntil(w.receiving, request)
 	}
+
 	// A proxy may keep a request open after its client has left, so only closing the session withdraws it for certain.
-	// That would also end the open deliveries. Until they are settled, the worker listens and requeues what it gets.
-	ctx, stop := either(w.waiting, session.alive)
-	defer stop()
-	response, err := w.client.transport.send(ctx, request)
+	// A loss of the session does not cancel the request, because its response may have deliveries that outlast it.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(w.waiting))
+	defer cancel()
+	defer context.AfterFunc(w.waiting, func() {
+		_ = session.Close(w.withdrawing)
+		cancel()
+	})()
+
+	response, err := w.waitUntil(ctx, request)
 	if isSessionGone(err) {
 		session.lose("it expired or another client closed it", err)
-	}
-	if err != nil && session.Check() != nil {
-		return nil, session.Check()
 	}
 	return response, err
 }
 
-// waitUntilShutdown sends a receive whose session, if any, the worker cannot close.
-func (w *worker[M]) waitUntilShutdown(request *wire.Request) (*response, error) {
+// waitUntil sends a receive, and withdraws it when stop is done.
+func (w *worker[M]) waitUntil(stop context.Context, request *wire.Request) (*response, error) {
 	key := w.client.transport.newKey()
-	response, err := w.client.transport.sendWithKey(w.receiving, request, &key)
+	response, err := w.client.transport.sendWithKey(stop, request, &key)
 	if failed, ok := as[Error](err); ok && failed.Effect() == EffectUnknown && w.receiving.Err() != nil {
 		// The response may have been in transit. The same key without the wait returns its messages, which are requeued.
 		ctx, cancel := context.WithTimeout(w.client.cleanup, withdrawalTimeout)
@@ -103,13 +122,11 @@ func (w *worker[M]) attendPosition() {
 	}
 }
 
-// closeOwnSession withdraws the last receive, and requeues its messages without counting their delivery.
+// closeOwnSession withdraws the last receive.
 func (w *worker[M]) closeOwnSession() {
 	if w.ownSession == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), withdrawalTimeout)
-	defer cancel()
 	// Closing continues in the background, and logs its own failure.
-	_ = w.ownSession.Close(ctx)
+	_ = w.ownSession.Close(w.withdrawing)
 }

@@ -30,6 +30,7 @@ class Driver:
         self.process = process
         self.hello: dict[str, Any] | None = None
         self.may_exit = False
+        self.log: list[str] = []
         self._timeline = timeline
         self._commands: dict[int, Command] = {}
         self._readers = [
@@ -106,6 +107,7 @@ class Driver:
     async def _read_log(self) -> None:
         assert self.process.stderr
         async for line in self.process.stderr:
+            self.log.append(line.decode(errors="replace"))
             self._timeline.record("stderr", line[:300].decode(errors="replace").rstrip())
 
 

@@ -148,6 +148,13 @@ class Steps:
                 f"expected {command} to be running, but it ended with {show(command.reply)}"
             )
 
+    async def do_logs(self, given: Clause, _: Clause) -> None:
+        (text,) = given.words
+        await self._timeline.wait(
+            lambda: next((line for line in self.driver.log if text in line), None),
+            f"a log line with {text!r}",
+        )
+
     async def do_signal(self, given: Clause, _: Clause) -> None:
         self.driver.may_exit |= given.words[0] == "TERM"
         self.driver.process.send_signal(signal.Signals[f"SIG{given.words[0]}"])

@@ -126,7 +126,7 @@ def test_the_readers_of_a_private_queue_share_its_broadcasts(connect):
 def test_an_idle_consumer_writes_nothing_and_its_message_outlasts_it(connect, coracle, monkeypatch):
     waits, wait = [], Receiver.wait
     monkeypatch.setattr("coracle_client.queue.receiver.RECEIVE_STEP", 1.0)
-    monkeypatch.setattr(Receiver, "wait", lambda *it: waits.append(it) or wait(*it))
+    monkeypatch.setattr(Receiver, "wait", lambda *it, **how: waits.append(it) or wait(*it, **how))
     connection, received = connect(), []
     queue, stored = Queue("idle"), coracle.queue("celery.idle")
     with connection.Consumer([queue], on_message=received.append):

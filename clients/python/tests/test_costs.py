@@ -149,10 +149,10 @@ def test_a_loss_before_the_channel_opens_is_reported(coracle):
     assert held.lost.wait(DEADLINE)
 
 
-def test_a_worker_does_without_a_session_of_its_own_above_900_handlers(coracle, requests):
+def test_a_worker_with_more_handlers_than_a_session_has_items_detaches_them(coracle, requests):
     async def work():
         async with AsyncCoracle() as client:
-            await client.queue("q").work(print, concurrency=901, stop=stop)
+            await client.queue("q").work(print, concurrency=1001, stop=stop)
 
     stop = threading.Event()
     with ThreadPoolExecutor(1) as pool:
@@ -162,7 +162,7 @@ def test_a_worker_does_without_a_session_of_its_own_above_900_handlers(coracle, 
         finally:
             stop.set()
         worker.result()
-    assert not any("session" in it for it in requests)
+    assert all("detach=true" in it for it in requests if "/receive" in it)
 
 
 def test_renewals_take_turns_unless_one_has_waited_too_long():

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use coracle_api::{ByeReason, ChangedNames, ChangesFrame, Span};
+use coracle_api::{ByeReason, ChangedNames, ChangesFrame, SessionId, Span};
 use futures::stream::{BoxStream, Stream, StreamExt};
 
 use crate::call::ApiCall;
@@ -69,6 +69,13 @@ impl ChangesBuilder {
         self
     }
 
+    /// Includes only these sessions. Servers before 0.1.6 ignore this.
+    pub(crate) fn sessions(mut self, sessions: &[SessionId]) -> Self {
+        let ids: Vec<_> = sessions.iter().map(ToString::to_string).collect();
+        self.call = self.call.header("coracle-sessions", ids.join(","));
+        self
+    }
+
     /// Sets the shortest time between two [`ChangesUpdate::Changed`], from 50 ms to 1 min. The default is 500 ms.
     pub fn interval(mut self, interval: Duration) -> Self {
         self.call = self.call.query("interval", Span::from(interval).to_string());
@@ -87,7 +94,7 @@ impl ChangesBuilder {
         self.start(Some(revision))
     }
 
-    fn start(self, after: Option<u64>) -> Changes {
+    pub(crate) fn start(self, after: Option<u64>) -> Changes {
         Changes { updates: open_resumable(self.client, self.call, HEARTBEAT, ChangesFrameHandler { after }) }
     }
 }

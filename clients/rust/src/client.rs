@@ -4,6 +4,7 @@ mod builder;
 mod close;
 mod endpoint;
 mod environment;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use self::close::Lifecycle;
 use crate::call::{ApiCall, MAX_DURATION};
 use crate::claim_target::ClaimTarget;
 use crate::cleanup::{PendingCleanups, ShutdownCleanup};
-use crate::keepalive::LossChannel;
+use crate::keepalive::LossChannels;
 use crate::recipes::lock::LOCKS;
 use crate::recipes::semaphore::SEMAPHORES;
 use crate::transport::{CredentialSource, Credentials, SharedTransport, Transport};
@@ -37,7 +38,8 @@ pub struct Coracle {
     pub(crate) pending_cleanups: Arc<PendingCleanups>,
     pub(crate) shutdown_cleanup: Arc<ShutdownCleanup>,
     pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) loss_channel: Arc<LossChannel>,
+    pub(crate) loss_channels: Arc<LossChannels>,
+    pub(crate) warnings: warnings::Warnings,
     deadline: Duration,
     trace: Option<TraceParent>,
 }
@@ -119,7 +121,8 @@ impl Coracle {
             pending_cleanups: Arc::default(),
             shutdown_cleanup: Arc::default(),
             lifecycle: Arc::default(),
-            loss_channel: Arc::default(),
+            loss_channels: Arc::default(),
+            warnings: self.warnings.clone(),
             ..*self
         })
     }

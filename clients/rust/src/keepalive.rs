@@ -23,7 +23,7 @@ use crate::clock::{self, BootInstant};
 use crate::session_status::{GrantToken, LocalSessionStatus, SessionLiveness, SessionState};
 use crate::{Coracle, Error, LossReason};
 
-pub(crate) use loss_channel::LossChannel;
+pub(crate) use loss_channel::LossChannels;
 use loss_channel::LossListener;
 
 /// An open session that is renewed in the background. Clones share the session. Dropping the last clone closes it on a

@@ -172,7 +172,7 @@ impl<F: FrameHandler> ResumableReader<F> {
         let opened = tokio::select! {
             biased;
             opened = transport.open(&call, timeout) => opened?,
-            () = self.buffering.detect(&node) => return Ok(None),
+            () = self.buffering.detect(&node, &self.client) => return Ok(None),
         };
         if opened.is_err() {
             self.buffering.note_failure();
@@ -197,7 +197,10 @@ impl<F: FrameHandler> ResumableReader<F> {
     fn resume_call(&mut self) -> ApiCall {
         let heartbeat = Span::from(self.buffering.heartbeat(self.heartbeat)).to_string();
         let call = self.call.clone().query("heartbeat", heartbeat);
-        let call = self.frames.resume(call).query_some("limit", self.buffering.start_response());
+        let mut call = self.frames.resume(call);
+        if let Some(limit) = self.buffering.start_response() {
+            call = call.query("limit", limit.to_string()).header("coracle-catch-up", "true");
+        }
         // Marked as waiting, so that abandoning a request that is held back does not count against the node.
         self.client.traced(call.taking(BUFFERED_PAUSE))
     }
@@ -217,6 +220,7 @@ impl<F: FrameHandler> ResumableReader<F> {
             && cluster.conflicts_with(&previous)
             && cluster.epoch <= previous.epoch
         {
+            self.buffering.note_failure();
             return self.frames.start_over();
         }
 
@@ -268,7 +272,7 @@ impl<F: FrameHandler> ResumableReader<F> {
         let chunk = tokio::select! {
             biased;
             chunk = tokio::time::timeout(self.idle_timeout.max(least), chunk) => chunk,
-            () = self.buffering.detect(&self.node) => return Ok(None),
+            () = self.buffering.detect(&self.node, &self.client) => return Ok(None),
         };
 
         let detail = match chunk {

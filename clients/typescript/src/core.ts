@@ -15,7 +15,7 @@ import type { FencingToken } from './fence.js';
 import { warn } from './log.js';
 import { LocalKeepAlive } from './session/keep-alive.js';
 import type { KeepAlive } from './session/keep-alive.js';
-import { LossChannel } from './session/losses.js';
+import { LossChannels } from './session/losses.js';
 import { Turns } from './queue/turns.js';
 import type { Call, Reply } from './transport/call.js';
 import { Transport } from './transport/transport.js';
@@ -63,7 +63,7 @@ export class Core {
   readonly endpoints: readonly string[];
   /** Starts the handlers of all workers, because they share one event loop. */
   readonly turns: Turns;
-  readonly losses = new LossChannel(this);
+  readonly losses = new LossChannels(this);
   /** The releases in progress, by claimed object. A new claim waits for them. */
   readonly releases = new Map<string, Promise<unknown>>();
   readonly #settings: Settings;

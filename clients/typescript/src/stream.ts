@@ -9,6 +9,7 @@ import { milliseconds } from './duration.js';
 import type { Duration } from './duration.js';
 import { ProtocolError, TlsError, UnreachableError } from './errors.js';
 import type { CoracleError } from './errors.js';
+import { warn } from './log.js';
 import { misreadsPositions } from './transport/affinity.js';
 import type { OpenStream } from './transport/attempt.js';
 import { Backoff } from './transport/backoff.js';
@@ -46,6 +47,7 @@ export interface FrameReader<U> {
 
 export interface StreamSource<U> {
   readonly target: string;
+  readonly headers?: Record<string, string>;
   readonly reader: FrameReader<U>;
   /** Whether the process may exit while the stream is open. */
   readonly background?: boolean;
@@ -58,8 +60,9 @@ export function positionIn(frame: Frame, name: string): number {
   throw new ProtocolError(`a ${String(frame['type'])} frame has no ${name}`);
 }
 
-/** A pause this long between two frames of one response shows that the first was not held back. */
-const UNBUFFERED_PAUSE = 500;
+/** How long a stream polls before it tries to stream again. Each failed attempt quadruples this. */
+const FIRST_POLLING = 2000;
+const MAX_POLLING = 60_000;
 
 /** Turns a stream into long polls while a proxy holds back each response until it is complete. */
 class Buffering {
@@ -68,6 +71,21 @@ class Buffering {
   extraFrames = 0;
   /** Whether the consumer knows that the stream has caught up. A failed connection resets it. */
   hasSynced = false;
+  /** The number of consecutive attempts to stream that were held back. */
+  timesHeldBack = 0;
+  #pollsUntil = 0;
+
+  /** A slow response looks the same as a buffering proxy, so polling does not last. */
+  startPolling(): void {
+    this.#pollsUntil = now() + Math.min(FIRST_POLLING * 4 ** this.timesHeldBack, MAX_POLLING);
+    if (++this.timesHeldBack === 2) {
+      warn('a stream is held back, so it polls and may fall behind; turn off response buffering in the proxy');
+    }
+  }
+
+  startResponse(): void {
+    this.isDetected = this.extraFrames > 0 || now() < this.#pollsUntil;
+  }
 
   /** The node ends a limited response after `synced` and one more frame. Heartbeats use up the extra frames. */
   query(heartbeat: number): Query {
@@ -114,7 +132,6 @@ async function* updates<U>(
       if (!line) return interruption(`the stream was interrupted: ${lines.reason ?? 'the connection was closed'}`);
       const frame = parseObject(line);
       if (!frame) throw new ProtocolError('the stream contains a line that is not a JSON object: check any proxy');
-      if (previous && lines.waited > UNBUFFERED_PAUSE) buffering.isDetected = false;
       const { type, problem, reason } = frame;
       if (type === 'error') return problemFailure(isRecord(problem) ? problem : {});
       if (type === 'lagged') return interruption('the stream was read too slowly', 'repeat');
@@ -127,9 +144,12 @@ async function* updates<U>(
       }
       if (type === 'bye') return interruption(`the node ended the stream: ${String(reason)}`);
       if (type === 'snapshot' || type === 'change') decodeValues(frame, 'none');
-      if (type === 'synced' || type === 'summary') lines.onBuffered = undefined;
+      if (!isLimited && (type === 'synced' || type === 'summary')) {
+        lines.onBuffered = undefined;
+        buffering.timesHeldBack = 0;
+      }
       if (type === 'synced') {
-        if (isLimited && buffering.hasSynced) frame['type'] = 'progress';
+        if (buffering.hasSynced) frame['type'] = 'progress';
         buffering.hasSynced = true;
       }
       previous = { type, more: frame['more'] };
@@ -158,7 +178,7 @@ export async function* follow<U>(
 
 async function* connections<U>(
   core: Core,
-  { target, reader, background }: StreamSource<U>,
+  { target, headers: given, reader, background }: StreamSource<U>,
   options: StreamOptions,
 ): AsyncGenerator<U | Reconnecting, never> {
   const { transport } = core;
@@ -168,7 +188,6 @@ async function* connections<U>(
   const silence = Math.max(heartbeat * 2.5, 1000);
   const backoff = new Backoff();
   const buffering = new Buffering();
-  const headers = { accept: 'application/x-ndjson' };
   let deadline = now() + core.timeoutOf(options);
   let hasConnected = false;
   // The cluster to which the position refers.
@@ -181,6 +200,9 @@ async function* connections<U>(
       if (gap) yield gap;
       continue;
     }
+    buffering.startResponse();
+    const headers: Record<string, string> = { ...given, accept: 'application/x-ndjson' };
+    if (buffering.isDetected) headers['coracle-catch-up'] = 'true';
     const query = { watch: true, ...buffering.query(heartbeat), ...reader.resume() };
     const call: Call = { method: 'GET', target: withQuery(target, query), headers, stream: true, background };
     const prepared = core.prepare(call, options);
@@ -190,7 +212,7 @@ async function* connections<U>(
     const timeout = Math.max(Math.min(transport.attemptTimeout, deadline - now()), 1) + (isLimited ? readTimeout : 0);
     const buffered = new AbortController();
     const onBuffered = (): void => {
-      buffering.isDetected = true;
+      buffering.startPolling();
       buffered.abort();
     };
     const stopSuspecting = isLimited ? undefined : suspectBuffering(route, onBuffered);

@@ -136,7 +136,8 @@ impl Connection {
             .on_rejected(|why| {
                 report!("coracle: authentication failed; waiting for new credentials in the files: {why}");
             })
-            .build()?;
+            .build()?
+            .with_warnings(|warning| report!("coracle: warning: {warning}"));
         // An invalid value is ignored, as it is by the server.
         Ok(match std::env::var("TRACEPARENT").ok().and_then(|text| text.parse().ok()) {
             Some(trace) => client.with_traceparent(trace),

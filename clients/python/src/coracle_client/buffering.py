@@ -1,4 +1,7 @@
-"""Detects a proxy that holds back a stream, and then turns each response into a long poll."""
+"""Detects a proxy that holds back a stream, and then turns each response into a long poll.
+
+A slow response looks the same, so polling lasts only until the next attempt to stream.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from .clock import now
+from .runtime.background import log
 from .runtime.signal import Signal
 from .transport.endpoints import Route
 from .transport.routes import PROBE_INTERVAL
@@ -13,8 +17,8 @@ from .transport.wire import Reminder
 
 _BUFFERED_PAUSE = 2.5
 """How long a responsive node may send nothing on a stream that has not caught up yet."""
-_UNBUFFERED_PAUSE = 0.5
-"""A pause between two frames of one response which shows that the first was not held back."""
+_POLLING = (2.0, 8.0, 32.0, 60.0)
+"""How long a stream polls after each consecutive attempt to stream that was held back."""
 _POLL_FRAMES = 2
 """The frame `synced`, and one more."""
 _BRIEF_HEARTBEAT = 1.0
@@ -25,23 +29,36 @@ class Buffering:
 
     def __init__(self, heartbeat: float) -> None:
         self._usual_heartbeat = self.heartbeat = heartbeat
-        self._is_buffered = False
+        self._polls_until = 0.0
+        self._times_held_back = 0
         self._frames = _POLL_FRAMES
         self.limit: int | None = None
         self.held_back = Signal()
         """Set when the current response turns out to be buffered."""
-        self._is_suspect = self._has_frames = self._is_in_snapshot = False
+        self._is_suspect = self._is_in_snapshot = False
 
     def connect(self, *, is_first: bool) -> None:
         """Chooses the `limit` and `heartbeat` of the next response."""
-        self._is_buffered |= self.held_back.is_set
+        if self.held_back.is_set:
+            self._start_polling()
+        is_buffered = now() < self._polls_until or self._frames > _POLL_FRAMES
+
         self.held_back = Signal()
-        self.limit = self._frames if self._is_buffered else None
+        self.limit = self._frames if is_buffered else None
         # Heartbeats use up the frames that a snapshot or a caller's start does not need.
-        is_awaited = self._is_buffered and (is_first or self._frames > _POLL_FRAMES)
+        is_awaited = is_buffered and (is_first or self._frames > _POLL_FRAMES)
         self.heartbeat = _BRIEF_HEARTBEAT if is_awaited else self._usual_heartbeat
-        self._is_suspect = not self._is_buffered
-        self._has_frames = self._is_in_snapshot = False
+        self._is_suspect = not is_buffered
+        self._is_in_snapshot = False
+
+    def _start_polling(self) -> None:
+        self._polls_until = now() + _POLLING[min(self._times_held_back, len(_POLLING) - 1)]
+        if self._times_held_back == 1:
+            log.warning(
+                "a stream is held back, so it polls and may fall behind; "
+                "turn off response buffering in the proxy"
+            )
+        self._times_held_back += 1
 
     @property
     def silence(self) -> float:
@@ -64,17 +81,14 @@ class Buffering:
 
         return (Reminder(started + _BUFFERED_PAUSE, check),) if self._is_suspect else ()
 
-    def on_data(self, waited: float) -> None:
-        if self._has_frames and waited > _UNBUFFERED_PAUSE:
-            self._is_buffered = False
-
     def ends_poll(self, frame: Mapping[str, Any]) -> bool:
         """Records a frame, and returns whether the next response simply continues this one."""
         kind = frame["type"]
         if self.limit and kind == "bye" and frame.get("reason") == "limit":
             self._frames = 2 * self._frames if self._is_in_snapshot else _POLL_FRAMES
             return True
-        self._is_suspect &= kind not in ("synced", "summary")
-        self._has_frames = True
+        if self._is_suspect and kind in ("synced", "summary"):
+            self._is_suspect = False
+            self._times_held_back = 0
         self._is_in_snapshot = kind == "snapshot" and bool(frame.get("more"))
         return False

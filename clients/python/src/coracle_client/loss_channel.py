@@ -1,4 +1,4 @@
-"""A client's one stream of changes to its sessions. It runs on the keep-alive thread.
+"""Streams the changes to a client's own sessions. It runs on the keep-alive thread.
 
 It only brings renewals forward. They decide what was lost, so a stream that fails or lags costs
 time but no safety.
@@ -7,10 +7,12 @@ time but no safety.
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
+from .clock import now
 from .duration import milliseconds
 from .errors import CoracleError, has_code
 from .generated import codes
@@ -26,9 +28,9 @@ _INTERVAL = 0.25
 _MAX_DOUBTFUL = 5
 """How many sessions that only may have changed are renewed in one interval."""
 _HEARTBEAT = 5.0
-_ALL_SESSIONS = with_query(
-    "/v1/changes", {"family": "sessions", "interval": milliseconds(_INTERVAL)}
-)
+_MAX_SESSIONS = 200
+"""The most that the server accepts for one stream."""
+_CHANGES = with_query("/v1/changes", {"family": "sessions", "interval": milliseconds(_INTERVAL)})
 
 
 class Listener(Protocol):
@@ -42,9 +44,9 @@ class Listener(Protocol):
 class _LossFrames:
     """Reports each frame as its revision, and the changed IDs or `None` if any may have changed."""
 
-    def __init__(self, only: str | None) -> None:
+    def __init__(self, only: str | None, after: int | None) -> None:
         self._only = only
-        self._after: int | None = None
+        self._after = after
 
     def resume(self) -> Mapping[str, object]:
         return {"after": self._after}
@@ -66,12 +68,15 @@ class _LossFrames:
         ids = [id for it in changes for id in it.names or ()]
         if kind == "change" and self._only:
             ids.append(self._only)
-        # A stream says nothing about the time before it started.
-        is_incomplete = is_first or kind == "gap" or any(it.many for it in changes)
+        # A stream says nothing about the time before it started. Only a server before 0.1.6
+        # reports `many`, for the sessions of all clients.
+        is_incomplete = is_first or kind == "gap"
         return [(revision, ids), (revision, None)] if is_incomplete else [(revision, ids)]
 
 
 class LossChannel:
+    """The sessions that share one stream."""
+
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._sessions: dict[str, Listener] = {}
@@ -79,34 +84,39 @@ class LossChannel:
         self._doubtful: dict[str, None] = {}
         self._position = 0
         """The revision up to which changes have been reported."""
+        self._replace_at = 0.0
+        """New sessions must not replace each stream before it has reported anything."""
 
     @classmethod
     def add(cls, engine: Engine, session: Listener) -> None:
         """Listens until the session ends."""
-        if (channel := engine.loss_channel) is None:
-            channel = engine.loss_channel = cls(engine)
+        with_room = (it for it in engine.loss_channels if len(it._sessions) < _MAX_SESSIONS)
+        if (channel := next(with_room, None)) is None:
+            channel = cls(engine)
+            engine.loss_channels.append(channel)
             engine.background.spawn(channel._run)
         sessions = channel._sessions
         sessions[session.id] = session
-        channel._doubt([session], channel._position)
         session.ended.subscribe(lambda: sessions.pop(session.id, None))
 
     async def _run(self) -> None:
-        engine, target, stop = self._engine, "", Signal()
+        engine = self._engine
+        stop = Signal()
+        covered: set[str] = set()
         try:
-            while not engine.closed.is_set and (ids := list(self._sessions)):
-                # The watch of one session costs the node nothing while other sessions change. But
-                # a client that once had several is likely to have them again.
-                only = ids[0] if len(ids) == 1 and target != _ALL_SESSIONS else None
-                wanted = f"/v1/sessions/{segment(only)}?initial=false" if only else _ALL_SESSIONS
-                if wanted != target:
+            while not engine.closed.is_set and (sessions := self._sessions.copy()):
+                added = [it for it in sessions.values() if it.id not in covered]
+                if added and (now() >= self._replace_at or len(added) == len(sessions)):
                     stop.set()
-                    target, stop = wanted, Signal()
-                    engine.background.spawn(partial(self._follow, target, only, stop))
+                    stop = Signal()
+                    covered = set(sessions)
+                    self._doubt(added, self._position)
+                    self._replace_at = math.inf if len(covered) > 1 else 0.0
+                    engine.background.spawn(partial(self._follow, list(sessions), stop))
                 self._renew_changed()
                 await wait_async((engine.closed,), _INTERVAL)
         finally:
-            engine.loss_channel = None
+            engine.loss_channels.remove(self)
             stop.set()
 
     def _renew_changed(self) -> None:
@@ -122,15 +132,23 @@ class LossChannel:
     def _doubt(self, sessions: Iterable[Listener], revision: int) -> None:
         self._doubtful.update((it.id, None) for it in sessions if it.known_revision < revision)
 
-    async def _follow(self, target: str, only: str | None, stop: Signal) -> None:
-        engine, frames = self._engine, _LossFrames(only)
+    async def _follow(self, covered: list[str], stop: Signal) -> None:
+        # The watch of one session is precise with servers before 0.1.6 too.
+        only = covered[0] if len(covered) == 1 else None
+        target = f"/v1/sessions/{segment(only)}?initial=false" if only else _CHANGES
+        engine = self._engine
+        frames = _LossFrames(only, self._position or None)
         reader = Reader(
             engine, engine.keepalive, target, frames, _HEARTBEAT, is_endless=True, has_worked=True
         )
+        if not only:
+            reader.headers["Coracle-Sessions"] = ",".join(covered)
         stop.subscribe(reader.stopped.set)
+
         try:
             while update := await reader.next():
                 self._position, ids = update
+                self._replace_at = min(self._replace_at, now() + 2 * _INTERVAL)
                 if ids is None:
                     self._doubt(list(self._sessions.values()), self._position)
                 elif ids:

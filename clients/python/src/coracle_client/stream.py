@@ -71,6 +71,7 @@ class Reader(Generic[U]):
         self._engine, self._transport = engine, transport
         self._target, self._handler = target, handler
         self._buffering = Buffering(seconds(15 if heartbeat is None else heartbeat, "heartbeat"))
+        self.headers = {"Accept": "application/x-ndjson"}
         self.stopped = Signal()
         self._aborts = (self.stopped, engine.closed)
         self._connection: tuple[Route, Body] | None = None
@@ -204,7 +205,6 @@ class Reader(Generic[U]):
         if not chunk:
             raise UnreachableError(f"{route.endpoint} closed the stream")
         route.last_heard = now()
-        buffering.on_data(now() - started)
         return chunk
 
     async def _connect(self, deadline: float) -> tuple[Route, Body]:
@@ -213,7 +213,9 @@ class Reader(Generic[U]):
         heartbeat = milliseconds(buffering.heartbeat)
         query = {"watch": True, "heartbeat": heartbeat, "limit": buffering.limit}
         request = read(self._target, {**query, **self._handler.resume()})
-        request.headers["Accept"] = "application/x-ndjson"
+        request.headers.update(self.headers)
+        if buffering.limit:
+            request.headers["Coracle-Catch-Up"] = "true"
         route = self._transport.routes.current
         limit = min(ATTEMPT_TIMEOUT + buffering.head_delay, deadline - now())
         aborts = (*self._aborts, self._switched, buffering.held_back)

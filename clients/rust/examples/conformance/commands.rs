@@ -118,7 +118,9 @@ impl Driver {
         let own = self.target(command.id);
         let target = self.target(command.target);
         match command.op.as_str() {
-            "connect" => *lock(&self.client) = Some(Coracle::from_env()?),
+            "connect" => {
+                *lock(&self.client) = Some(Coracle::from_env()?.with_warnings(|text| eprintln!("{text}")))
+            }
             "close" => self.client()?.close().await?,
             "cancel" => target.cancel.notify_one(),
             "hold" => own.until_cancelled(self.hold(command, &own)).await?,

@@ -167,7 +167,8 @@ impl Builder {
             pending_cleanups: Arc::default(),
             shutdown_cleanup: Arc::default(),
             lifecycle: Arc::default(),
-            loss_channel: Arc::default(),
+            loss_channels: Arc::default(),
+            warnings: super::warnings::Warnings::default(),
             deadline: self.deadline,
             trace: None,
         })

@@ -1,4 +1,4 @@
-//! A client's one stream of changes to its sessions, for the callers that wait for a loss (ADR 0065).
+//! Streams the changes to a client's own sessions, for the callers that wait for a loss (ADR 0065).
 //!
 //! It only brings renewals forward, and they decide what was lost. A channel that fails or lags therefore costs time, but
 //! no safety.
@@ -11,7 +11,7 @@ use coracle_api::SessionId;
 use futures::stream::{self, BoxStream, StreamExt};
 use serde::de::IgnoredAny;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::KeepAliveState;
 use crate::call::ApiCall;
@@ -24,6 +24,8 @@ const JOIN_DELAY: Duration = Duration::from_millis(500);
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The most renewals per interval of sessions that only may have changed.
 const MAX_DOUBTFUL_RENEWALS: usize = 5;
+/// The most sessions that the server accepts for one stream.
+const MAX_MEMBERS: usize = 200;
 
 /// Counts one caller as waiting for a loss, until it is dropped.
 pub(crate) struct LossListener(watch::Sender<usize>);
@@ -54,7 +56,11 @@ pub(super) async fn listen(session: &Arc<KeepAliveState>) {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct LossChannel(Mutex<ChannelState>);
+pub(crate) struct LossChannels(Mutex<Vec<Arc<LossChannel>>>);
+
+/// The sessions that share one stream.
+#[derive(Debug, Default)]
+struct LossChannel(Mutex<ChannelState>);
 
 #[derive(Debug, Default)]
 struct ChannelState {
@@ -73,43 +79,50 @@ struct Member {
     changed: u64,
     /// A revision up to which it may have changed unnoticed, or 0.
     doubtful: u64,
+    /// Whether the current stream was opened for it.
+    is_covered: bool,
 }
 
-struct Membership(Arc<KeepAliveState>);
+struct Membership {
+    session: Arc<KeepAliveState>,
+    channel: Arc<LossChannel>,
+}
 
 impl Membership {
     fn new(session: &Arc<KeepAliveState>) -> Self {
-        let mut state = session.client.loss_channel.state();
-        let member =
-            Member { session: Arc::downgrade(session), changed: 0, doubtful: state.position.unwrap_or(0) };
+        let mut channels = session.client.loss_channels.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let with_room = channels.iter().find(|it| it.state().members.len() < MAX_MEMBERS).cloned();
+        let channel = with_room.unwrap_or_else(|| {
+            let channel = Arc::<LossChannel>::default();
+            channels.push(Arc::clone(&channel));
+            channel
+        });
+
+        let mut state = channel.state();
+        let member = Member { session: Arc::downgrade(session), changed: 0, doubtful: 0, is_covered: false };
         state.members.entry(session.id).or_default().push(member);
         let reader = state.reader.upgrade().is_none().then(|| Arc::new(()));
-        if let Some(reader) = reader {
-            state.reader = Arc::downgrade(&reader);
-            drop(state);
-            tokio::spawn(read_changes(session.client.clone(), reader));
+        if let Some(reader) = &reader {
+            state.reader = Arc::downgrade(reader);
         }
-        Self(Arc::clone(session))
+        drop(state);
+
+        if let Some(reader) = reader {
+            tokio::spawn(read_changes(session.client.clone(), Arc::clone(&channel), reader));
+        }
+        Self { session: Arc::clone(session), channel }
     }
 }
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        let mut state = self.0.client.loss_channel.state();
-        let Some(members) = state.members.get_mut(&self.0.id) else { return };
-        members.retain(|member| member.session.as_ptr() != Arc::as_ptr(&self.0));
+        let mut state = self.channel.state();
+        let Some(members) = state.members.get_mut(&self.session.id) else { return };
+        members.retain(|member| member.session.as_ptr() != Arc::as_ptr(&self.session));
         if members.is_empty() {
-            state.members.remove(&self.0.id);
+            state.members.remove(&self.session.id);
         }
     }
-}
-
-/// The sessions that a stream covers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Scope {
-    /// The watch of one session costs the node nothing while other sessions change.
-    One(SessionId),
-    All,
 }
 
 /// What a frame reports up to a revision.
@@ -131,9 +144,9 @@ impl Report {
 }
 
 /// Keeps a stream open that covers all members, until none is left.
-async fn read_changes(client: Coracle, _reader: Arc<()>) {
-    let channel = &client.loss_channel;
-    let mut scope = None;
+async fn read_changes(client: Coracle, channel: Arc<LossChannel>, _reader: Arc<()>) {
+    let mut scope = Vec::new();
+    let mut first_report: Option<Instant> = None;
     let mut reports = stream::pending().boxed();
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -142,19 +155,25 @@ async fn read_changes(client: Coracle, _reader: Arc<()>) {
         tokio::select! {
             biased;
             _ = ticks.tick() => {
-                let Some(needed) = channel.renew_changed() else { return };
-                // A client that once had several sessions is likely to have them again.
-                if scope != Some(needed) && scope != Some(Scope::All) {
-                    channel.state().position = None;
-                    scope = Some(needed);
-                    reports = open(&client, needed);
+                if !channel.renew_changed() {
+                    return;
+                }
+                // A steady flow of new sessions must not replace each stream before it has reported anything.
+                let may_replace = scope.len() < 2 || first_report.is_some_and(|at| at.elapsed() >= JOIN_DELAY);
+                if may_replace && let Some(needed) = channel.cover_new_members() {
+                    scope = needed;
+                    first_report = None;
+                    reports = open(&client, &scope, channel.state().position);
                 }
             }
             Some(report) = reports.next() => match report {
-                Ok(report) => channel.mark(&report),
+                Ok(report) => {
+                    first_report.get_or_insert_with(Instant::now);
+                    channel.mark(&report);
+                }
                 Err(error) => {
                     channel.mark(&Report::gap());
-                    reports = reopen(&client, scope, &error);
+                    reports = reopen(&client, &scope, &error);
                 }
             },
         }
@@ -163,9 +182,11 @@ async fn read_changes(client: Coracle, _reader: Arc<()>) {
 
 type Reports = BoxStream<'static, Result<Report, Error>>;
 
-fn open(client: &Coracle, scope: Scope) -> Reports {
-    let Scope::One(id) = scope else {
-        let changes = client.changes().families(&["sessions"]).interval(INTERVAL).from_now();
+fn open(client: &Coracle, scope: &[SessionId], after: Option<u64>) -> Reports {
+    // The watch of one session is precise with servers before 0.1.6 too.
+    let &[id] = scope else {
+        let changes =
+            client.changes().families(&["sessions"]).sessions(scope).interval(INTERVAL).start(after);
         return changes.filter_map(async |update| update.map(report_of_changes).transpose()).boxed();
     };
     let watch = WatchBuilder::<IgnoredAny>::new(client.clone(), ApiCall::get(format!("/v1/sessions/{id}")));
@@ -179,7 +200,11 @@ fn open(client: &Coracle, scope: Scope) -> Reports {
         WatchUpdate::Gap { .. } => Some(Report::gap()),
         _ => None,
     };
-    watch.start_now().filter_map(move |update| std::future::ready(update.map(report).transpose())).boxed()
+    let updates = match after {
+        Some(revision) => watch.start_after(revision),
+        None => watch.start_now(),
+    };
+    updates.filter_map(move |update| std::future::ready(update.map(report).transpose())).boxed()
 }
 
 fn report_of_changes(update: ChangesUpdate) -> Option<Report> {
@@ -190,7 +215,8 @@ fn report_of_changes(update: ChangesUpdate) -> Option<Report> {
         ChangesUpdate::Changed { revision, changes } => Some(Report {
             revision,
             changed: changes.iter().flat_map(|it| &it.names).filter_map(|id| id.parse().ok()).collect(),
-            may_be_incomplete: changes.iter().any(|it| it.many),
+            // Only a server before 0.1.6 reports `many`, for the sessions of all clients.
+            may_be_incomplete: false,
         }),
         ChangesUpdate::Gap { .. } => Some(Report::gap()),
         ChangesUpdate::Reconnecting { .. } => None,
@@ -198,13 +224,13 @@ fn report_of_changes(update: ChangesUpdate) -> Option<Report> {
 }
 
 /// Returns what follows a stream that has failed: another attempt, or nothing if the server rejects it permanently.
-fn reopen(client: &Coracle, scope: Option<Scope>, error: &Error) -> Reports {
+fn reopen(client: &Coracle, scope: &[SessionId], error: &Error) -> Reports {
     let may_pass = error.is_temporary()
         || error.retry_after().is_some()
         || (error.auth_rejection().is_some() && client.transport.has_replaceable_identity());
-    if let Some(scope) = scope.filter(|_| may_pass) {
+    if may_pass {
         let pause = error.retry_delay(ROTATION_POLL);
-        let reports = open(client, scope);
+        let reports = open(client, scope, None);
         return stream::once(tokio::time::sleep(pause)).filter_map(async |()| None).chain(reports).boxed();
     }
     if !matches!(error, Error::Closed { .. }) && !super::is_gone(error) {
@@ -234,9 +260,21 @@ impl LossChannel {
         state.position = Some(report.revision).filter(|revision| *revision < u64::MAX);
     }
 
-    /// Renews the sessions whose last renewal precedes a change. Returns the scope that the stream needs, or `None` to
-    /// end the reader.
-    fn renew_changed(&self) -> Option<Scope> {
+    /// Returns the sessions for a new stream, if the current one lacks a member.
+    fn cover_new_members(&self) -> Option<Vec<SessionId>> {
+        let mut state = self.state();
+        let position = state.position.unwrap_or(0);
+        let mut has_new = false;
+        for member in state.members.values_mut().flatten().filter(|it| !it.is_covered) {
+            member.is_covered = true;
+            member.doubtful = member.doubtful.max(position);
+            has_new = true;
+        }
+        has_new.then(|| state.members.keys().copied().collect())
+    }
+
+    /// Renews the sessions whose last renewal precedes a change. Returns false to end the reader.
+    fn renew_changed(&self) -> bool {
         let mut state = self.state();
         let mut doubtful_renewals = 0;
         for member in state.members.values_mut().flatten().filter(|it| it.changed > 0 || it.doubtful > 0) {
@@ -255,14 +293,9 @@ impl LossChannel {
             member.doubtful = 0;
         }
 
-        let mut ids = state.members.keys();
-        match (ids.next(), ids.next()) {
-            (Some(id), None) => Some(Scope::One(*id)),
-            (Some(_), Some(_)) => Some(Scope::All),
-            (None, _) => {
-                *state = ChannelState::default();
-                None
-            }
+        if state.members.is_empty() {
+            *state = ChannelState::default();
         }
+        !state.members.is_empty()
     }
 }

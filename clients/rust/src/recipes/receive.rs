@@ -156,7 +156,10 @@ impl DeliverySource {
             let since = match response.applied_at().filter(is_recent) {
                 Some(since) => since,
                 // These deliveries last as long as the session. A renewal would give them a visibility timeout.
-                None if options.session.is_some() && visibility.or(options.visibility).is_none() => {
+                None if options.session.is_some()
+                    && !options.detaches
+                    && visibility.or(options.visibility).is_none() =>
+                {
                     response.sent
                 }
                 None => self.renew_and_filter(&mut batch, visibility.or(options.visibility)).await?,
@@ -178,7 +181,8 @@ impl DeliverySource {
             .query_some("visibility", options.visibility.map(Span::from))
             .query_some("session", options.session)
             .query_some("owner", options.owner.as_deref())
-            .flag("keep", options.keeps_position);
+            .flag("keep", options.keeps_position)
+            .flag("detach", options.detaches);
         for receipt in acks {
             call = call.query("acks", receipt);
         }
@@ -202,6 +206,15 @@ impl DeliverySource {
             renewed => renewed?.items,
         };
         giving_back.cancel();
+
+        let late = batch.receipts().len().saturating_sub(renewed.iter().filter(|item| item.ok).count());
+        if late > 0 {
+            self.client.warnings.report(&format!(
+                "messages arrived after their delivery had ended, and are skipped; raise the visibility timeout above \
+                 the time that a response takes, or they become dead letters from={} count={late}",
+                self.path
+            ));
+        }
         batch.retain_renewed(|receipt| renewed.iter().any(|item| item.ok && item.receipt == receipt));
         Ok(requested)
     }
@@ -218,6 +231,8 @@ pub(crate) struct ReceiveOptions {
     pub(crate) owner: Option<String>,
     /// Whether the session keeps its position between two polls. Only a queue accepts this.
     pub(crate) keeps_position: bool,
+    /// Whether the deliveries are to outlast the session.
+    pub(crate) detaches: bool,
 }
 
 /// A request to receive from a [`crate::Queue`] or [`crate::Subscription`]. Awaiting it returns one batch, which is
@@ -239,6 +254,7 @@ impl<S> Receive<S> {
             session: None,
             owner: None,
             keeps_position: false,
+            detaches: false,
         };
         Self { source, options }
     }
@@ -266,6 +282,14 @@ impl<S> Receive<S> {
     /// subscription or a `single_active` queue.
     pub fn session(mut self, session: SessionId) -> Self {
         self.options.session = Some(session);
+        self
+    }
+
+    /// Uses the [session](Self::session) only for the wait, so that deliveries outlast it and end by their visibility
+    /// timeout. Those of an exclusive subscription or a `single_active` queue are still attached. Servers before 0.1.6
+    /// reject this with `unknown_parameter`.
+    pub fn detach(mut self) -> Self {
+        self.options.detaches = true;
         self
     }
 }

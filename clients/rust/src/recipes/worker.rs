@@ -17,7 +17,7 @@ use std::time::Duration;
 use coracle_api::queue::{Message, MessageInfo, ReceivedBatch};
 use coracle_api::{Effect, ErrorCode, Gap, Span, TopicBatch, TopicDelivery};
 use futures::FutureExt;
-use futures::future::{Fuse, FusedFuture, OptionFuture};
+use futures::future::{Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use self::position::WorkerPosition;
@@ -270,7 +270,7 @@ impl<M> Worker<M> {
         };
 
         let renewer = Renewer::start(self.source.clone(), settings.visibility);
-        let position = WorkerPosition::new(self.source.client.clone(), settings.visibility, self.concurrency);
+        let position = WorkerPosition::new(self.source.client.clone());
         let mut running = FuturesUnordered::new();
         let mut receiving = pin!(Fuse::terminated());
 
@@ -297,7 +297,7 @@ impl<M> Worker<M> {
             }
         };
 
-        // Only closing the session withdraws the receive for certain, and that would end the open deliveries. Until then
+        // Only closing the session withdraws the receive for certain, and that can end the open deliveries. Until then
         // the receive continues, and dropping its deliveries requeues them.
         if !position.has_own_session() {
             receiving.set(Fuse::terminated());
@@ -305,12 +305,13 @@ impl<M> Worker<M> {
         let finish = finish_running(&mut running, &mut receiving, &mut result);
         let is_finished = tokio::time::timeout(self.grace, finish).await.is_ok();
 
-        receiving.set(Fuse::terminated());
         drop(running);
         // Otherwise an acknowledgement may be in flight. It has the last handle of the session, which then closes.
-        if is_finished {
+        if is_finished || !position.is_session_required() {
             position.close().await;
         }
+        // The receive can get nothing more, so dropping it now requeues all that is in transit.
+        receiving.set(Fuse::terminated());
         result
     }
 
@@ -322,8 +323,8 @@ impl<M> Worker<M> {
         position: &WorkerPosition,
     ) -> Result<Vec<(B::Message, OpenDelivery)>, Error> {
         self.outlast(|| async {
+            let is_legacy = position.is_legacy();
             let own = if self.session.is_some() { None } else { position.own_session().await? };
-            let own_lost = OptionFuture::from(own.as_ref().map(|session| session.wait_for_loss(None)));
             let session = self.session.as_ref().or(own.as_ref()).map(Session::id);
             let options = ReceiveOptions {
                 max: u32::try_from(max).unwrap_or(1),
@@ -331,19 +332,19 @@ impl<M> Worker<M> {
                 visibility: Some(renewer.visibility()),
                 session,
                 owner: self.owner.clone(),
-                keeps_position: B::KEEPS_POSITION && session.is_some() && position.may_keep(),
+                keeps_position: B::KEEPS_POSITION && session.is_some() && !is_legacy,
+                detaches: own.is_some() && !is_legacy,
             };
 
-            let received = tokio::select! {
-                biased;
-                received = self.receive_batch::<B>(&options) => received,
-                // The next receive has a new session.
-                Some(_) = own_lost => return Ok(Vec::new()),
-            };
-
+            // A loss of the session does not cancel this, because the response may have deliveries that outlast it.
+            let received = self.receive_batch::<B>(&options).await;
             match received.as_ref().err().and_then(Error::error_code) {
-                Some(ErrorCode::UnknownParameter) if options.keeps_position => {
-                    position.note_keep_rejected();
+                Some(ErrorCode::UnknownParameter) if options.keeps_position || options.detaches => {
+                    position.note_legacy();
+                    return Ok(Vec::new());
+                }
+                Some(ErrorCode::SessionRequired) if session.is_none() => {
+                    position.require_session();
                     return Ok(Vec::new());
                 }
                 Some(ErrorCode::SessionExpired | ErrorCode::EpochChanged) => position.discard_own_session(),
@@ -351,6 +352,11 @@ impl<M> Worker<M> {
             }
 
             let (batch, since) = received?;
+            let own = own.filter(|_| batch.is_attached());
+            if own.is_some() {
+                position.require_session();
+            }
+
             let open = |(message, terms)| (message, renewer.open(terms, since, own.clone()));
             let mut deliveries: Vec<_> = batch.into_items()?.into_iter().map(open).collect();
             for (message, _) in &mut deliveries {

@@ -1,17 +1,20 @@
 //! Reads a stream through a proxy that passes on only complete responses. With `limit`, the node ends each response after
-//! the next frame, which turns the stream into a series of long polls.
+//! the next frame, which turns the stream into a series of long polls. A slow response looks the same as such a proxy, so
+//! polling lasts only until the next attempt to stream.
 
 use std::time::Duration;
 
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use crate::Coracle;
 use crate::transport::Liveness;
 
 /// How long a responsive node may send nothing on a stream that has not caught up yet.
 pub(super) const BUFFERED_PAUSE: Duration = Duration::from_millis(2_500);
-/// A pause of this length between two frames of one response shows that the first was not held back.
-const UNBUFFERED_PAUSE: Duration = Duration::from_millis(500);
+/// How long a stream polls before it tries to stream again. Each failed attempt quadruples this.
+const FIRST_POLLING: Duration = Duration::from_secs(2);
+const MAX_POLLING: Duration = Duration::from_mins(1);
 /// The heartbeat while a limit makes room for a snapshot. Heartbeats use up the frames that it does not need.
 const SNAPSHOT_HEARTBEAT: Duration = Duration::from_secs(1);
 
@@ -20,6 +23,9 @@ const SNAPSHOT_HEARTBEAT: Duration = Duration::from_secs(1);
 pub(super) struct Buffering {
     /// Set while a proxy seems to hold back frames. It has the number of extra frames that a large snapshot needs.
     extra_frames: Option<u32>,
+    polls_until: Option<Instant>,
+    /// The number of consecutive attempts to stream that were held back.
+    times_held_back: u32,
     /// Whether the consumer has been told that the stream has caught up, since the last failure.
     has_synced: bool,
     response: Response,
@@ -31,7 +37,6 @@ struct Response {
     is_limited: bool,
     has_caught_up: bool,
     is_in_snapshot: bool,
-    last_frame: Option<Instant>,
 }
 
 /// What a frame means to the consumer.
@@ -56,6 +61,9 @@ struct FrameHead {
 impl Buffering {
     /// Starts a response. Returns its `limit`, if it needs one.
     pub fn start_response(&mut self) -> Option<u32> {
+        if self.extra_frames == Some(0) && self.polls_until.is_some_and(|end| end <= Instant::now()) {
+            self.extra_frames = None;
+        }
         self.response = Response { is_limited: self.extra_frames.is_some(), ..Response::default() };
         self.extra_frames.map(|extra| extra.saturating_add(2))
     }
@@ -75,16 +83,28 @@ impl Buffering {
     }
 
     /// Resolves if the current response is held back from now on, although its node responds otherwise.
-    pub async fn detect(&mut self, node: &Liveness) {
+    pub async fn detect(&mut self, node: &Liveness, client: &Coracle) {
         let started = Instant::now();
         if self.is_in_doubt() {
             tokio::time::sleep(BUFFERED_PAUSE).await;
             if node.was_heard_since(started) {
-                self.extra_frames = Some(0);
-                return;
+                return self.start_polling(client);
             }
         }
         std::future::pending::<()>().await;
+    }
+
+    fn start_polling(&mut self, client: &Coracle) {
+        let time = FIRST_POLLING.saturating_mul(4_u32.saturating_pow(self.times_held_back));
+        self.extra_frames = Some(0);
+        self.polls_until = Some(Instant::now() + time.min(MAX_POLLING));
+        self.times_held_back += 1;
+
+        if self.times_held_back == 2 {
+            client.warnings.report(
+                "a stream is held back, so it polls and may fall behind; turn off response buffering in the proxy",
+            );
+        }
     }
 
     pub fn note_failure(&mut self) {
@@ -97,14 +117,14 @@ impl Buffering {
             return FrameRole::Ordinary;
         }
 
-        if response.last_frame.replace(Instant::now()).is_some_and(|last| last.elapsed() > UNBUFFERED_PAUSE) {
-            self.extra_frames = None;
-        }
         let FrameHead { kind, reason, more } = serde_json::from_slice(line).unwrap_or_default();
         let was_in_snapshot = std::mem::replace(&mut response.is_in_snapshot, kind == "snapshot" && more);
         response.has_caught_up |= matches!(&*kind, "synced" | "summary");
+        if response.has_caught_up && !response.is_limited {
+            self.times_held_back = 0;
+        }
 
-        if kind == "synced" && std::mem::replace(&mut self.has_synced, true) && response.is_limited {
+        if kind == "synced" && std::mem::replace(&mut self.has_synced, true) && self.polls_until.is_some() {
             FrameRole::Repeated
         } else if kind == "bye" && reason.as_deref() == Some("limit") && response.is_limited {
             let more_room =

@@ -96,7 +96,8 @@ async fn a_cancelled_handler_requeues_its_message_uncounted() {
 
 #[tokio::test]
 async fn a_dropped_worker_closes_its_session_only_after_its_acknowledgement() {
-    let mut message = Some(Reply::json(200, MESSAGE));
+    let attached = MESSAGE.replace(r#""revision""#, r#""session":"7587d8aa00000001","revision""#);
+    let mut message = Some(Reply::json(200, &attached));
     let mut failed_acks = 0;
     let fake = Fake::start(move |request| match request.target.rsplit('/').next().unwrap() {
         "mail" => Reply::problem(ErrorCode::QueueNotFound),

@@ -65,8 +65,10 @@ export interface Receive {
 /** A session that a worker has opened. Closing it withdraws a receive, which therefore outlasts the worker's signal. */
 export interface OwnSession {
   readonly lease: Lease;
-  /** Ends the receive. The session is closed afterwards. */
+  /** Ends the receive, after the session was closed. */
   readonly withdrawn: AbortSignal;
+  /** Called if the server attaches deliveries to the session. */
+  readonly onAttached: () => void;
 }
 
 /** What only the receives of a worker have. */
@@ -74,11 +76,14 @@ export interface WorkerTerms {
   readonly own?: OwnSession | undefined;
   /** Whether the receive keeps its position in the wait queue for the next one. */
   readonly keep?: boolean;
+  /** Whether the deliveries are to outlast the session. */
+  readonly detach?: boolean;
 }
 
 interface Received<M> {
   items?: M[];
   gap?: api.Gap;
+  session?: string;
 }
 
 export const RECEIVE_STEP = 20_000;
@@ -150,7 +155,7 @@ export class Inbox<M extends Message> {
     return milliseconds(options.visibility ?? (await this.settings(options)).visibility, 'visibility');
   }
 
-  async prepare(wait: number, options: ReceiveOptions, { own, keep }: WorkerTerms = {}): Promise<Receive> {
+  async prepare(wait: number, options: ReceiveOptions, { own, keep, detach }: WorkerTerms = {}): Promise<Receive> {
     const max = integer(options.max ?? 1, 'max', 1);
     const visibility = await this.visibility(options);
     const query = {
@@ -159,6 +164,7 @@ export class Inbox<M extends Message> {
       owner: options.owner,
       session: own?.lease.id ?? liveId(options.session),
       keep: keep || undefined,
+      detach: detach || undefined,
     };
     const call: Call = { method: 'POST', target: withQuery(`${this.path}/receive`, query), wait };
     return { call: this.core.prepare(call, options), visibility, own };
@@ -195,28 +201,35 @@ export class Inbox<M extends Message> {
   async #send({ call, visibility, own }: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
     const { core } = this;
     const lease = own?.lease ?? (options.session && leaseOf(options.session));
-    const signals = [...(own ? [core.transport.closed, own.withdrawn] : [core.closing, options.signal]), lease?.signal];
+    // The response may have deliveries that outlast a worker's own session, so its loss does not abort the request.
+    const signals = own ? [core.transport.closed, own.withdrawn] : [core.closing, options.signal, lease?.signal];
     const keepAlive = await core.keepAlive(options.signal);
     const timeout = core.timeoutOf(options);
     let reply: Reply<Received<M> | undefined> | undefined;
     try {
       reply = await core.transport.send<Received<M> | undefined>(call, signals, timeout);
-      const { items = [], gap } = reply.data ?? {};
+      const { items = [], gap, session } = reply.data ?? {};
       if (!Array.isArray(items)) throw new ProtocolError('the response to a receive has no items', 'unknown');
       if (gap) (options.onGap ?? this.#warnOfGap)(gap);
       const deadlines = await this.#deadlines(reply, items, visibility, options);
-      lease?.remaining();
+      if (session !== undefined) own?.onAttached();
+      const attached = own && session === undefined ? undefined : lease;
       throwIfAborted(signals);
-      return items.flatMap((item) => this.#open(item, deadlines, keepAlive, visibility, lease) ?? []);
+      attached?.check();
+
+      const deliveries = items.flatMap((item) => this.#open(item, deadlines, keepAlive, visibility, attached) ?? []);
+      if (deliveries.length < items.length) this.#warnOfLate(items.length - deliveries.length);
+      return deliveries;
     } catch (error) {
       // Another session was the exclusive consumer for the whole wait.
       if (isProblem(error, 'subscription_busy')) return [];
-      if (isProblem(error, ...SESSION_GONE)) lease?.end(EXPIRED);
+      const isGone = isProblem(error, ...SESSION_GONE);
+      if (isGone) lease?.end(EXPIRED);
       const mayHaveReceived = error instanceof CoracleError && error.effect === 'unknown';
-      if (reply || (mayHaveReceived && !own && isAborted(signals))) {
+      if (reply || (mayHaveReceived && isAborted(signals))) {
         await settlesWithin(core.track(this.#undo(call, reply?.data)), CLEANUP_GRACE);
       }
-      if (!isAborted([core.closing, options.signal])) lease?.check();
+      if ((!own || isGone) && !isAborted([core.closing, options.signal])) lease?.check();
       throw error;
     }
   }
@@ -271,6 +284,13 @@ export class Inbox<M extends Message> {
     if (receipt.length === 0) return;
     const target = withQuery(`${this.path}/nack`, { receipt, count: false, delay: '0s' });
     await this.core.cleanUp({ method: 'POST', target });
+  }
+
+  #warnOfLate(count: number): void {
+    warn(
+      `${count} messages of ${this.path} arrived after their delivery had ended, and are skipped; ` +
+        'raise the visibility timeout above the time that a response takes, or they become dead letters',
+    );
   }
 
   readonly #warnOfGap = ({ from, to }: api.Gap): void => {

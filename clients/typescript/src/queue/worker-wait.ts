@@ -1,45 +1,50 @@
 /**
  * Prepares the receives of a worker. Unless the caller passes a session, they name one of the worker's own: it keeps the
- * position in the wait queue, and closing it withdraws a receive even if a proxy keeps the request open.
+ * position in the wait queue, and closing it withdraws a receive even if a proxy keeps the request open. It is short,
+ * so deliveries are detached from it unless the server requires otherwise.
  */
 
-import { now } from '../clock.js';
+import { now, settlesWithin } from '../clock.js';
 import { isProblem } from '../errors.js';
 import { Lease } from '../session/lease.js';
 import type { Delivery, Message } from './delivery.js';
 import { RECEIVE_STEP } from './inbox.js';
 import type { Inbox, InboxOptions, Receive } from './inbox.js';
 
-const MIN_TTL = 15_000;
-const MAX_TTL = 24 * 3_600_000;
-/** This stays clear of the 1,000 items that can be attached to a session. */
-const MAX_SESSION_CONCURRENCY = 900;
-/** How long a worker assumes that the server is too old to keep its position. */
-const KEEP_RETRY_INTERVAL = 600_000;
-
-type Options = InboxOptions & { readonly concurrency?: number | undefined };
+const TTL = 15_000;
+/** How long a worker assumes that the server is too old for `keep` and `detach`. */
+const LEGACY_INTERVAL = 600_000;
+/** How long a shutdown waits for the cluster to close the worker's session, which then continues in the background. */
+const WITHDRAWAL_TIMEOUT = 2000;
 
 export class WorkerWait<M extends Message> {
   readonly #inbox: Inbox<M>;
-  readonly #options: Options;
+  readonly #options: InboxOptions;
   readonly #withdrawer = new AbortController();
   #lease: Lease | undefined;
   #nextSession = 0;
-  #nextKeep = 0;
-  #hasSentKeep = false;
+  #legacyUntil = 0;
+  #hasSentFlags = false;
+  #isSessionRequired = false;
 
-  constructor(inbox: Inbox<M>, options: Options) {
+  constructor(inbox: Inbox<M>, options: InboxOptions) {
     this.#inbox = inbox;
     this.#options = options;
   }
 
   async prepare(max: number): Promise<Receive> {
+    const isLegacy = now() < this.#legacyUntil;
     const lease = await this.#ownSession();
     const hasSession = (lease ?? this.#options.session) !== undefined;
-    const keep = hasSession && 'queue' in this.#inbox.origin && now() >= this.#nextKeep;
-    this.#hasSentKeep = keep;
-    const own = lease && { lease, withdrawn: this.#withdrawer.signal };
-    return this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max }, { own, keep });
+    const keep = hasSession && 'queue' in this.#inbox.origin && !isLegacy;
+    const detach = lease !== undefined && !isLegacy;
+    this.#hasSentFlags = keep || detach;
+
+    const onAttached = (): void => {
+      this.#isSessionRequired = true;
+    };
+    const own = lease && { lease, withdrawn: this.#withdrawer.signal, onAttached };
+    return this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max }, { own, keep, detach });
   }
 
   /** Sends a finished receive again as a new request, also after the worker's signal has been aborted. */
@@ -49,11 +54,16 @@ export class WorkerWait<M extends Message> {
     return this.#inbox.send({ ...receive, call }, options);
   }
 
-  /** Returns whether `error` may be an older server's rejection of `keep`, which the next receives then omit. */
-  dropsKeep(error: unknown): boolean {
-    if (!this.#hasSentKeep || !isProblem(error, 'unknown_parameter')) return false;
-    this.#hasSentKeep = false;
-    this.#nextKeep = now() + KEEP_RETRY_INTERVAL;
+  /** Returns whether the server has rejected the form of a receive, which the next ones then avoid. */
+  adaptsTo(error: unknown): boolean {
+    if (!this.#isSessionRequired && isProblem(error, 'session_required')) {
+      this.#isSessionRequired = true;
+      return true;
+    }
+
+    if (!this.#hasSentFlags || !isProblem(error, 'unknown_parameter')) return false;
+    this.#hasSentFlags = false;
+    this.#legacyUntil = now() + LEGACY_INTERVAL;
     return true;
   }
 
@@ -62,29 +72,27 @@ export class WorkerWait<M extends Message> {
     this.#withdrawer.abort();
   }
 
-  /** Closes the worker's own session, which requeues what its last receive got without counting a failure. */
+  /** Closes the worker's own session. Its receive can then get nothing more, and requeues what is in transit. */
   async close(): Promise<void> {
+    if (this.#lease) await settlesWithin(this.#lease.close(), WITHDRAWAL_TIMEOUT);
     this.stopListening();
-    await this.#lease?.close();
   }
 
   async #ownSession(): Promise<Lease | undefined> {
-    const { session, concurrency = 1 } = this.#options;
-    if (session !== undefined || concurrency > MAX_SESSION_CONCURRENCY) return undefined;
+    if (this.#options.session !== undefined) return undefined;
+    if (!this.#isSessionRequired && now() < Math.max(this.#legacyUntil, this.#nextSession)) return undefined;
     if (this.#lease?.remaining() === 0) {
       // The cluster may still have the session, and its position in the wait queue.
       void this.#lease.close();
       this.#lease = undefined;
     }
-    if (this.#lease || now() < this.#nextSession) return this.#lease;
+    if (this.#lease) return this.#lease;
     const { core } = this.#inbox;
-    // With a renewal every third of this TTL, the session outlasts any outage that a delivery would.
-    const ttl = Math.min(Math.max((await this.#inbox.visibility(this.#options)) * 1.5, MIN_TTL), MAX_TTL);
     try {
       // The session is renewed while a closing client waits for the handlers.
-      this.#lease = await Lease.open(core, { ttl }, this.#options, core.transport.closed);
+      this.#lease = await Lease.open(core, { ttl: TTL }, this.#options, core.transport.closed);
     } catch (error) {
-      if (!isProblem(error, 'quota_exceeded', 'disk_full', 'limit_reached')) throw error;
+      if (this.#isSessionRequired || !isProblem(error, 'quota_exceeded', 'disk_full', 'limit_reached')) throw error;
       // A full cluster needs its workers most.
       this.#nextSession = now() + RECEIVE_STEP;
     }

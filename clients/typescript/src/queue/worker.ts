@@ -39,7 +39,7 @@ export interface WorkOptions<M extends Message> extends InboxOptions {
 const SHUTDOWN: Loss = { reason: 'closed', detail: 'the worker was shut down' };
 /** How long a shutdown waits for aborted handlers, and for the cluster to take their messages back. */
 const STOP_TIMEOUT = 5000;
-/** How long a shutdown waits for the cluster to close the worker's session, which then continues in the background. */
+/** How long a shutdown waits for the cluster to withdraw the last receive, which then continues in the background. */
 const WITHDRAWAL_TIMEOUT = 2000;
 
 function logError(error: unknown): void {
@@ -80,6 +80,7 @@ class Worker<M extends Message> {
   #free = 0;
   #onFreeSlot: (() => void) | undefined;
   #isStopping = false;
+  #lastReceive: Promise<void> | undefined;
 
   constructor(inbox: Inbox<M>, handler: Handler<M>, options: WorkOptions<M>) {
     this.#inbox = inbox;
@@ -107,12 +108,18 @@ class Worker<M extends Message> {
     const { core } = this.#inbox;
     this.#isStopping = true;
     const finished = this.#finished();
-    // Closing the session would end the open deliveries. Until they are settled, its receive requeues what it gets.
-    const closed = core.track(finished.then(() => this.#wait.close()));
+    // Closing the session can end the open deliveries. Until they are settled, its receive requeues what it gets.
+    const closed = core.track(finished.then(() => this.#withdraw()));
     await settlesWithin(abortable(finished, [core.closing]), grace);
     for (const job of this.#running.keys()) job.state.interrupt(SHUTDOWN);
     if (await settlesWithin(finished, STOP_TIMEOUT)) await settlesWithin(closed, WITHDRAWAL_TIMEOUT);
     else this.#wait.stopListening();
+  }
+
+  async #withdraw(): Promise<void> {
+    await this.#wait.close();
+    await this.#lastReceive?.catch(() => undefined);
+    await this.#finished();
   }
 
   async #finished(): Promise<void> {
@@ -135,12 +142,13 @@ class Worker<M extends Message> {
       try {
         receive ??= await this.#wait.prepare(Math.min(this.#free, MAX_BATCH));
         const started = this.#receiveAndStart(receive);
+        this.#lastReceive = started;
         await (receive.own ? abortable(started, signals) : started);
         receive = undefined;
         backoff.reset();
       } catch (error) {
         if (isAborted(signals) || isProblem(error, 'subscription_forwards')) throw error;
-        if (this.#wait.dropsKeep(error)) {
+        if (this.#wait.adaptsTo(error)) {
           receive = undefined;
           continue;
         }

@@ -1,5 +1,5 @@
 /**
- * A client's one stream of changes to its sessions. It only brings renewals forward. They decide what was lost, so a
+ * Streams the changes to a client's own sessions. It only brings renewals forward. They decide what was lost, so a
  * stream that fails or lags costs time but no safety.
  */
 
@@ -10,7 +10,7 @@ import { isUnauthenticated, messageOf } from '../errors.js';
 import type { ChangedNames } from '../generated/types.js';
 import { warn } from '../log.js';
 import { follow, positionIn } from '../stream.js';
-import type { Frame, FrameReader } from '../stream.js';
+import type { Frame, FrameReader, StreamSource } from '../stream.js';
 import { segment } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
 
@@ -21,10 +21,8 @@ const INTERVAL = 250;
 /** How many sessions that only may have changed are renewed per interval. */
 const MAX_DOUBTFUL = 5;
 const RETRY_DELAY = 1000;
-const ALL = Symbol('all sessions');
-
-/** What a stream covers: one session ID, or all sessions. */
-type Scope = string | typeof ALL;
+/** The most sessions that the server accepts for one stream. */
+const MAX_SESSIONS = 200;
 
 export interface WatchedSession {
   readonly id: string;
@@ -40,25 +38,36 @@ interface Listener {
   changedAt: number;
   /** The revision by which it may have changed, or 0. */
   doubtedAt: number;
+  /** Whether the current stream was opened for it. */
+  isCovered: boolean;
 }
 
 /** Marks the sessions that one stream reports. */
 class LossReader implements FrameReader<'changed'> {
-  readonly scope: Scope;
+  /** A steady flow of new sessions must not replace each stream before it has reported anything. */
+  replaceAt: number;
   /** The revision up to which the stream has reported changes, once it has started. */
   position: number | undefined;
   readonly #listeners: ReadonlyMap<string, Listener>;
+  readonly #ids: readonly string[];
 
-  constructor(scope: Scope, listeners: ReadonlyMap<string, Listener>) {
-    this.scope = scope;
+  constructor(ids: readonly string[], position: number | undefined, listeners: ReadonlyMap<string, Listener>) {
+    this.replaceAt = ids.length > 1 ? Infinity : 0;
+    this.position = position;
     this.#listeners = listeners;
+    this.#ids = ids;
   }
 
-  /** The watch of one session costs the node nothing while other sessions change. */
-  get target(): string {
-    const { scope } = this;
-    if (scope === ALL) return `/v1/changes?family=sessions&interval=${INTERVAL}ms`;
-    return `/v1/sessions/${segment(scope)}?initial=false`;
+  /** The watch of one session is precise with servers before 0.1.6 too. */
+  get source(): StreamSource<'changed'> {
+    const ids = this.#ids.join(',');
+    const source = { reader: this, background: true };
+    if (this.#ids.length === 1) return { ...source, target: `/v1/sessions/${segment(ids)}?initial=false` };
+    return {
+      ...source,
+      target: `/v1/changes?family=sessions&interval=${INTERVAL}ms`,
+      headers: { 'coracle-sessions': ids },
+    };
   }
 
   resume(): Query {
@@ -77,10 +86,11 @@ class LossReader implements FrameReader<'changed'> {
     const { type } = frame;
     if (type === 'gap') this.#mark(positionIn(frame, 'to'), [], true);
     if (type === 'synced' || type === 'progress') this.#mark(positionIn(frame, 'revision'), []);
-    if (type === 'change' && this.scope !== ALL) this.#mark(positionIn(frame, 'revision'), [this.scope]);
+    if (type === 'change') this.#mark(positionIn(frame, 'revision'), this.#ids);
     if (type !== 'changed') return undefined;
-    for (const { names, many } of frame['changes'] as Partial<ChangedNames>[]) {
-      this.#mark(positionIn(frame, 'revision'), names ?? [], many);
+    // Only a server before 0.1.6 reports `many`, for the sessions of all clients.
+    for (const { names } of frame['changes'] as Partial<ChangedNames>[]) {
+      this.#mark(positionIn(frame, 'revision'), names ?? []);
     }
     return type;
   }
@@ -95,10 +105,31 @@ class LossReader implements FrameReader<'changed'> {
       if (listener) listener.changedAt = revision;
     }
     this.position = revision;
+    this.replaceAt = Math.min(this.replaceAt, now() + DELAY);
   }
 }
 
-export class LossChannel {
+export class LossChannels {
+  readonly #core: Core;
+  readonly #channels: LossChannel[] = [];
+
+  constructor(core: Core) {
+    this.#core = core;
+  }
+
+  add(session: WatchedSession): void {
+    let channel = this.#channels.find(({ hasRoom }) => hasRoom);
+    if (!channel) this.#channels.push((channel = new LossChannel(this.#core)));
+    channel.add(session);
+  }
+
+  remove(session: WatchedSession): void {
+    for (const channel of this.#channels) channel.remove(session);
+  }
+}
+
+/** The sessions that share one stream. */
+class LossChannel {
   readonly #core: Core;
   readonly #listeners = new Map<string, Listener>();
   #stream: { readonly reader: LossReader; readonly closer: AbortController } | undefined;
@@ -108,9 +139,12 @@ export class LossChannel {
     this.#core = core;
   }
 
+  get hasRoom(): boolean {
+    return this.#listeners.size < MAX_SESSIONS;
+  }
+
   add(session: WatchedSession): void {
-    const doubtedAt = this.#stream?.reader.position ?? 0;
-    this.#listeners.set(session.id, { session, since: now(), changedAt: 0, doubtedAt });
+    this.#listeners.set(session.id, { session, since: now(), changedAt: 0, doubtedAt: 0, isCovered: false });
     if (this.#isRunning) return;
     this.#isRunning = true;
     // It rejects when the client is closed, which also ends the stream.
@@ -127,21 +161,27 @@ export class LossChannel {
       await sleep(INTERVAL, [this.#core.closing], true);
       const youngest = now() - DELAY;
       const due = [...this.#listeners.values()].filter(({ since }) => since <= youngest);
+      const added = due.filter(({ isCovered }) => !isCovered).length;
+      const mayReplace = now() >= (this.#stream?.reader.replaceAt ?? 0);
+      if (added === due.length || (added > 0 && mayReplace)) this.#open(due);
       renewChanged(due);
-      const scope = this.#stream?.reader.scope;
-      // A client that once had several sessions is likely to have them again.
-      const needsAll = due.length > 1 || (due.length > 0 && scope === ALL);
-      const wanted = needsAll ? ALL : due[0]?.session.id;
-      if (wanted !== scope) this.#open(wanted);
     } while (this.#listeners.size > 0);
     this.#isRunning = false;
   }
 
-  #open(scope: Scope | undefined): void {
+  #open(listeners: readonly Listener[]): void {
+    const position = this.#stream?.reader.position;
     this.#stream?.closer.abort();
     this.#stream = undefined;
-    if (scope === undefined) return;
-    this.#stream = { reader: new LossReader(scope, this.#listeners), closer: new AbortController() };
+    if (listeners.length === 0) return;
+
+    for (const listener of listeners) {
+      if (!listener.isCovered) listener.doubtedAt = position ?? 0;
+      listener.isCovered = true;
+    }
+
+    const ids = listeners.map(({ session }) => session.id);
+    this.#stream = { reader: new LossReader(ids, position, this.#listeners), closer: new AbortController() };
     const { signal } = this.#stream.closer;
     this.#follow(this.#stream.reader, signal).catch((error: unknown) => {
       if (isAborted([signal, this.#core.closing])) return;
@@ -154,7 +194,7 @@ export class LossChannel {
     const signals = [core.closing, signal];
     for (;;) {
       try {
-        for await (const update of follow(core, { target: reader.target, reader, background: true }, { signal })) {
+        for await (const update of follow(core, reader.source, { signal })) {
           // Through a buffering proxy, each frame has its own request, so the node cannot keep the interval.
           if (update === 'changed') await sleep(INTERVAL / 2, signals, true);
         }

@@ -1,7 +1,7 @@
 /** Reads the lines of one connection of a stream, and ends it if it is dead or a proxy buffers it. */
 
 import { platform } from '#platform';
-import { MAX_DELAY, now } from '../clock.js';
+import { MAX_DELAY } from '../clock.js';
 import { messageOf } from '../errors.js';
 import type { OpenStream } from './attempt.js';
 import type { Route } from './endpoints.js';
@@ -42,8 +42,6 @@ export class Lines {
   reason: string | undefined;
   /** Is called instead of waiting for a proxy that holds back the stream. Unset it once the stream has caught up. */
   onBuffered: (() => void) | undefined;
-  /** How many milliseconds the latest line took to arrive. */
-  waited = 0;
   readonly #stream: OpenStream;
   readonly #route: Route;
   readonly #silence: number;
@@ -58,7 +56,6 @@ export class Lines {
 
   /** Returns the next line that is not blank, of any length, or `undefined` at the end. An unfinished line is dropped. */
   async next(): Promise<Uint8Array | undefined> {
-    this.waited = 0;
     for (let parts: Uint8Array[] = []; ;) {
       const rest = this.#rest;
       const end = rest.indexOf(NEWLINE);
@@ -80,7 +77,6 @@ export class Lines {
   async #read(): Promise<Uint8Array | undefined> {
     const { onBuffered } = this;
     const { liveness, endpoint } = this.#route;
-    const started = now();
     const end = (reason: string): void => {
       this.reason ??= reason;
       this.#stream.cancel();
@@ -99,7 +95,6 @@ export class Lines {
     stopTracking();
     if (!next || next.done) return undefined;
     liveness.noteResponse();
-    this.waited += now() - started;
     return next.value;
   }
 }

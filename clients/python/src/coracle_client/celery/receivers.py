@@ -59,7 +59,7 @@ async def from_queue(prefetch: Prefetch, consumer: Consumer, inbox: Inbox) -> No
     try:
         await _keep_receiving(prefetch, consumer, inbox, receiver)
     finally:
-        # The tasks of a cancelled consumer can still run, so its session may have to outlast it.
+        # In a `single_active` queue, the session has to outlast the tasks that still run.
         prefetch.engine.background.spawn(receiver.close)
 
 
@@ -69,7 +69,7 @@ async def _wait_for_one(
     if consumer.no_ack:  # The consumer of an `rpc://` result is too brief to be worth a session.
         return await receive(consumer, inbox, 1, RECEIVE_STEP)
     while True:
-        deliveries, _ = await receiver.wait(inbox, _query(1), consumer.stop, None)
+        deliveries, _ = await receiver.wait(inbox, _query(1), consumer.stop, lingers=False)
         if deliveries or not prefetch.room(consumer):
             return deliveries
 

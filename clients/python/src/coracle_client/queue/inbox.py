@@ -22,7 +22,7 @@ from ..errors import (
 )
 from ..generated import codes
 from ..generated.models import QueueMessage, SettledMany
-from ..keepalive import BLOCK_GRACE, KeepAlive, auth_rejection
+from ..keepalive import BLOCK_GRACE, SESSION_GONE, KeepAlive, auth_rejection
 from ..lease import Lease
 from ..runtime.background import log
 from ..runtime.engine import Engine
@@ -158,25 +158,23 @@ class Inbox:
         timeout: float | None,
         stop: Signal,
         session: KeepAlive | None,
-        *,
-        closes_session: bool = False,
     ) -> tuple[list[Delivery], Gap | None]:
         """Makes one receive. Raises `ClosedError` if `stop` is set or the client is closed.
 
-        With `closes_session`, the caller then withdraws the receive by closing the session.
+        A loss of the session does not abort it, because its deliveries may be detached.
         """
         query = {**query, "visibility": milliseconds(self.visibility)}
         request = write("POST", f"{self.source.path}/receive", query, wait)
         aborts = [stop, self.engine.closed]
-        if session and session.is_internal:
-            aborts.append(session.ended)
         try:
             response = await self.engine.keepalive.send(request, timeout=timeout, aborts=aborts)
         except ClosedError as error:
-            if error.effect == "unknown" and not (closes_session or (session and session.loss())):
+            if error.effect == "unknown":
                 await self._recover(request)
             raise
-        deliveries, gap = self._accept(response)
+        deliveries, gap, attached_to = self._accept(response)
+        if session and session.is_internal and not attached_to:
+            session = None
         try:
             # A replayed response may be old, so only a renewal shows that a message is still ours.
             if response.headers.get("idempotency-replayed") == "true":
@@ -188,7 +186,7 @@ class Inbox:
         except CoracleError:
             await self.give_back(deliveries)
             raise
-        deliveries = [it for it in deliveries if not it.loss()]
+        deliveries = self._skip_late(deliveries)
         for delivery in deliveries:
             delivery.follow(session)
         self._track(deliveries)
@@ -200,6 +198,18 @@ class Inbox:
             await self.give_back(deliveries)
             raise
         return [it for it in deliveries if not it.finished.is_set], gap
+
+    def _skip_late(self, deliveries: list[Delivery]) -> list[Delivery]:
+        valid = [it for it in deliveries if not it.loss()]
+        if late := len(deliveries) - len(valid):
+            log.warning(
+                "%d messages of the %s arrived after their delivery had ended, and are skipped; "
+                "raise the visibility timeout above the time that a response takes, "
+                "or they become dead letters",
+                late,
+                self.source,
+            )
+        return valid
 
     async def _complete_batch(
         self, delivery: Delivery, timeout: float | None, aborts: Sequence[Signal]
@@ -281,12 +291,14 @@ class Inbox:
             response = await self.engine.keepalive.send(request, timeout=_RECOVERY_TIMEOUT)
             await self.give_back(self._accept(response)[0])
         except CoracleError as error:
+            if has_code(error, *SESSION_GONE):  # Nothing was delivered.
+                return
             log.warning(
                 "messages of the %s may stay in flight until they time out: %s", self.source, error
             )
 
-    def _accept(self, response: Response) -> tuple[list[Delivery], Gap | None]:
-        messages, gap = self.source.decode(response)
+    def _accept(self, response: Response) -> tuple[list[Delivery], Gap | None, str | None]:
+        messages, gap, attached_to = self.source.decode(response)
         start = min(response.sent + response.waited, now())
         affinity = self.engine.keepalive.routes.affinity
         switched = affinity.leaving(response.headers.get("coracle-cluster", ""))
@@ -297,7 +309,7 @@ class Inbox:
             valid_for = message.valid_for
             left = self.visibility if valid_for is None else valid_for.total_seconds()
             deliveries.append(Delivery(self, message, start + left, switched))
-        return deliveries, gap
+        return deliveries, gap, attached_to
 
     async def _confirm(
         self, deliveries: list[Delivery], timeout: float | None, aborts: Sequence[Signal]

@@ -64,8 +64,11 @@ class Source:
             self.visibility = visibility.total_seconds() if visibility else _DEFAULT_VISIBILITY
         self._loaded_at = now()
 
-    def decode(self, response: Response) -> tuple[Sequence[Message], Gap | None]:
+    def decode(self, response: Response) -> tuple[Sequence[Message], Gap | None, str | None]:
+        """Also returns the ID of the session that the deliveries are attached to."""
         if "queue" in self.identity:
-            return response.decode(models.QueueReceived).items, None
+            batch = response.decode(models.QueueReceived)
+            return batch.items, None, batch.session
         received = response.decode(models.TopicReceived)
-        return received.items, Gap(received.gap.from_, received.gap.to) if received.gap else None
+        gap = Gap(received.gap.from_, received.gap.to) if received.gap else None
+        return received.items, gap, received.session

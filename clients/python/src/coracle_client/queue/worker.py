@@ -71,7 +71,7 @@ class Worker:
         self._timers: dict[Delivery, asyncio.TimerHandle] = {}
         self._engine, self._source, self._visibility = engine, source, visibility
         self._owner, self._on_gap = owner, on_gap
-        self._session, self._receiver = session, Receiver(session, concurrency)
+        self._session, self._receiver = session, Receiver(session)
         self._active: set[Delivery] = set()
         self._running: set[Delivery] = set()
         """The active deliveries whose handler has not ended."""
@@ -161,6 +161,7 @@ class Worker:
 
     async def _run(self, dispatch: Callable[[Delivery], object]) -> None:
         closed = self._engine.closed
+        withdrawal = asyncio.create_task(self._withdraw())
         try:
             await self._keep_receiving(dispatch)
         finally:
@@ -168,7 +169,12 @@ class Worker:
             while self._active and not closed.is_set:
                 self._slot_freed = Signal()
                 await wait_async((self._slot_freed, closed))
-            await self._receiver.close()
+            await withdrawal
+            await self._receiver.close()  # A session may have been opened meanwhile.
+
+    async def _withdraw(self) -> None:
+        await wait_async((self._settled, self._engine.closed))
+        await self._receiver.close()
 
     async def _keep_receiving(self, dispatch: Callable[[Delivery], object]) -> None:
         engine, aborts = self._engine, (self._stop, self._engine.closed)
@@ -192,7 +198,7 @@ class Worker:
                     inbox = Inbox(engine, self._source, visibility)
                 free = self.concurrency - len(self._active)
                 query = {"max": min(free, MAX_MESSAGES), "owner": self._owner}
-                deliveries, gap = await self._receiver.wait(inbox, query, self._stop, self._settled)
+                deliveries, gap = await self._receiver.wait(inbox, query, self._stop, lingers=True)
             except ClosedError:
                 return
             except CoracleError as error:

@@ -48,7 +48,7 @@ class Engine:
         """The objects that each unfinished release refers to."""
         self.expiring_sessions: list[str] = []
         """The sessions that closing left open for a running block, until that is reported."""
-        self.loss_channel: LossChannel | None = None
+        self.loss_channels: list[LossChannel] = []
         """Exists while a session is listened to. Only the background thread uses it."""
         self.lock_blocks = LockBlocks()
         self.successors: dict[int, Engine] = {}

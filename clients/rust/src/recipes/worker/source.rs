@@ -85,6 +85,9 @@ pub(super) trait WorkBatch: DeliveryBatch + 'static {
 
     fn gap(&self) -> Option<Gap>;
 
+    /// Whether the deliveries end with the session.
+    fn is_attached(&self) -> bool;
+
     fn into_items(self) -> Result<Vec<(Self::Message, DeliveryTerms)>, Error>;
 
     /// Returns the queue message, which may be a batch.
@@ -104,6 +107,10 @@ impl WorkBatch for ReceivedBatch {
             config: StoredSettings,
         }
         Ok(response.json::<Queue>()?.config.into())
+    }
+
+    fn is_attached(&self) -> bool {
+        self.session.is_some()
     }
 
     fn gap(&self) -> Option<Gap> {
@@ -137,6 +144,10 @@ impl WorkBatch for TopicBatch {
 
     fn settings(response: &ApiResponse) -> Result<Settings, Error> {
         Ok(response.json::<StoredSettings>()?.into())
+    }
+
+    fn is_attached(&self) -> bool {
+        self.session.is_some()
     }
 
     fn gap(&self) -> Option<Gap> {

@@ -225,7 +225,7 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
 
         let batch_size = work.options.batch_size(jobs.len());
         if stage > WorkerStage::Work {
-            // Only closing the session withdraws the receive for certain, and that would end the open deliveries.
+            // Only closing the session withdraws the receive for certain, and that can end the open deliveries.
             receiving = receiving.filter(|_| inbox.position.has_session());
             stages.send_replace(stage);
         } else if receiving.is_none() && batch_size > 0 {
@@ -233,8 +233,7 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
         }
     }
 
-    drop(receiving);
-    inbox.position.close().await;
+    inbox.position.close(receiving).await;
     result
 }
 

@@ -1,7 +1,7 @@
 //! The session in which `queue work` waits for messages.
 //!
 //! It keeps the worker's position between two receives, so that an idle worker writes nothing. Closing it is the only
-//! way to withdraw a receive that a proxy keeps open.
+//! way to withdraw a receive that a proxy keeps open. Deliveries outlast it, except in a `single_active` queue.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -14,11 +14,10 @@ use super::WorkerArgs;
 
 /// The server's default, for a queue that does not exist yet.
 const DEFAULT_VISIBILITY: Duration = Duration::from_secs(30);
-const MIN_TTL: Duration = Duration::from_secs(15);
-const MAX_TTL: Duration = Duration::from_hours(24);
+const TTL: Duration = Duration::from_secs(15);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the worker assumes that the server is too old to keep its position.
-const KEEP_RETRY_INTERVAL: Duration = Duration::from_mins(10);
+/// How long the worker assumes that the server is too old for `keep` and `detach`.
+const LEGACY_INTERVAL: Duration = Duration::from_mins(10);
 
 /// How long a receive waits.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,14 +37,13 @@ pub struct Received {
 pub struct Position<'a> {
     client: Coracle,
     options: &'a WorkerArgs,
-    /// The session, and the TTL that it was opened with.
-    session: RefCell<Option<(Session, Duration)>>,
-    next_keep: Cell<Instant>,
+    session: RefCell<Option<Session>>,
+    legacy_until: Cell<Instant>,
 }
 
 impl<'a> Position<'a> {
     pub fn new(client: Coracle, options: &'a WorkerArgs) -> Self {
-        Self { client, options, session: RefCell::default(), next_keep: Instant::now().into() }
+        Self { client, options, session: RefCell::default(), legacy_until: Instant::now().into() }
     }
 
     /// Receives up to `max` messages. The result is also empty if the session has ended, which the next call replaces.
@@ -58,13 +56,15 @@ impl<'a> Position<'a> {
         let configured = config.as_ref().and_then(|config| config.visibility);
         let visibility = self.options.visibility.or(configured).map_or(DEFAULT_VISIBILITY, Span::as_duration);
         let is_required = config.is_some_and(|config| config.single_active);
-        // The session outlasts any outage that a delivery would, unless other workers wait for it to end.
-        let ttl =
-            if is_required { MIN_TTL } else { (visibility.saturating_mul(3) / 2).clamp(MIN_TTL, MAX_TTL) };
-        let session = match self.session(queue, ttl).await {
-            // A full cluster needs its workers most.
-            Err(error) if !is_required && has_no_room(&error) => None,
-            session => Some(session?),
+        let is_legacy = self.legacy_until.get() > Instant::now();
+        let session = if is_legacy && !is_required {
+            None
+        } else {
+            match self.session(queue).await {
+                // A full cluster needs its workers most.
+                Err(error) if !is_required && has_no_room(&error) => None,
+                session => Some(session?),
+            }
         };
 
         let (Wait::For(time) | Wait::Continuing(time)) = wait;
@@ -76,21 +76,29 @@ impl<'a> Position<'a> {
             return Ok(Received { jobs: receive.await?, session: None });
         };
         receive = receive.session(session.id());
-        let keeps = wait == Wait::Continuing(time) && self.next_keep.get() <= Instant::now();
+        let keeps = wait == Wait::Continuing(time) && !is_legacy;
         if keeps {
             receive = receive.keep_position();
         }
+        if !is_required {
+            receive = receive.detach();
+        }
+
         let received = tokio::select! {
             biased;
-            () = expiry(&session) => return Ok(Received::default()),
+            () = expiry(&session), if is_required => return Ok(Received::default()),
             received = receive.into_future() => received,
         };
         match received.as_ref().err().and_then(Error::error_code) {
-            Some(ErrorCode::UnknownParameter) if keeps => {
-                self.next_keep.set(Instant::now() + KEEP_RETRY_INTERVAL);
+            Some(ErrorCode::UnknownParameter) if keeps || !is_required => {
+                self.legacy_until.set(Instant::now() + LEGACY_INTERVAL);
             }
             Some(ErrorCode::SessionExpired | ErrorCode::EpochChanged) => self.give_up(),
-            _ => return Ok(Received { jobs: received?, session: Some(session) }),
+            _ => {
+                let jobs = received?;
+                let is_attached = jobs.iter().any(|job| job.message().session.is_some());
+                return Ok(Received { jobs, session: is_attached.then_some(session) });
+            }
         }
         Ok(Received::default())
     }
@@ -105,22 +113,25 @@ impl<'a> Position<'a> {
     }
 
     /// Closes the session, which also lets another worker become the active consumer at once. Otherwise it expires.
-    pub async fn close(&self) {
-        if let Some((session, _)) = self.session.take() {
-            let _ = tokio::time::timeout(CLOSE_TIMEOUT, session.close()).await;
+    /// Then cancels the last `receive`, and waits until any messages that were in transit are requeued.
+    pub async fn close<R>(&self, receive: R) {
+        let end = Instant::now() + CLOSE_TIMEOUT;
+        if let Some(session) = self.session.take() {
+            let _ = tokio::time::timeout_at(end, session.close()).await;
         }
+
+        drop(receive);
+        let _ = tokio::time::timeout_at(end, self.client.close()).await;
     }
 
-    async fn session(&self, queue: &Queue, ttl: Duration) -> Result<Session, Error> {
-        let is_usable =
-            |(session, its_ttl): &(Session, Duration)| *its_ttl == ttl && !session.valid_for().is_zero();
+    async fn session(&self, queue: &Queue) -> Result<Session, Error> {
         let current = self.session.borrow().clone();
-        if let Some((session, _)) = current.filter(is_usable) {
+        if let Some(session) = current.filter(|session| !session.valid_for().is_zero()) {
             return Ok(session);
         }
         self.give_up();
-        let session = self.client.session().name(session_name(queue)).ttl(ttl).open().await?;
-        self.session.replace(Some((session.clone(), ttl)));
+        let session = self.client.session().name(session_name(queue)).ttl(TTL).open().await?;
+        self.session.replace(Some(session.clone()));
         Ok(session)
     }
 }

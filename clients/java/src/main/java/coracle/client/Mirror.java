@@ -27,6 +27,9 @@ public final class Mirror implements AutoCloseable {
     private final TreeMap<String, Value> values = new TreeMap<>();
     private @Nullable SortedMap<String, Value> copy;
     private long revision;
+    /** The last revision of a cluster that was replaced, which the new one can reach too. It is -1 once reported. */
+    private long replacedRevision = -1;
+
     private boolean isConnected;
     private @Nullable RuntimeException failure;
     private CompletableFuture<Void> changed = new CompletableFuture<>();
@@ -74,21 +77,30 @@ public final class Mirror implements AutoCloseable {
         return isConnected;
     }
 
-    /** Waits until {@link #revision} is no longer {@code seen}, and returns the new revision. */
+    /**
+     * Waits until the copy has changed since {@link #revision} was {@code seen}, and returns the new revision. If the
+     * cluster was replaced by a new one, that can be smaller or the same.
+     */
     public long awaitChange(long seen) {
         return await(() -> awaitChangeAsync(seen));
     }
 
     public CompletableFuture<Long> awaitChangeAsync(long seen) {
         return watch.context()
-                .start(cancellation -> Futures.repeat(() -> {
-                    synchronized (this) {
-                        check();
-                        return revision == seen
-                                ? Futures.again(cancellation.waitFor(changed))
-                                : completedFuture(Optional.of(revision));
-                    }
-                }));
+                .start(cancellation -> cancellation.waitFor(changeSince(seen)).thenApply(ignored -> report(seen)));
+    }
+
+    private synchronized CompletableFuture<Void> changeSince(long seen) {
+        check();
+        return revision == seen && replacedRevision != seen ? changed : completedFuture(null);
+    }
+
+    private synchronized long report(long seen) {
+        check();
+        if (replacedRevision == seen) {
+            replacedRevision = -1;
+        }
+        return revision;
     }
 
     @Override
@@ -103,6 +115,7 @@ public final class Mirror implements AutoCloseable {
     }
 
     private void apply(Update<Model.Entry> update) {
+        CompletableFuture<Void> awaited;
         synchronized (this) {
             if (isConnected && update instanceof Update.Reconnecting<Model.Entry> outage) {
                 Engine.LOG.log(Level.WARNING, "a mirror cannot be updated, and keeps trying: " + outage.detail());
@@ -111,6 +124,9 @@ public final class Mirror implements AutoCloseable {
             if (update instanceof Update.Snapshot<Model.Entry> snapshot) {
                 values.clear();
                 snapshot.items().forEach(entry -> store(entry.key(), entry.value()));
+                if (loaded.isDone() && snapshot.revision() <= revision) {
+                    replacedRevision = revision;
+                }
                 revision = snapshot.revision();
             } else if (update instanceof Update.Change<Model.Entry> change) {
                 change.events().stream()
@@ -121,9 +137,11 @@ public final class Mirror implements AutoCloseable {
                 return;
             }
             copy = null;
+            awaited = changed;
+            changed = new CompletableFuture<>();
         }
         loaded.complete(this);
-        announce();
+        awaited.complete(null);
     }
 
     private void store(@Nullable String key, @Nullable Value value) {
@@ -137,21 +155,14 @@ public final class Mirror implements AutoCloseable {
     }
 
     private void fail(RuntimeException error) {
+        CompletableFuture<Void> awaited;
         synchronized (this) {
+            awaited = changed;
             failure = error;
             isConnected = false;
         }
         if (!loaded.completeExceptionally(error) && !(error instanceof ClosedException)) {
             Engine.LOG.log(Level.WARNING, "a mirror is no longer updated: " + error.getMessage());
-        }
-        announce();
-    }
-
-    private void announce() {
-        CompletableFuture<Void> awaited;
-        synchronized (this) {
-            awaited = changed;
-            changed = new CompletableFuture<>();
         }
         awaited.complete(null);
     }

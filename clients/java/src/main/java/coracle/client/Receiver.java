@@ -5,12 +5,14 @@ import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
+import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Response;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -25,10 +27,13 @@ final class Receiver<M> {
     static final Duration WAIT_STEP = Duration.ofSeconds(20);
     static final int MAX_MESSAGES = 100;
 
+    private record Body(List<Map<?, ?>> items, boolean isAttached) {}
+
     private final Source<M> source;
     private final Context context;
     private final DeliveryRenewer renewer;
     private volatile CompletableFuture<Void> unseenRequeued = completedFuture(null);
+    private volatile boolean wasAttached;
 
     Receiver(Source<M> source) {
         this.source = source;
@@ -49,16 +54,6 @@ final class Receiver<M> {
 
     /** Sends a request. If it is cancelled, its deliveries are requeued. */
     CompletableFuture<List<Job<M>>> receive(Call call, Duration visibility, Cancellation cancellation) {
-        return send(call, visibility, cancellation, () -> requeueUnseen(call));
-    }
-
-    /** Like {@link #receive}, for a caller that withdraws a cancelled request by closing its session. */
-    CompletableFuture<List<Job<M>>> send(Call call, Duration visibility, Cancellation cancellation) {
-        return send(call, visibility, cancellation, () -> {});
-    }
-
-    private CompletableFuture<List<Job<M>>> send(
-            Call call, Duration visibility, Cancellation cancellation, Runnable afterCancellation) {
         cancellation.check();
         // Closing the client waits for this, so that the deliveries are either jobs or on their way back.
         return context.engine()
@@ -67,7 +62,7 @@ final class Receiver<M> {
                         response -> accept(response, visibility, cancellation),
                         error -> {
                             if (cancellation.isCancelled()) {
-                                afterCancellation.run();
+                                requeueUnseen(call);
                             }
                             return failedFuture(error);
                         }));
@@ -80,7 +75,7 @@ final class Receiver<M> {
     private void requeueUnseen(Call cancelled) {
         unseenRequeued = context.engine()
                 .track(context.cleanUp(cancelled.waiting(Duration.ZERO))
-                        .thenCompose(response -> requeue(receipts(items(response)))));
+                        .thenCompose(response -> requeue(receipts(body(response).items()))));
     }
 
     /** Returns a future that ends when the deliveries of a cancelled receive are back. */
@@ -88,12 +83,19 @@ final class Receiver<M> {
         return unseenRequeued;
     }
 
+    /** Whether the deliveries of the last response end with the session of its request. */
+    boolean wasAttached() {
+        return wasAttached;
+    }
+
     private CompletableFuture<Void> requeue(List<String> receipts) {
         return receipts.isEmpty() ? completedFuture(null) : Futures.ended(context.cleanUp(source.requeue(receipts)));
     }
 
     private CompletableFuture<List<Job<M>>> accept(Response response, Duration visibility, Cancellation cancellation) {
-        List<Map<?, ?>> items = items(response);
+        Body body = body(response);
+        wasAttached = body.isAttached();
+        List<Map<?, ?>> items = body.items();
         List<String> receipts = receipts(items);
         if (receipts.size() < items.size()) {
             throw source.broadcastError();
@@ -159,15 +161,26 @@ final class Receiver<M> {
                 jobs.add(Generations.complete(source, job, items.get(index), cancellation));
             }
         }
+
+        if (jobs.size() < items.size()) {
+            Engine.LOG.log(
+                    Level.WARNING,
+                    (items.size() - jobs.size()) + " messages of " + source.path()
+                            + " arrived after their delivery had ended, and are skipped; raise the visibility timeout"
+                            + " above the time that a response takes, or they become dead letters");
+        }
         return Futures.all(jobs)
                 .thenApply(ignored ->
                         jobs.stream().flatMap(job -> job.join().stream()).toList());
     }
 
-    private static List<Map<?, ?>> items(Response response) {
-        return response.<List<Map<?, ?>>>decodeIfPresent(
-                        json -> new Fields(json).list("items", Fields.struct(item -> item)))
-                .orElse(List.of());
+    private static Body body(Response response) {
+        return response.decodeIfPresent(json -> {
+                    var fields = new Fields(json);
+                    List<Map<?, ?>> items = fields.list("items", Fields.struct(item -> item));
+                    return new Body(items, fields.optional("session", Fields.STRING) != null);
+                })
+                .orElse(new Body(List.of(), false));
     }
 
     private static List<String> receipts(List<Map<?, ?>> items) {

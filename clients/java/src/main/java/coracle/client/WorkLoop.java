@@ -60,7 +60,7 @@ final class WorkLoop<M> {
     private final Backoff backoff = new Backoff();
     private final Cancellation stopReceiving = new Cancellation();
     private final Cancellation stopHandlers = new Cancellation();
-    /** Is cancelled when a stopping worker has no open delivery left, or gives up on them. */
+    /** Is cancelled when a stopping worker has no open delivery left. */
     private final Cancellation drained = new Cancellation();
 
     private final ClosedException stopped = new ClosedException("the worker was stopped", Effect.NONE);
@@ -81,7 +81,7 @@ final class WorkLoop<M> {
         this.concurrency = concurrency;
         this.handler = handler;
         context = source.context();
-        waits = new WorkerWait<>(source, concurrency, stopReceiving, drained);
+        waits = new WorkerWait<>(source, stopReceiving, drained);
         acks = new AckBatcher(source, this::free);
         settingsExpire = context.scheduler().now();
     }
@@ -290,7 +290,7 @@ final class WorkLoop<M> {
                     running.keySet()
                             .forEach(job ->
                                     Engine.LOG.log(Level.WARNING, job + " outlasts its worker, and stays in flight"));
-                    drained.cancel(cause);
+                    waits.abandon(cause);
                     overdue.complete(null);
                 }));
         context.engine()

@@ -128,6 +128,32 @@ class LocalCopyTest {
         }
     }
 
+    @Test
+    void aMirrorReportsANewClusterWithTheSameRevision() throws Exception {
+        try (var first = TestServer.start();
+                var second = TestServer.start();
+                var writer = second.newClient();
+                var relay = new Relay(first.url());
+                var coracle = relay.newClient()) {
+            coracle.kv().put("k/old", "x");
+            writer.kv().put("k/new", "x");
+            var mirror = coracle.kv().mirror("k/");
+            var unattended = coracle.kv().mirror("k/");
+            long seen = mirror.revision();
+            var change = mirror.awaitChangeAsync(seen);
+
+            relay.moveTo(second.url());
+            coracle.kv().get("k/new");
+            eventually("the waiter learns of the new keys", change::isDone);
+            assertEquals(seen, change.get());
+
+            eventually(
+                    "the other mirror has them", () -> unattended.get("k/new").isPresent());
+            eventually("a late waiter learns of them", unattended.awaitChangeAsync(seen)::isDone);
+            assertFalse(unattended.awaitChangeAsync(seen).isDone());
+        }
+    }
+
     private static Model.Instance instance(String id, long weight) {
         return Model.Instance.fromJson(Map.of(
                 "id",

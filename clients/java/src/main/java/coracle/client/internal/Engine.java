@@ -7,7 +7,7 @@ import coracle.client.errors.Effect;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Scheduler;
-import coracle.client.internal.stream.LossChannel;
+import coracle.client.internal.stream.LossChannels;
 import coracle.client.internal.transport.Credentials;
 import coracle.client.internal.transport.Tls;
 import coracle.client.internal.transport.Transport;
@@ -30,7 +30,7 @@ public final class Engine {
 
     private final Scheduler scheduler;
     private final Transport transport;
-    private final LossChannel losses;
+    private final LossChannels losses;
     private final Cancellation calls = new Cancellation();
     private final Cancellation background = new Cancellation();
     private final Map<CompletableFuture<?>, List<String>> cleanups = new ConcurrentHashMap<>();
@@ -41,10 +41,10 @@ public final class Engine {
     public Engine(List<String> endpoints, Credentials credentials, Tls tls, Duration timeout, InstantSource wallClock) {
         scheduler = new Scheduler(wallClock);
         transport = new Transport(endpoints, credentials, tls, timeout, scheduler, background);
-        losses = new LossChannel(new Context(this, timeout, null));
+        losses = new LossChannels(new Context(this, timeout, null));
     }
 
-    public LossChannel losses() {
+    public LossChannels losses() {
         return losses;
     }
 

@@ -1,7 +1,9 @@
 package coracle.client.internal.stream;
 
+import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.transport.Call;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 
 /** Turns a stream into long polls while a proxy buffers it: the node ends each response after a few frames. */
@@ -12,14 +14,14 @@ final class FrameLimit {
     /** Heartbeats use up the frames that a snapshot does not need. */
     private static final Duration FILLING_HEARTBEAT = Duration.ofSeconds(1);
 
-    /** Such a pause between two frames of one response shows that the first was not held back. */
-    private static final Duration UNBUFFERED_PAUSE = Duration.ofMillis(500);
+    /** How long a stream polls after each consecutive attempt to stream that was held back. */
+    private static final int[] POLLING_SECONDS = {2, 8, 32, 60};
 
     private final Duration heartbeat;
-    private boolean isBuffered;
+    private long pollsUntilNanos = System.nanoTime();
+    private int timesHeldBack;
     private boolean isApplied;
     private int frames = MIN_FRAMES;
-    private boolean hasFrames;
     private boolean isInSnapshot;
 
     FrameLimit(Duration heartbeat) {
@@ -28,11 +30,12 @@ final class FrameLimit {
 
     /** Sets the heartbeat and the limit of a new connection. */
     Call prepare(Call call) {
-        isApplied = isBuffered;
-        hasFrames = false;
+        isApplied = frames > MIN_FRAMES || System.nanoTime() - pollsUntilNanos < 0;
         isInSnapshot = false;
         call.query("heartbeat", isApplied && frames > MIN_FRAMES ? FILLING_HEARTBEAT : heartbeat);
-        return isApplied ? call.query("limit", frames).buffered(silence()) : call;
+        return isApplied
+                ? call.query("limit", frames).header("Coracle-Catch-Up", "true").buffered(silence())
+                : call;
     }
 
     /** Whether the current connection has a limit. */
@@ -46,14 +49,23 @@ final class FrameLimit {
         return isApplied ? usual.plus(FILLING_HEARTBEAT.multipliedBy(frames - MIN_FRAMES)) : usual;
     }
 
+    /** A slow response looks the same as a buffering proxy, so polling does not last. */
     void noteBuffered() {
-        isBuffered = true;
+        int seconds = POLLING_SECONDS[Math.min(timesHeldBack, POLLING_SECONDS.length - 1)];
+        pollsUntilNanos = System.nanoTime() + Duration.ofSeconds(seconds).toNanos();
+        timesHeldBack++;
+
+        if (timesHeldBack == 2) {
+            Engine.LOG.log(
+                    Level.WARNING,
+                    "a stream is held back, so it polls and may fall behind; turn off response buffering in the proxy");
+        }
     }
 
-    /** Records a frame for which the reader has waited this long. */
-    void noteFrame(Duration waited, boolean isPartialSnapshot) {
-        isBuffered &= !hasFrames || waited.compareTo(UNBUFFERED_PAUSE) <= 0;
-        hasFrames = true;
+    void noteFrame(String type, boolean isPartialSnapshot) {
+        if (!isApplied && (type.equals("synced") || type.equals("summary"))) {
+            timesHeldBack = 0;
+        }
         isInSnapshot = isPartialSnapshot;
     }
 

@@ -9,13 +9,12 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CancellationException;
 import java.util.function.LongSupplier;
-import org.jspecify.annotations.Nullable;
 
 /**
- * A client's one stream of changes to its sessions. It only brings renewals forward. They decide what was lost, so a
+ * One stream of changes to a client's own sessions. It only brings renewals forward. They decide what was lost, so a
  * channel that fails or lags costs time but no safety.
  */
-public final class LossChannel {
+final class LossChannel {
     /** Paces the frames of the stream, and the renewals that it brings forward. */
     static final Duration INTERVAL = Duration.ofMillis(250);
 
@@ -24,6 +23,9 @@ public final class LossChannel {
 
     /** Limits, per interval, the renewals of sessions that only may have changed. */
     private static final int MAX_DOUBTFUL_RENEWALS = 5;
+
+    /** The most sessions that the server accepts for one stream. */
+    private static final int MAX_SESSIONS = 200;
 
     private static final class Listened {
         private final LongSupplier renewedRevision;
@@ -34,6 +36,8 @@ public final class LossChannel {
         private long changed;
         /** The revision up to which it may have changed, or 0. */
         private long doubtful;
+        /** Whether the current stream was opened for it. */
+        private boolean isCovered;
 
         Listened(LongSupplier renewedRevision, Runnable renewNow) {
             this.renewedRevision = renewedRevision;
@@ -47,24 +51,29 @@ public final class LossChannel {
     private long position;
 
     private boolean isTicking;
-    // Only the timer thread uses these.
-    private @Nullable SessionFeed feed;
+    /** A steady flow of new sessions must not replace each stream before it has reported anything. */
+    private boolean awaitsFirstReport;
+
+    private long replaceAtNanos = System.nanoTime();
+    /** Counts the streams, so that one that was replaced reports nothing. */
+    private int generation;
+    // Only the timer thread uses this.
     private Cancellation stopFeed = new Cancellation();
 
-    public LossChannel(Context context) {
+    LossChannel(Context context) {
         this.context = context;
     }
 
-    /**
-     * Calls {@code renewNow} when a session changes after {@code renewedRevision}, until the returned action runs. That
-     * must happen only once.
-     */
-    public synchronized Runnable listen(String id, LongSupplier renewedRevision, Runnable renewNow) {
-        Listened session = sessions.computeIfAbsent(id, absent -> {
-            var added = new Listened(renewedRevision, renewNow);
-            added.doubtful = position;
-            return added;
-        });
+    synchronized boolean has(String id) {
+        return sessions.containsKey(id);
+    }
+
+    synchronized boolean hasRoom() {
+        return sessions.size() < MAX_SESSIONS;
+    }
+
+    synchronized Runnable listen(String id, LongSupplier renewedRevision, Runnable renewNow) {
+        Listened session = sessions.computeIfAbsent(id, absent -> new Listened(renewedRevision, renewNow));
         session.listeners++;
         if (!isTicking) {
             isTicking = true;
@@ -83,15 +92,17 @@ public final class LossChannel {
     private void tick() {
         var watched = new ArrayList<String>();
         var renewals = new ArrayList<Runnable>();
+        Runnable replaceFeed;
         synchronized (this) {
             collect(watched, renewals);
+            replaceFeed = cover(watched);
             isTicking = !sessions.isEmpty();
             if (isTicking) {
                 context.scheduler().after(INTERVAL, this::tick);
             }
         }
         renewals.forEach(Runnable::run);
-        cover(watched);
+        replaceFeed.run();
     }
 
     private void collect(List<String> watched, List<Runnable> renewals) {
@@ -114,29 +125,43 @@ public final class LossChannel {
         }
     }
 
-    /** Replaces the stream unless it suits these sessions. A client that once had several is likely to have them again. */
-    private void cover(List<String> ids) {
-        if (feed == null ? ids.isEmpty() : !ids.isEmpty() && feed.covers(ids)) {
-            return;
+    /** Returns the action that replaces the stream, unless that suits these sessions. */
+    private Runnable cover(List<String> ids) {
+        List<Listened> added =
+                ids.stream().map(sessions::get).filter(it -> !it.isCovered).toList();
+        boolean mayReplace = !awaitsFirstReport && System.nanoTime() - replaceAtNanos >= 0;
+        if (added.size() < ids.size() && (added.isEmpty() || !mayReplace)) {
+            return () -> {};
         }
-        stopFeed.cancel(new CancellationException("other sessions are listened to"));
-        synchronized (this) {
-            position = 0;
+
+        for (Listened session : added) {
+            session.isCovered = true;
+            session.doubtful = position;
         }
-        feed = null;
-        if (!ids.isEmpty()) {
-            var stop = new Cancellation();
-            var started = new SessionFeed(context, ids.size() == 1 ? ids.get(0) : null, changes -> mark(changes, stop));
-            stopFeed = stop;
-            feed = started;
-            context.engine().calls().orElse(stop, started::follow);
-        }
+        position = ids.isEmpty() ? 0 : position;
+        awaitsFirstReport = ids.size() > 1;
+
+        generation++;
+        int source = generation;
+        var feed = new SessionFeed(context, ids, position == 0 ? null : position, changes -> mark(changes, source));
+        return () -> {
+            stopFeed.cancel(new CancellationException("other sessions are listened to"));
+            if (!ids.isEmpty()) {
+                stopFeed = new Cancellation();
+                context.engine().calls().orElse(stopFeed, feed::follow);
+            }
+        };
     }
 
-    private synchronized void mark(SessionFeed.Changes changes, Cancellation source) {
-        if (source.isCancelled()) {
+    private synchronized void mark(SessionFeed.Changes changes, int source) {
+        if (source != generation) {
             return;
         }
+        if (awaitsFirstReport) {
+            awaitsFirstReport = false;
+            replaceAtNanos = System.nanoTime() + DELAY.toNanos();
+        }
+
         position = changes.revision();
         if (changes.isIncomplete()) {
             sessions.values().forEach(session -> session.doubtful = changes.revision());

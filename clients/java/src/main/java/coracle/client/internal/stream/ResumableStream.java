@@ -147,6 +147,7 @@ public final class ResumableStream<U> {
                     // A restored cluster recognizes an old position. Any other would take it for one of its own.
                     if (source.conflictsWith(previous) && source.epoch() <= previous.epoch()) {
                         disconnect();
+                        hasReportedSync = false;
                         return completedFuture(frames.forgetPosition());
                     }
                     return completedFuture(Optional.empty());
@@ -173,11 +174,8 @@ public final class ResumableStream<U> {
     }
 
     private CompletableFuture<Optional<U>> read(Response open) {
-        long started = System.nanoTime();
         return Futures.then(
-                nextLine(open, !hasCaughtUp && !limit.isApplied()),
-                line -> interpret(open, line, Duration.ofNanos(System.nanoTime() - started)),
-                error -> {
+                nextLine(open, !hasCaughtUp && !limit.isApplied()), line -> interpret(open, line), error -> {
                     // Stopping closes the connection, which is no outage to report.
                     stop.check();
                     if (error instanceof BufferedStreamException) {
@@ -194,7 +192,7 @@ public final class ResumableStream<U> {
         return Objects.requireNonNull(open.lines()).next(context.scheduler(), limit.silence(), isDue, stop);
     }
 
-    private CompletableFuture<Optional<U>> interpret(Response open, byte[] line, Duration waited) {
+    private CompletableFuture<Optional<U>> interpret(Response open, byte[] line) {
         var frame = new Fields(Json.parseObject(line)
                 .orElseThrow(() -> new ProtocolException(
                         open.call() + ": a line of the stream is not a JSON object; check any proxy in between",
@@ -205,7 +203,7 @@ public final class ResumableStream<U> {
             // Reading the end of the response keeps the connection.
             return nextLine(open, false).handle((rest, end) -> continueSilently());
         }
-        limit.noteFrame(waited, type.equals("snapshot") && frame.flag("more"));
+        limit.noteFrame(type, type.equals("snapshot") && frame.flag("more"));
         return completedFuture(
                 switch (type) {
                     case "lagged" -> reconnect(open, false, "the client read too slowly");
@@ -220,7 +218,7 @@ public final class ResumableStream<U> {
         backoff.reset();
         mayReauthenticate = true;
         boolean isSynced = type.equals("synced");
-        boolean isRepeated = isSynced && hasReportedSync && limit.isApplied();
+        boolean isRepeated = isSynced && hasReportedSync;
         hasCaughtUp |= isSynced || type.equals("summary");
         hasReportedSync = isSynced || (hasReportedSync && !type.equals("gap"));
         return frames.read(isRepeated ? "progress" : type, frame);

@@ -23,26 +23,22 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
-/** Follows the changes of one session, or of all. Its updates are the pauses before the next frame is read. */
+/** Follows the changes of some sessions. Its updates are the pauses before the next frame is read. */
 final class SessionFeed implements ResumableStream.Frames<Duration> {
     /** The sessions that have changed up to a revision. If the list is incomplete, any other may have changed too. */
     record Changes(long revision, List<String> ids, boolean isIncomplete) {}
 
     private final Context context;
-    private final @Nullable String only;
+    private final List<String> sessions;
     private final Consumer<Changes> listener;
     private final Backoff backoff = new Backoff();
     private @Nullable Long after;
 
-    /** Without {@code only}, it follows all sessions. */
-    SessionFeed(Context context, @Nullable String only, Consumer<Changes> listener) {
+    SessionFeed(Context context, List<String> sessions, @Nullable Long after, Consumer<Changes> listener) {
         this.context = context;
-        this.only = only;
+        this.sessions = sessions;
+        this.after = after;
         this.listener = listener;
-    }
-
-    boolean covers(List<String> ids) {
-        return only == null || ids.equals(List.of(only));
     }
 
     /** Reads until {@code stop}, or until the cluster rejects the stream. */
@@ -76,10 +72,14 @@ final class SessionFeed implements ResumableStream.Frames<Duration> {
 
     @Override
     public Call resume() {
-        // The watch of one session costs the node nothing while other sessions change.
-        Call call = only == null
-                ? Call.get("/v1/changes").query("family", "sessions").query("interval", LossChannel.INTERVAL)
-                : Call.get("/v1/sessions/" + Text.segment(only)).query("initial", after == null ? "false" : null);
+        // The watch of one session is precise with servers before 0.1.6 too.
+        Call call = sessions.size() > 1
+                ? Call.get("/v1/changes")
+                        .query("family", "sessions")
+                        .query("interval", LossChannel.INTERVAL)
+                        .header("Coracle-Sessions", String.join(",", sessions))
+                : Call.get("/v1/sessions/" + Text.segment(sessions.get(0)))
+                        .query("initial", after == null ? "false" : null);
         return call.query("after", after);
     }
 
@@ -88,10 +88,11 @@ final class SessionFeed implements ResumableStream.Frames<Duration> {
         return switch (type) {
             case "synced", "progress" -> report(frame, "revision", List.of(), false);
             case "gap" -> report(frame, "to", List.of(), true);
-            case "change" -> report(frame, "revision", only == null ? List.of() : List.of(only), false);
+            case "change" -> report(frame, "revision", sessions, false);
             case "changed" -> {
                 for (var changed : frame.list("changes", Fields.struct(Model.ChangedNames::fromJson))) {
-                    report(frame, "revision", changed.names(), changed.many());
+                    // Only a server before 0.1.6 reports "many", for the sessions of all clients.
+                    report(frame, "revision", changed.names(), false);
                 }
                 // Through a buffering proxy, each frame has its own request, so the node cannot keep the interval.
                 yield Optional.of(LossChannel.INTERVAL.dividedBy(2));
