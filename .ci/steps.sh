@@ -18,7 +18,8 @@ extended=(
 	'readme:40m slow_tests:90m debug_crashes:40m threaded_faults:45m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
 	client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m
-	company:75m company_nginx:60m company_haproxy:60m half_failures:30m library_benchmarks:30m job_benchmarks:30m
+	company:75m company_balancer:60m company_name:60m
+	company_nginx:60m company_haproxy:60m half_failures:30m library_benchmarks:30m job_benchmarks:30m
 	generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
 	doc_links:20m other_systems:30m server_packages:40m packages:60m kubernetes:150m release_artifacts:45m'
 )
@@ -39,6 +40,8 @@ declare -A inputs=(
 	[instructions]="$program tests/bench tests/src tests/support"
 	[openapi_fuzzing]="$program tests/schemathesis"
 	[company]="$company"
+	[company_balancer]="$company"
+	[company_name]="$company"
 	[company_nginx]="$company docs/operations/reverse-proxy.md"
 	[company_haproxy]="$company docs/operations/reverse-proxy.md"
 	[library_benchmarks]="$company tests/bench/libraries"
@@ -179,6 +182,8 @@ step_client_console() { install_packages chromium fonts-dejavu-core && with_rele
 step_client_applications() { need_python && need_maven && with_release clients/check applications; }
 step_client_adapters() { need_python && need_maven && with_release clients/check adapters; }
 step_company() { run_company; }
+step_company_balancer() { run_company --one-url balancer --seconds 900; }
+step_company_name() { run_company --one-url name --seconds 900; }
 step_company_nginx() { install_packages nginx && run_company --proxy nginx --seconds 900; }
 step_company_haproxy() { install_packages haproxy && run_company --proxy haproxy --seconds 900; }
 # This only shows that the measurements still work. Their figures depend on the machine.

@@ -183,7 +183,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 			}
 			return connectionFailure(ctx, route, request, err, true), nil
 		}
-		route.liveness.noteHeard()
+		route.noteFrame()
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}

@@ -81,6 +81,7 @@ func (t *transport) exchange(
 		body, err := io.ReadAll(io.TeeReader(head.Body, limit))
 		head.Body.Close()
 		if err == nil {
+			t.noteReport(head.Header)
 			return accept(&response{request, head.StatusCode, head.Header, body, sent})
 		}
 		failed = connectionFailure(limited, route, request, err, true)
@@ -140,6 +141,10 @@ func (t *transport) roundTrip(
 	if err != nil {
 		return nil, &failure{err: &TLSError{newBase(ErrTLS, err, "the TLS settings cannot be loaded")}}
 	}
+	if lane := t.checkedLane(ctx, route); lane != nil {
+		defer route.returnLane(lane)
+		pool = lane.pool
+	}
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { connected.Store(false) },
@@ -190,6 +195,7 @@ func (t *transport) roundTrip(
 	if err != nil {
 		return nil, connectionFailure(ctx, route, request, err, true)
 	}
+	t.noteReport(head.Header)
 	failed := responseFailure(route, request, head, body)
 	if token == "" && isRejection(failed.err) && t.routes.tls.hasReplaced(route.certificate.Load()) {
 		// Open connections keep the certificate with which they started.

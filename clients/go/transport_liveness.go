@@ -19,9 +19,6 @@ const (
 	verdictDelay = 200 * time.Millisecond
 	// avoidSilent is how long failovers skip the endpoint of a silent node.
 	avoidSilent = 5 * time.Second
-	// reconnectInterval is the least time between two verdicts on a single URL. Behind a load balancer with one frozen
-	// node, some probes go unanswered for as long as the node is frozen.
-	reconnectInterval = 30 * time.Second
 )
 
 var errNodeSilent = errors.New("the node is silent, and another one responds")
@@ -31,8 +28,6 @@ type liveness struct {
 	// usable is done once the node is judged silent.
 	usable  context.Context
 	abandon context.CancelCauseFunc
-	// trustedUntil postpones the first probe.
-	trustedUntil time.Time
 
 	mu          sync.Mutex
 	pending     int
@@ -47,6 +42,16 @@ func (l *liveness) noteHeard() {
 	l.heard = time.Now()
 }
 
+// noteFrame records data on a stream. Behind a single URL, it says nothing about the nodes that have the other requests.
+func (r *route) noteFrame() {
+	l := &r.liveness
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.pending == 1 || !r.routes.isSingleURL() {
+		l.heard = time.Now()
+	}
+}
+
 func (l *liveness) wasHeardSince(start time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,7 +64,7 @@ func (l *liveness) untilProbe() (left time.Duration, isPending bool) {
 	defer l.mu.Unlock()
 	l.isMonitored = l.pending > 0
 	quiet := min(time.Since(l.heard), time.Since(l.busySince))
-	return max(probeInterval-quiet, time.Until(l.trustedUntil)), l.isMonitored
+	return probeInterval - quiet, l.isMonitored
 }
 
 // whileResponsive counts a request as pending until finish is called. Its context ends if the node is judged silent.
@@ -91,12 +96,40 @@ func (t *transport) monitor(route *route) {
 			return
 		} else if left > 0 {
 			sleep(t.routes.open, left)
-		} else if next := t.judge(route); next != nil {
-			t.log.Warn("coracle: a node is silent, so its requests move", "from", route.base, "to", next.base)
-			t.routes.leaveSilent(route, next)
+		} else if _, isChecking := t.routes.balancer.checks(); isChecking {
+			t.probeChecked(route)
+		} else if t.leaveIfSilent(route) {
 			return
 		}
 	}
+}
+
+// probeChecked probes while connections are checked. That needs no verdict, because a response reports a further silent
+// member.
+func (t *transport) probeChecked(quiet *route) {
+	route := t.routes.current()
+	if lane := t.checkedLane(t.routes.open, route); lane != nil {
+		quiet.liveness.noteHeard()
+		route.returnLane(lane)
+	}
+	sleep(t.routes.open, probeInterval)
+}
+
+func (t *transport) leaveIfSilent(route *route) bool {
+	started := time.Now()
+	next := t.judge(route)
+	if next == nil {
+		return false
+	}
+
+	if t.routes.isSingleURL() {
+		t.routes.discard(next)
+		t.noteSilence(started)
+	} else {
+		t.log.Warn("coracle: a node is silent, so its requests move", "from", route.base, "to", next.base)
+		t.routes.leaveSilent(route, next)
+	}
+	return true
 }
 
 // judge returns a route to a node that responds although the suspect does not, or nil. Silence alone is no reason to
@@ -127,16 +160,25 @@ func (t *transport) judge(suspect *route) (next *route) {
 		return nil
 	}
 
-	// A single URL may be a load balancer, where a new connection can reach another node.
-	responsive := make(chan *route, len(t.routes.endpoints))
-	for other := suspect; len(others) < max(len(t.routes.endpoints)-1, 1); {
+	width := len(t.routes.endpoints) - 1
+	var interval time.Duration
+	if t.routes.isSingleURL() {
+		// A new connection can reach another node, through a load balancer or another address.
+		width = t.routes.balancer.startSearch()
+		interval = searchInterval
+	}
+	responsive := make(chan *route, width)
+	for other := suspect; len(others) < width; {
 		other = t.routes.following(other)
 		others = append(others, other)
 	}
-	for _, other := range others {
+	for step, other := range others {
 		probes.Add(1)
 		go func() {
 			defer probes.Done()
+			if !sleep(ctx, time.Duration(step)*interval) {
+				return
+			}
 			// A proxy or web server can respond too, but not with a revision.
 			head := t.probe(ctx, other)
 			if head != nil && head.StatusCode == http.StatusOK && head.Header.Get("Coracle-Revision") != "" &&
@@ -161,6 +203,10 @@ func (t *transport) probe(ctx context.Context, route *route) *http.Response {
 	if err != nil {
 		return nil
 	}
+	return t.probePool(ctx, route, pool)
+}
+
+func (t *transport) probePool(ctx context.Context, route *route, pool *http.Transport) *http.Response {
 	request := wire.New("GET", "/livez")
 	outgoing, err := http.NewRequestWithContext(ctx, request.Method, route.base+request.Path, nil)
 	if err != nil {
@@ -174,5 +220,6 @@ func (t *transport) probe(ctx context.Context, route *route) *http.Response {
 	defer head.Body.Close()
 	// Reading the body keeps the connection.
 	_, _ = io.CopyN(io.Discard, head.Body, 4096)
+	t.noteReport(head.Header)
 	return head
 }

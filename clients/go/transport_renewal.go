@@ -13,6 +13,10 @@ import (
 // node that responds. Without a limit, a client with many sessions would double the load on a node that is already slow.
 const maxHedges = 16
 
+// checkedAttempts is how often a renewal is sent to a single URL while a node is silent. A proxy that chooses a node for
+// each request defeats the check of connections.
+const checkedAttempts = 4
+
 // usualRenewals is how many connections the renewals share while the cluster keeps up.
 const usualRenewals = 8
 
@@ -58,6 +62,9 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 	// A single URL may be a load balancer, where a new connection can reach another node.
 	limit := max(len(t.routes.endpoints), 2)
 	results := make(chan result, 2*limit)
+	if _, isChecking := t.routes.balancer.checks(); isChecking {
+		limit = checkedAttempts
+	}
 	attempts, cancel := context.WithCancel(ctx)
 	first := t.routes.current()
 	var tried []*route

@@ -30,6 +30,12 @@ type route struct {
 	routes      *routes
 	// isTrial is set while the route belongs to one renewal. It is not probed, or each renewal would probe every node.
 	isTrial atomic.Bool
+	// address is the position of the route's address among those of its host name. Each visit of a URL takes the next.
+	address atomic.Int64
+
+	mu sync.Mutex
+	// lanes are those that no attempt is using.
+	lanes []*lane
 }
 
 // routes keeps the client on one endpoint until it fails.
@@ -38,6 +44,8 @@ type routes struct {
 	tls       *tlsSettings
 	affinity  affinity
 	contact   firstContact
+	balancer  balancer
+	addresses addressBook
 	active    atomic.Pointer[route]
 	// silentAt has, for each endpoint, when its node was last judged silent.
 	silentAt []atomic.Pointer[time.Time]
@@ -61,8 +69,17 @@ func newRoutes(endpoints []*url.URL, tls *tlsSettings, log *slog.Logger) *routes
 
 func (r *routes) newRoute(number, index int) *route {
 	route := &route{number: number, index: index, base: r.endpoints[index].String(), routes: r}
-	route.liveness.usable, route.liveness.abandon = context.WithCancelCause(context.Background())
+	route.address.Store(int64(number / len(r.endpoints)))
+	if r.isSingleURL() {
+		route.liveness.usable, route.liveness.abandon = r.balancer.verdict()
+	} else {
+		route.liveness.usable, route.liveness.abandon = context.WithCancelCause(context.Background())
+	}
 	return route
+}
+
+func (r *routes) isSingleURL() bool {
+	return len(r.endpoints) == 1
 }
 
 // current returns the route for the next request.
@@ -97,9 +114,6 @@ func (r *routes) wasSilent(index int) bool {
 func (r *routes) leaveSilent(silent, next *route) {
 	now := time.Now()
 	r.silentAt[silent.index].Store(&now)
-	if next.index == silent.index {
-		next.liveness.trustedUntil = now.Add(reconnectInterval)
-	}
 	r.replace(silent, next)
 	r.discard(next)
 	silent.liveness.abandon(errNodeSilent)
@@ -118,7 +132,11 @@ func (r *routes) replace(old, next *route) {
 
 // discard closes a route's connections as they become idle, unless it is the current one.
 func (r *routes) discard(old *route) {
-	if pool := old.connections.Load(); pool != nil && old != r.active.Load() {
+	if old == r.active.Load() {
+		return
+	}
+	old.closeLanes()
+	if pool := old.connections.Load(); pool != nil {
 		pool.CloseIdleConnections()
 	}
 }
@@ -128,8 +146,19 @@ func (r *route) pool() (*http.Transport, error) {
 	if pool := r.connections.Load(); pool != nil {
 		return pool, nil
 	}
+	pool, err := r.newPool(r.address.Load)
+	if err != nil {
+		return nil, err
+	}
+	r.connections.CompareAndSwap(nil, pool)
+	return r.connections.Load(), nil
+}
+
+func (r *route) newPool(address func() int64) (*http.Transport, error) {
 	pool := &http.Transport{
-		DialContext:         r.routes.dial,
+		DialContext: func(ctx context.Context, _, target string) (net.Conn, error) {
+			return r.routes.dial(ctx, target, address())
+		},
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 256,
 		IdleConnTimeout:     idleTimeout,
@@ -145,8 +174,7 @@ func (r *route) pool() (*http.Transport, error) {
 		pool.TLSClientConfig = config
 		r.certificate.CompareAndSwap(nil, certificate)
 	}
-	r.connections.CompareAndSwap(nil, pool)
-	return r.connections.Load(), nil
+	return pool, nil
 }
 
 // socket is a connection that closing the client can find.
@@ -162,9 +190,8 @@ func (s *socket) Close() error {
 	return s.Conn.Close()
 }
 
-func (r *routes) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: attemptTimeout}
-	conn, err := dialer.DialContext(ctx, network, address)
+func (r *routes) dial(ctx context.Context, target string, address int64) (net.Conn, error) {
+	conn, err := r.addresses.dial(ctx, target, address)
 	if err != nil {
 		return nil, err
 	}

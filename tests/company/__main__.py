@@ -14,7 +14,7 @@ from random import Random
 from runner.matching import Failure
 from runner.timeline import Timeline
 
-from . import proxies
+from . import proxies, single_url
 from .faults import NAMES, Faults
 from .programs import Programs
 from .servers import PATIENCE, Servers
@@ -49,7 +49,8 @@ async def run(options: argparse.Namespace, directory: Path, timeline: Timeline) 
     # A disk that stays frozen would keep its node from ever exiting.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, this_task.cancel)
     async with asyncio.TaskGroup() as tasks, contextlib.AsyncExitStack() as cleanup:
-        servers = Servers(binary, directory, proxies.NODE_SETTINGS if options.proxy else {})
+        node_settings = proxies.NODE_SETTINGS if options.proxy else single_url.NODE_SETTINGS
+        servers = Servers(binary, directory, node_settings)
         cleanup.push_async_callback(servers.close)
         await servers.start()
         servers.nodes.sort(key=lambda node: node.name)
@@ -57,6 +58,9 @@ async def run(options: argparse.Namespace, directory: Path, timeline: Timeline) 
         if options.proxy:
             authority = await proxies.start(options.proxy, binary, directory, cleanup)
             urls, settings = [proxies.URL], {"CORACLE_CACERT": str(authority)}
+        elif options.one_url:
+            await single_url.start(options.one_url, servers, directory, cleanup)
+            urls = [single_url.URL]
         programs = Programs(servers, urls, settings, timeline, tasks, cleanup)
         try:
             await programs.start(binary, directory)
@@ -81,12 +85,15 @@ def main() -> None:
     default_seed = os.environ.get("CORACLE_SEED", "1")
     add("--seed", type=int, default=default_seed, help="default: CORACLE_SEED, or 1")
     add("--seconds", type=float, default=1200, help="when the last pair starts (default: 1200)")
-    add("--proxy", choices=proxies.COMMANDS, help="connect all programs through this proxy")
+    setup = parser.add_mutually_exclusive_group().add_argument
+    setup("--one-url", choices=single_url.KINDS, help="give all programs one URL of this kind")
+    setup("--proxy", choices=proxies.COMMANDS, help="connect all programs through this proxy")
     add("rounds", nargs="*", type=lambda text: text.split("+"), help="only these, as in kill+stall")
     options = parser.parse_args()
     if unknown := {name for names in options.rounds for name in names} - set(NAMES):
         parser.error(f"unknown faults {sorted(unknown)}; use {', '.join(NAMES)}")
-    directory = Path(f"target/company/{options.proxy or 'direct'}-{options.seed}").resolve()
+    label = options.proxy or options.one_url or "direct"
+    directory = Path(f"target/company/{label}-{options.seed}").resolve()
     timeline = Timeline()
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)

@@ -6,10 +6,15 @@ import ssl
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT
 
-from . import issuer, processes, wire
+from . import issuer, names, processes, wire
 from .nodes import SMALL, Node, Ports, initial_cluster, new_nodes
 from .timeline import DEADLINE
 from .wire import Message
+
+_CERTIFIED_HOSTS = {
+    "tls": ["127.0.0.1", names.HOST],
+    "tls-wrong-name": ["other.invalid", *names.ADDRESSES.values()],
+}
 
 
 class ClusterError(Exception):
@@ -22,7 +27,7 @@ class Cluster:
         self.is_tls = kind.startswith("tls")
         self._binary, self._kind, self._directory = binary, kind, directory
         self.ports = Ports()
-        self._flags = [*SMALL, "--log-level", "warn"]
+        self._flags = [*SMALL, "--log-level", "warn", "--allowed-host", names.HOST]
         self._tls: ssl.SSLContext | None = None
         count = {"three": 3, "separate": 2}.get(kind, 1)
         self.nodes = new_nodes(count, directory, self.ports)
@@ -41,7 +46,7 @@ class Cluster:
             if self._kind == "jwt":
                 self._flags += issuer.trust(self._directory)
         elif self.is_tls:
-            await self._set_up_tls("127.0.0.1" if self._kind == "tls" else "other.invalid")
+            await self._set_up_tls(*_CERTIFIED_HOSTS[self._kind])
         for node in self.nodes:
             self._launch(node, node.name)
         for node in self.nodes:
@@ -103,9 +108,9 @@ class Cluster:
             finally:
                 writer.transport.abort()
 
-    async def _set_up_tls(self, host: str) -> None:
+    async def _set_up_tls(self, *hosts: str) -> None:
         await self._run("cert", "authority", "--dir", ".")
-        await self._run("cert", "node", "n1", host, "--dir", ".")
+        await self._run("cert", "node", "n1", *hosts, "--dir", ".")
         await self._run("cert", "client", "ann", "--dir", ".")
         # A certificate that the node does not trust.
         await self._run("cert", "authority", "--dir", "other")

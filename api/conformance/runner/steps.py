@@ -1,6 +1,7 @@
 """Executes the steps of a scenario. Each `do_VERB` method implements one verb of README.md."""
 
 import asyncio
+import itertools
 import json
 import math
 import signal
@@ -9,11 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from . import issuer, layouts
+from . import issuer, layouts, names
+from .balancer import Balancer
 from .cluster import Cluster
 from .driver import Command, Driver
 from .faults import Fault, Selector
 from .matching import Failure, mismatch, require, resolve, show
+from .nodes import Node
 from .proxy import Exchange, Proxy
 from .scenario import Clause, Field, ScenarioError, Step
 from .timeline import DEADLINE, Timeline
@@ -37,6 +40,10 @@ class Steps:
     ) -> None:
         self._setup, self._cluster, self._proxy, self._timeline = setup, cluster, proxy, timeline
         self._driver: Driver | None = None
+        self._directory = directory
+        self._driver_command = setup.driver_command
+        self._balancer = Balancer()
+        self._writers: list[asyncio.Task[None]] = []
         self._variables: dict[str, Any] = {
             "dir": str(directory),
             "admin_token": cluster.token,
@@ -59,6 +66,12 @@ class Steps:
             self._variables[step.binding] = result
 
     async def close(self) -> None:
+        for writer in self._writers:
+            writer.cancel()
+        await self._close_driver()
+        await self._balancer.close()
+
+    async def _close_driver(self) -> None:
         if self._driver:
             await self._driver.close()
 
@@ -81,7 +94,7 @@ class Steps:
         await self._outcome(command, Clause(["error"], conditions), DEADLINE)
 
     async def _connect(self, given: Clause) -> Command:
-        await self.close()
+        await self._close_driver()
         arguments = given.arguments()
         settings = {
             name: str(arguments.pop(name))
@@ -90,7 +103,7 @@ class Steps:
         }
         settings.setdefault("CORACLE_URL", ",".join(self._proxy.urls.values()))
         async with self._setup.startups:
-            self._driver = await Driver.start(self._setup.driver_command, settings, self._timeline)
+            self._driver = await Driver.start(self._driver_command, settings, self._timeline)
             await self.driver.wait_for_hello(2 * DEADLINE)
             command = self.driver.send("connect", arguments)
             await self._timeline.wait(lambda: command.reply, f"{command} to end")
@@ -171,6 +184,28 @@ class Steps:
             raise Failure(f"{command} failed with an untyped error: {show(reply, 600)}")
         require(reply[outcome], expected.fields, f"the result of {command}")
         return reply[outcome]
+
+    # Single URLs.
+
+    async def do_balancer(self, given: Clause, _: Clause) -> str:
+        targets = itertools.cycle([("127.0.0.1", self._port(word)) for word in given.words])
+        return f"http://127.0.0.1:{await self._balancer.listen(lambda: next(targets))}"
+
+    async def do_name(self, given: Clause, _: Clause) -> str:
+        port = self._cluster.ports.reserve()
+        for address, word in zip(names.ADDRESSES, given.words, strict=False):
+            if word != "refused":
+                await self._balancer.listen_as(address, port, self._port(word))
+
+        names.publish(self._directory, list(names.ADDRESSES)[: len(given.words)])
+        self._driver_command = names.resolving(self._directory, self._setup.driver_command)
+        return f"{'https' if self._cluster.is_tls else 'http'}://{names.HOST}:{port}"
+
+    async def do_records(self, given: Clause, _: Clause) -> None:
+        names.publish(self._directory, given.words)
+
+    def _port(self, endpoint: str) -> int:
+        return int(self._variables["url"][endpoint].rpartition(":")[2])
 
     # The proxy.
 
@@ -289,10 +324,18 @@ class Steps:
         )
 
     async def do_leader(self, given: Clause, _: Clause) -> None:
-        node = await self._cluster.leader()
-        assert node.process
-        node.is_up = False
-        node.process.send_signal(signal.Signals[f"SIG{given.words[0]}"])
+        _take_down(await self._cluster.leader(), given.words[0])
+
+    async def do_follower(self, given: Clause, _: Clause) -> None:
+        _take_down(self._cluster.nodes[-1], given.words[0])
+
+    async def do_keep_writing(self, given: Clause, _: Clause) -> None:
+        async def write() -> None:
+            while True:
+                await self._cluster.call("PUT", f"/v1/kv/{given.words[0]}")
+                await asyncio.sleep(0.2)
+
+        self._writers.append(asyncio.create_task(write()))
 
     async def do_backup(self, *_: Clause) -> None:
         await self._cluster.backup()
@@ -335,6 +378,12 @@ class Steps:
                     raise Failure(f"for {within:g} s, {failure}") from None
             await asyncio.sleep(pause)
             pause = min(pause * 1.5, 0.5)
+
+
+def _take_down(node: Node, signal_name: str) -> None:
+    assert node.process
+    node.is_up = False
+    node.process.send_signal(signal.Signals[f"SIG{signal_name}"])
 
 
 def _replace_file(path: str, content: bytes) -> None:

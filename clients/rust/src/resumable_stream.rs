@@ -273,7 +273,7 @@ impl<F: FrameHandler> ResumableReader<F> {
 
         let detail = match chunk {
             Ok(Ok(Some(Ok(chunk)))) => {
-                self.node.note_heard();
+                self.node.note_frame();
                 self.buffer.extend_from_slice(&chunk);
                 if self.handle_lines()? {
                     self.open = Some(chunks);

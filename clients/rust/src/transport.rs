@@ -2,6 +2,7 @@
 
 mod affinity;
 mod attempt_deadline;
+mod balancer;
 mod credentials;
 mod dns;
 mod failure;
@@ -258,8 +259,16 @@ impl Transport {
         route: Route,
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, AttemptError> {
-        let error = match request.send().await {
+        let is_checking = self.routes.balancer().is_checking();
+        let sent = if is_checking {
+            Box::pin(self.routes.send_checked(route, request)).await
+        } else {
+            request.send().await
+        };
+
+        let error = match sent {
             Ok(response) => {
+                self.routes.record_report(response.headers());
                 if let Some(warn) = self.on_token_expiry
                     && let Some(value) = response.headers().get(coracle_api::auth::TOKEN_EXPIRES)
                     && let Some(expires) = value.to_str().ok().and_then(|text| text.parse().ok())
@@ -298,6 +307,7 @@ impl Transport {
         let node = self.routes.liveness(route);
         let result = deadline.limit(pin!(self.while_responsive(&node, exchange))).await;
         pending.finish();
+        self.routes.act_on_report();
 
         let mut result = match result {
             Some(Ok(result)) => result,

@@ -257,6 +257,13 @@ impl Node {
         self.0.members()
     }
 
+    /// Returns each other member with the time of its last ping, which is `None` unless it is still connected.
+    #[must_use]
+    pub fn last_pings(&self) -> Vec<(NodeId, Option<Instant>)> {
+        let others = self.0.peers.ids().into_iter().filter(|id| *id != self.0.id);
+        others.map(|id| (id, self.0.peers.last_ping(id))).collect()
+    }
+
     /// Returns whether a member has exchanged gossip with this node since this node started.
     #[must_use]
     pub fn has_verified_peer(&self, member: NodeId) -> bool {

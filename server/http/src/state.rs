@@ -3,6 +3,7 @@
 
 pub mod hosts;
 pub mod identity;
+pub mod silence;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::response::frame_cache::FrameCache;
 use crate::response::overload::OverloadResponse;
 use crate::state::hosts::AllowedHosts;
 use crate::state::identity::ClusterHeader;
+use crate::state::silence::SilenceHeader;
 
 /// The files and pages that a node serves. Another crate embeds them, so that editing one does not rebuild this crate.
 pub struct Assets {
@@ -46,6 +48,7 @@ pub struct HttpStateInner {
     /// This node's ID as a header value.
     pub member: HeaderValue,
     pub identity: ClusterHeader,
+    pub silence: SilenceHeader,
     /// The response to requests beyond the concurrency limit.
     pub overload: OverloadResponse,
 }
@@ -70,6 +73,7 @@ impl HttpState {
         Self(Arc::new(HttpStateInner {
             member: HeaderValue::from(app.id()),
             identity: ClusterHeader::new(&app),
+            silence: SilenceHeader::default(),
             overload: OverloadResponse::new(app.config.max_requests),
             metrics: HttpMetrics::default(),
             hosts,

@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import os
 from collections.abc import Callable, Coroutine
+from functools import partial
 
 from . import costs, freeze, locks, resolvers, workers
 from .testbed import DRIVERS
@@ -11,11 +12,14 @@ from .testbed import DRIVERS
 # Each measurement with its default libraries.
 MEASUREMENTS: dict[str, tuple[Callable[[str], Coroutine[None, None, str]], list[str]]] = {
     "freeze": (freeze.measure, [*DRIVERS]),
+    "freeze-balancer": (partial(freeze.measure, setup="balancer"), [*DRIVERS]),
+    "freeze-name": (partial(freeze.measure, setup="name"), [*DRIVERS]),
     "change-bytes": (resolvers.change_bytes, [*DRIVERS]),
     # One process stands in for 500 here, which needs a fast language.
     "replacement": (resolvers.replacement, ["go"]),
     # In the driver of Python's blocking client, each block polls on a thread of its own.
     "locks": (locks.measure, [name for name in DRIVERS if name != "python"]),
+    "freeze-holders": (freeze.holders, [name for name in DRIVERS if name != "python"]),
     "drain": (workers.drain, [*DRIVERS]),
     "costs": (costs.measure, ["go"]),
 }

@@ -10,20 +10,40 @@ from company.application import Application
 from runner.nodes import Node
 from runner.timeline import DEADLINE
 
-from .testbed import Testbed, next_event, now, testbed
+from .testbed import TTL_MS, Testbed, create_many, hold, next_event, now, testbed
 
 POLL_SECONDS = 0.02
+HOLDERS = 1000
 
 
-async def measure(library: str) -> str:
+async def measure(library: str, setup: str = "nodes") -> str:
     lines = ["seconds until the other nodes accept writes, and until the client's work resumes"]
     for role in "leader", "follower":
         async with testbed() as bed:
             if role == "follower":
                 bed.nodes.reverse()
-            times = await _freeze_first_node(bed, await bed.connect(library))
+            client = await bed.connect(library, await bed.urls(setup))
+            times = await _freeze_first_node(bed, client)
         lines.append(f"{role:<8} " + " ".join(f"{name}={time:.2f}" for name, time in times.items()))
     return "\n  ".join(lines)
+
+
+async def holders(library: str) -> str:
+    """Counts the locks that one client with a single URL loses when the leader freezes."""
+    lost = {setup: await _lost_locks(library, setup) for setup in ("balancer", "name")}
+    return f"locks lost of {HOLDERS}: " + " ".join(f"{setup}={n}" for setup, n in lost.items())
+
+
+async def _lost_locks(library: str, setup: str) -> int:
+    async with testbed() as bed:
+        client = await bed.connect(library, await bed.urls(setup))
+        held = await create_many(HOLDERS, lambda number: hold(client, f"l{number}"))
+        await asyncio.sleep(random.uniform(5, 10))
+
+        assert bed.nodes[0].process
+        bed.nodes[0].process.send_signal(signal.SIGSTOP)
+        await asyncio.sleep(1.5 * TTL_MS / 1000)
+        return sum(command.reply is not None for command in held)
 
 
 async def _freeze_first_node(bed: Testbed, client: Application) -> dict[str, float]:
@@ -36,7 +56,7 @@ async def _freeze_first_node(bed: Testbed, client: Application) -> dict[str, flo
     worker = client.driver.send("work", {"queue": "jobs", "concurrency": 1})
     await next_event(client, watch)
     async with asyncio.timeout(DEADLINE):
-        while await bed.metric("parked_requests") < 2:
+        while sum([await bed.metric("parked_requests", node) for node in bed.nodes]) < 2:
             await asyncio.sleep(0.1)
     # The freeze meets the client's probes at a random phase.
     await asyncio.sleep(random.uniform(2, 3))

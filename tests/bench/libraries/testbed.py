@@ -3,12 +3,15 @@
 import asyncio
 import contextlib
 import os
+import random
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import Any, TypeVar
 
 from company.application import Application
+from runner import names
+from runner.balancer import Balancer
 from runner.cluster import Cluster
 from runner.driver import Command, Driver
 from runner.main import BUILD_TIMEOUT
@@ -38,19 +41,40 @@ class Testbed(Cluster):
     def __init__(self, kind: str, cleanup: contextlib.AsyncExitStack) -> None:
         directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="coracle-bench-"))
         super().__init__(os.environ["CORACLE_BIN"], kind, Path(directory))
-        self._flags, self._cleanup = [], cleanup
+        self._flags = ["--allowed-host", names.HOST]
+        self._cleanup = cleanup
         cleanup.push_async_callback(self.close)
 
     async def connect(self, library: str, urls: Iterable[str] = ()) -> Application:
         """Starts a client. By default it has the URLs of all nodes, in their order."""
         settings = {"CORACLE_URL": ",".join(urls or (node.url for node in self.nodes))}
         timeline = Timeline()
-        driver = await Driver.start(DRIVERS[library], settings | {"no_proxy": "*"}, timeline)
+        command = DRIVERS[library]
+        if names.HOST in settings["CORACLE_URL"]:
+            command = names.resolving(self._directory, command)
+        driver = await Driver.start(command, settings | {"no_proxy": "*"}, timeline)
         self._cleanup.push_async_callback(driver.close)
         await driver.wait_for_hello(BUILD_TIMEOUT)
         client = Application(library, driver, timeline)
         await client.call("connect")
         return client
+
+    async def urls(self, setup: str) -> list[str]:
+        """Returns the URLs of the `nodes`, or the single one of a `balancer` or a `name`."""
+        if setup == "nodes":
+            return [node.url for node in self.nodes]
+
+        balancer = Balancer()
+        self._cleanup.push_async_callback(balancer.close)
+        if setup == "balancer":
+            port = await balancer.listen(lambda: ("127.0.0.1", random.choice(self.nodes).port))
+            return [f"http://127.0.0.1:{port}"]
+
+        port = self.ports.reserve()
+        for address, node in zip(names.ADDRESSES, self.nodes, strict=True):
+            await balancer.listen_as(address, port, node.port)
+        names.publish(self._directory, list(names.ADDRESSES))
+        return [f"http://{names.HOST}:{port}"]
 
     async def connect_relayed(self, library: str) -> tuple[Application, Relay]:
         """Starts a client whose traffic is counted."""
@@ -66,9 +90,9 @@ class Testbed(Cluster):
             raise Failure(f"{method} {target} has failed with {response.body.decode()}")
         return response.json()
 
-    async def metric(self, name: str) -> float:
-        """Returns a metric without labels, from the first node."""
-        lines = (await self.call("GET", "/metrics")).body.decode().splitlines()
+    async def metric(self, name: str, node: Node | None = None) -> float:
+        """Returns a metric without labels, by default from the first node."""
+        lines = (await self.call("GET", "/metrics", node=node)).body.decode().splitlines()
         (value,) = (line.split()[1] for line in lines if line.startswith(f"coracle_{name} "))
         return float(value)
 

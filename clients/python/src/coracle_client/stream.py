@@ -203,7 +203,7 @@ class Reader(Generic[U]):
             route.pending.discard(self)
         if not chunk:
             raise UnreachableError(f"{route.endpoint} closed the stream")
-        route.last_heard = now()
+        self._transport.routes.note_frame(route)
         buffering.on_data(now() - started)
         return chunk
 

@@ -28,11 +28,23 @@ struct DnsEntry {
     failure: Option<String>,
 }
 
-impl Resolve for DnsResolver {
+/// Resolves names for one pool, whose connections try the addresses in turn, beginning with the one at `first`.
+pub(super) struct RotatedResolver {
+    pub(super) names: Arc<DnsResolver>,
+    pub(super) first: usize,
+}
+
+impl Resolve for RotatedResolver {
     fn resolve(&self, name: Name) -> Resolving {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.0.lock().unwrap_or_else(PoisonError::into_inner);
         let host = names.entry(name.as_str().to_owned()).or_default().clone();
-        Box::pin(async move { lookup(name.as_str(), &host).await.map_err(Into::into) })
+        let first = self.first;
+        Box::pin(async move {
+            let mut addresses: Vec<_> = lookup(name.as_str(), &host).await?.collect();
+            let skipped = first % addresses.len().max(1);
+            addresses.rotate_left(skipped);
+            Ok(Box::new(addresses.into_iter()) as Addrs)
+        })
     }
 }
 
@@ -70,7 +82,13 @@ fn start_lookup(name: String, host: &Arc<watch::Sender<DnsEntry>>) {
             host.send_modify(|host| {
                 host.running = false;
                 host.failure = response.as_ref().err().map(ToString::to_string);
-                host.addresses = response.unwrap_or_else(|_| std::mem::take(&mut host.addresses));
+                if let Ok(mut found) = response {
+                    // Name servers shuffle their records, but a position must keep its meaning.
+                    found.sort_by_key(|new| {
+                        host.addresses.iter().position(|old| old == new).unwrap_or(usize::MAX)
+                    });
+                    host.addresses = found;
+                }
             });
         }
     };

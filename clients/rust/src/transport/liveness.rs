@@ -22,6 +22,8 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Lets responses that arrive together count together, as after a pause of this process.
 const VERDICT_DELAY: Duration = Duration::from_millis(200);
+/// The time between the probes on new connections to a single URL.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What is known about the node of one route.
 #[derive(Debug)]
@@ -31,6 +33,7 @@ pub(crate) struct Liveness {
     /// Notified when the last open request ends.
     idle: Notify,
     is_silent: watch::Sender<bool>,
+    is_single_url: bool,
 }
 
 #[derive(Debug)]
@@ -47,14 +50,16 @@ struct Activity {
 pub(crate) struct NodeSilent;
 
 impl Liveness {
-    pub(super) fn new(route: Route) -> Self {
+    /// The routes of a single URL have a `shared_verdict`.
+    pub(super) fn new(route: Route, shared_verdict: Option<watch::Sender<bool>>) -> Self {
         let activity =
             Activity { open_requests: 0, is_monitored: false, heard: None, quiet_since: Instant::now() };
         Self {
             route,
             activity: Mutex::new(activity),
             idle: Notify::new(),
-            is_silent: watch::Sender::new(false),
+            is_single_url: shared_verdict.is_some(),
+            is_silent: shared_verdict.unwrap_or_default(),
         }
     }
 
@@ -67,6 +72,14 @@ impl Liveness {
         let now = Instant::now();
         activity.heard = Some(now);
         activity.quiet_since = now;
+    }
+
+    /// Records data on a stream. Behind a single URL, it says nothing about the nodes that have the other requests.
+    pub(crate) fn note_frame(&self) {
+        let is_alone = self.activity().open_requests == 0;
+        if is_alone || !self.is_single_url {
+            self.note_heard();
+        }
     }
 
     pub(crate) fn was_heard_since(&self, start: Instant) -> bool {
@@ -154,16 +167,30 @@ impl Monitor {
                 continue;
             }
 
-            // The probe has its own connection, so that it never waits behind the client's other requests.
-            own_pool = own_pool.or_else(|| self.routes.new_pool().ok());
-            let Some(pool) = &own_pool else { return };
             let started = Instant::now();
+            let is_checking = self.routes.balancer().is_checking();
+            if is_checking {
+                tokio::select! {
+                    () = idle => {}
+                    () = self.check() => sleep_until(started + PROBE_INTERVAL).await,
+                }
+                continue;
+            }
+
+            // The probe has its own connection, so that it never waits behind the client's other requests.
+            own_pool = own_pool.or_else(|| self.routes.new_pool(self.routes.address(node.route)).ok());
+            let Some(pool) = &own_pool else { return };
             let verdict = tokio::select! {
                 () = idle => continue,
                 verdict = timeout(PROBE_TIMEOUT, self.judge(pool)) => verdict,
             };
 
+            self.routes.act_on_report();
             if let Ok(Some((endpoint, pool))) = verdict {
+                if node.is_single_url {
+                    return self.routes.note_silence(started);
+                }
+
                 let from = self.routes.endpoint(node.route);
                 let to = &self.routes.endpoints[endpoint];
                 tracing::warn!(from, to, "a node is silent, so its requests move");
@@ -175,14 +202,22 @@ impl Monitor {
         }
     }
 
+    /// Probes while connections are checked. That needs no verdict, because a response reports a further silent member.
+    async fn check(&self) {
+        let route = self.routes.in_use();
+        if let Some(lane) = self.routes.checked_lane(route).await {
+            self.node.note_heard();
+            self.routes.return_lane(route, lane);
+            self.routes.act_on_report();
+        }
+    }
+
     /// Returns when the node has been quiet for too long, or `None` to end because it has no open request.
     fn next_probe(&mut self) -> Option<Instant> {
         let mut activity = self.node.activity();
         self.is_running = activity.open_requests > 0;
         activity.is_monitored = self.is_running;
-        let due = self.is_running.then(|| activity.quiet_since + PROBE_INTERVAL)?;
-        drop(activity);
-        Some(self.routes.trusted_until().map_or(due, |until| until.max(due)))
+        self.is_running.then(|| activity.quiet_since + PROBE_INTERVAL)
     }
 
     /// Returns an endpoint that responds although this node does not, with the connection that reached it.
@@ -201,7 +236,8 @@ impl Monitor {
 
         tokio::select! {
             biased;
-            Some(_) = probe(pool, self.routes.endpoint(self.node.route)) => {
+            Some((_, headers)) = probe(pool, self.routes.endpoint(self.node.route)) => {
+                self.routes.record_report(&headers);
                 self.node.note_heard();
                 None
             }
@@ -213,12 +249,25 @@ impl Monitor {
     /// connection can reach another node.
     async fn find_responsive_endpoint(&self) -> (usize, reqwest::Client) {
         let endpoints = &self.routes.endpoints;
-        let own = self.node.route.index(endpoints.len());
-        let others = (0..endpoints.len()).filter(|index| *index != own || endpoints.len() == 1);
+        let own = self.node.route;
+        let others: Vec<_> = if self.node.is_single_url {
+            let width = self.routes.balancer().start_search();
+            let addresses = self.routes.address(own) + 1..;
+            (0..width).zip(addresses).map(|(step, address)| (0, address, SEARCH_INTERVAL * step)).collect()
+        } else {
+            std::iter::successors(Some(own.next()), |route| Some(route.next()))
+                .take(endpoints.len() - 1)
+                .map(|route| (route.index(endpoints.len()), self.routes.address(route), Duration::ZERO))
+                .collect()
+        };
 
-        let try_endpoint = |index: usize| async move {
-            let pool = self.routes.new_pool().ok()?;
+        let try_endpoint = |(index, address, delay): (usize, usize, Duration)| async move {
+            sleep(delay).await;
+            let pool = self.routes.new_pool(address).ok()?;
             let (status, headers) = probe(&pool, &endpoints[index]).await?;
+            self.routes.record_report(&headers);
+            self.routes.act_on_report();
+
             let cluster = headers.get(ClusterIdentity::HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
             let is_foreign =
                 self.affinity.chosen().zip(cluster).is_some_and(|(chosen, it)| chosen.conflicts_with(&it));
@@ -227,7 +276,7 @@ impl Monitor {
                 .then_some((index, pool))
         };
 
-        let mut probes: FuturesUnordered<_> = others.map(try_endpoint).collect();
+        let mut probes: FuturesUnordered<_> = others.into_iter().map(try_endpoint).collect();
         while let Some(found) = probes.next().await {
             if let Some(found) = found {
                 return found;
@@ -238,7 +287,7 @@ impl Monitor {
 }
 
 /// Sends a request that needs neither credentials nor a leader, and returns the head of any response.
-async fn probe(pool: &reqwest::Client, base: &str) -> Option<(StatusCode, HeaderMap)> {
+pub(super) async fn probe(pool: &reqwest::Client, base: &str) -> Option<(StatusCode, HeaderMap)> {
     let response = pool.get(format!("{base}/livez")).send().await.ok()?;
     let head = (response.status(), response.headers().clone());
     // Reading the body keeps the connection.

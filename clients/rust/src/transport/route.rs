@@ -15,7 +15,8 @@ use tokio_rustls::TlsConnector;
 
 use crate::Error;
 use crate::call::ApiCall;
-use crate::transport::dns::DnsResolver;
+use crate::transport::balancer::{Balancer, Lane};
+use crate::transport::dns::{DnsResolver, RotatedResolver};
 use crate::transport::liveness::Liveness;
 use crate::transport::tls::ReloadableTls;
 
@@ -24,9 +25,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(1);
 
 /// How long failovers skip the endpoint of a silent node.
 const AVOID_SILENT: Duration = Duration::from_secs(5);
-/// The least time between two verdicts on a single URL. Behind a load balancer with one frozen node, some probes go
-/// unanswered for as long as that node is frozen.
-const SINGLE_URL_VERDICT_INTERVAL: Duration = Duration::from_secs(30);
 /// Connections are closed after being idle for this long, so that a burst of calls does not keep them.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -40,7 +38,7 @@ impl Route {
         self.0 % endpoints
     }
 
-    fn next(self) -> Self {
+    pub(super) fn next(self) -> Self {
         Self(self.0.wrapping_add(1))
     }
 }
@@ -55,6 +53,7 @@ pub(crate) struct Routes {
     current: Mutex<CurrentRoute>,
     /// The endpoint that was last judged silent, and when.
     last_silent: Mutex<Option<(usize, Instant)>>,
+    balancer: Mutex<Balancer>,
 }
 
 /// The current route. Its connection pools are created on first use.
@@ -65,6 +64,10 @@ struct CurrentRoute {
     /// Renewals have their own pool, because long polls can use all streams of an HTTP/2 connection, and unread watches
     /// can fill its flow-control window.
     renewals: Option<reqwest::Client>,
+    /// The lanes that no attempt is using.
+    lanes: Vec<Lane>,
+    /// The position of the address at which a check last succeeded.
+    checked_address: Option<usize>,
     liveness: Option<Arc<Liveness>>,
     last_finished: Option<Instant>,
     /// The start of the first attempt that was abandoned after `last_finished`.
@@ -114,11 +117,46 @@ impl Routes {
             connect_timeout,
             current: Mutex::default(),
             last_silent: Mutex::default(),
+            balancer: Mutex::default(),
         }
     }
 
     pub(crate) fn endpoint(&self, route: Route) -> &str {
         &self.endpoints[route.index(self.endpoints.len())]
+    }
+
+    pub(super) fn is_single_url(&self) -> bool {
+        self.endpoints.len() == 1
+    }
+
+    /// Returns the position of the route's address among those of its host name. Each visit of a URL takes the next one.
+    pub(super) fn address(&self, route: Route) -> usize {
+        self.address_in(&self.current(), route)
+    }
+
+    fn address_in(&self, current: &CurrentRoute, route: Route) -> usize {
+        current.checked_address.filter(|_| current.route == route).unwrap_or(route.0 / self.endpoints.len())
+    }
+
+    pub(super) fn prefer_address(&self, route: Route, address: usize) {
+        let mut current = self.current();
+        if current.route == route && self.address_in(&current, route) != address {
+            current.checked_address = Some(address);
+            current.calls = None;
+            current.renewals = None;
+        }
+    }
+
+    pub(super) fn take_lane(&self) -> Option<Lane> {
+        let idle = self.current().lanes.pop();
+        idle.or_else(|| self.new_lane(self.address(self.in_use())))
+    }
+
+    pub(super) fn return_lane(&self, route: Route, lane: Lane) {
+        let mut current = self.current();
+        if current.route == route {
+            current.lanes.push(lane);
+        }
     }
 
     pub(crate) fn in_use(&self) -> Route {
@@ -134,10 +172,12 @@ impl Routes {
 
     /// Returns the current route and its connection pool for this kind of call.
     pub(super) fn pool_for(&self, call: &ApiCall) -> Result<(Route, reqwest::Client), Error> {
-        let CurrentRoute { route, calls, renewals, .. } = &mut *self.current();
+        let mut current = self.current();
+        let address = self.address_in(&current, current.route);
+        let CurrentRoute { route, calls, renewals, .. } = &mut *current;
         let pool = match if call.is_renewal() { renewals } else { calls } {
             Some(pool) => pool,
-            none => none.insert(self.new_pool()?),
+            none => none.insert(self.new_pool(address)?),
         };
         Ok((*route, pool.clone()))
     }
@@ -174,16 +214,11 @@ impl Routes {
         }
     }
 
-    /// Returns until when a single URL is not judged again.
-    pub(super) fn trusted_until(&self) -> Option<Instant> {
-        let (_, judged) = self.last_silent().filter(|_| self.endpoints.len() == 1)?;
-        Some(judged + SINGLE_URL_VERDICT_INTERVAL)
-    }
-
     /// Returns what is known about a route's node. Requests on the current route share it.
     pub(crate) fn liveness(&self, route: Route) -> Arc<Liveness> {
         let mut current = self.current();
-        let new = || Arc::new(Liveness::new(route));
+        let shared_verdict = || self.is_single_url().then(|| self.balancer().is_silent.clone());
+        let new = || Arc::new(Liveness::new(route, shared_verdict()));
         if current.route == route { Arc::clone(current.liveness.get_or_insert_with(new)) } else { new() }
     }
 
@@ -241,10 +276,14 @@ impl Routes {
         self.last_silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn new_pool(&self) -> Result<reqwest::Client, Error> {
+    pub(super) fn balancer(&self) -> MutexGuard<'_, Balancer> {
+        self.balancer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn new_pool(&self, address: usize) -> Result<reqwest::Client, Error> {
         reqwest::Client::builder()
             .tls_backend_preconfigured(self.tls().config.clone())
-            .dns_resolver(self.resolver.clone())
+            .dns_resolver(Arc::new(RotatedResolver { names: Arc::clone(&self.resolver), first: address }))
             .connect_timeout(self.connect_timeout)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none())

@@ -3,6 +3,7 @@
 import { Buffer } from 'node:buffer';
 import http from 'node:http';
 import https from 'node:https';
+import type { LookupFunction } from 'node:net';
 import type { SecureContext } from 'node:tls';
 import type { Exchange, HttpRequest, HttpResponse, Pool } from './platform.js';
 
@@ -17,9 +18,10 @@ export class NodePool implements Pool {
   readonly #port: string;
   readonly #prefix: string;
 
-  constructor(url: URL, secureContext: SecureContext | undefined) {
+  constructor(url: URL, secureContext: SecureContext | undefined, lookup: LookupFunction) {
     this.#isSecure = secureContext !== undefined;
-    this.#agent = secureContext ? new https.Agent({ ...AGENT, secureContext }) : new http.Agent(AGENT);
+    const options = { ...AGENT, lookup };
+    this.#agent = secureContext ? new https.Agent({ ...options, secureContext }) : new http.Agent(options);
     this.#host = url.hostname.replace(/^\[|\]$/g, '');
     this.#port = url.port;
     this.#prefix = url.pathname.replace(/\/$/, '');

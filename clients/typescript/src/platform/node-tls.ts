@@ -7,6 +7,7 @@ import type { TlsOptions } from '../config.js';
 import { TlsError, messageOf } from '../errors.js';
 import { warn } from '../log.js';
 import type { CredentialFiles } from '../transport/credential-files.js';
+import { AddressBook } from './node-addresses.js';
 import { certificates, privateKey } from './node-pem.js';
 import { NodePool } from './node-pool.js';
 import type { Connector, Pool } from './platform.js';
@@ -42,6 +43,7 @@ function secureContext(sources: Sources): SecureContext {
 export class NodeConnector implements Connector {
   version = 0;
   readonly #tls: TlsOptions;
+  readonly #addresses = new AddressBook();
   readonly #files: CredentialFiles;
   #loaded: { readonly sources: Sources; readonly context: SecureContext } | undefined;
   #problem: string | undefined;
@@ -52,15 +54,16 @@ export class NodeConnector implements Connector {
   }
 
   /** Reads the files each time, so that new connections after a failover use renewed certificates. */
-  createPool(endpoint: string): Pool {
+  createPool(endpoint: string, address: number): Pool {
+    const lookup = this.#addresses.lookupFrom(address);
     const url = new URL(endpoint);
-    if (url.protocol !== 'https:') return new NodePool(url, undefined);
+    if (url.protocol !== 'https:') return new NodePool(url, undefined, lookup);
     this.reload();
     if (!this.#loaded) {
       const sources = this.#read();
       this.#loaded = { sources, context: secureContext(sources) };
     }
-    return new NodePool(url, this.#loaded.context);
+    return new NodePool(url, this.#loaded.context, lookup);
   }
 
   reload(): void {

@@ -46,7 +46,8 @@ export interface Pool {
 export interface Connector {
   /** Increases when the TLS files have changed. A pool keeps the contents that it was created with. */
   readonly version: number;
-  createPool(endpoint: string): Pool;
+  /** Its connections try the host name's addresses in turn from position `address`, if the runtime allows that. */
+  createPool(endpoint: string, address: number): Pool;
   /** Reads the TLS files again. If they are unusable, the old contents stay. */
   reload(): void;
 }

@@ -82,7 +82,8 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
   const cluster = affinity.header;
   let exchange: Exchange;
   try {
-    exchange = route.pool.send(toRequest(call, token, cluster));
+    const request = toRequest(call, token, cluster);
+    exchange = route.balancer?.isChecking ? route.balancer.sendChecked(route, request) : route.pool.send(request);
   } catch (error) {
     const type = error instanceof TlsError ? 'tls' : 'invalid';
     const detail = error instanceof CoracleError ? error.message : `cannot send the request: ${messageOf(error)}`;
@@ -134,6 +135,7 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       } else {
         finish(response.chunks ? { ...outcome, data: { chunks: response.chunks, cancel } } : outcome);
       }
+      if (!response.chunks) route.balancer?.noteReport(response);
     };
     const startTimer = (delay: number): ReturnType<typeof setTimeout> => {
       // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.

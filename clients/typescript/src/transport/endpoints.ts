@@ -4,6 +4,8 @@ import { now } from '../clock.js';
 import { warn } from '../log.js';
 import type { Connector, Pool } from '../platform/platform.js';
 import type { Affinity } from './affinity.js';
+import { Balancer } from './balancer.js';
+import type { Lane } from './balancer.js';
 import type { FirstContact } from './first-contact.js';
 import { Liveness } from './liveness.js';
 import type { Alternatives } from './liveness.js';
@@ -12,8 +14,6 @@ import type { Alternatives } from './liveness.js';
 const MAX_SILENCE = 1000;
 /** How long failovers skip the endpoint of a silent node. */
 const AVOID_SILENT = 5000;
-/** The least time between two verdicts on a single URL. A load balancer can keep sending some probes to a frozen node. */
-const RECONNECT_INTERVAL = 30_000;
 
 /** What all routes of a transport share. */
 export interface Network {
@@ -32,6 +32,11 @@ export class Route {
   readonly index: number;
   readonly endpoint: string;
   readonly liveness: Liveness;
+  readonly balancer: Balancer | undefined;
+  /** The lanes that no attempt is using. */
+  readonly #lanes: Lane[] = [];
+  /** The position of its address among those of the host name. Each visit of a URL takes the next one. */
+  #address: number;
   #silence: { readonly responses: number; readonly since: number } | undefined;
   #pool: Pool | undefined;
   #tlsVersion = 0;
@@ -41,6 +46,8 @@ export class Route {
     this.liveness = new Liveness(this, alternatives);
     this.network = network;
     this.number = number;
+    this.balancer = alternatives.balancer;
+    this.#address = Math.floor(number / network.urls.length);
     this.index = number % network.urls.length;
     this.endpoint = network.urls[this.index] ?? '';
   }
@@ -49,11 +56,35 @@ export class Route {
     const { connector } = this.network;
     if (!this.#pool || this.#tlsVersion !== connector.version) {
       this.#pool?.retire();
-      this.#pool = connector.createPool(this.endpoint);
+      this.#pool = connector.createPool(this.endpoint, this.#address);
       this.#tlsVersion = connector.version;
     }
     if (this.#isRetired) this.#pool.retire();
     return this.#pool;
+  }
+
+  preferAddress(address: number): void {
+    if (address === this.#address) return;
+    this.#address = address;
+    this.#pool?.retire();
+    this.#pool = undefined;
+  }
+
+  newLane(address: number): Lane {
+    const { connector } = this.network;
+    return { pool: connector.createPool(this.endpoint, address), address, tlsVersion: connector.version };
+  }
+
+  takeLane(): Lane {
+    const lane = this.#lanes.pop();
+    if (lane?.tlsVersion === this.network.connector.version) return lane;
+    lane?.pool.retire();
+    return this.newLane(this.#address);
+  }
+
+  returnLane(lane: Lane): void {
+    if (this.#isRetired) lane.pool.retire();
+    else this.#lanes.push(lane);
   }
 
   /**
@@ -69,11 +100,13 @@ export class Route {
 
   retire(): void {
     this.#isRetired = true;
+    for (const lane of this.#lanes.splice(0)) lane.pool.retire();
     this.#pool?.retire();
   }
 }
 
 export class Endpoints implements Alternatives {
+  readonly balancer: Balancer | undefined;
   readonly #network: Network;
   /** For the index of each endpoint whose node was judged silent: until when failovers skip it. */
   readonly #avoidedUntil = new Map<number, number>();
@@ -82,6 +115,7 @@ export class Endpoints implements Alternatives {
 
   constructor(network: Network) {
     this.#network = network;
+    this.balancer = network.urls.length === 1 ? new Balancer(() => this.#reconnect()) : undefined;
     this.#current = new Route(network, 0, this);
     this.#next = this.#after(this.#current);
   }
@@ -106,16 +140,21 @@ export class Endpoints implements Alternatives {
   }
 
   candidates(suspect: Route): Route[] {
-    const length = Math.max(this.#network.urls.length - 1, 1);
+    const length = this.balancer?.startSearch() ?? this.#network.urls.length - 1;
     return Array.from({ length }, (_, skipped) => this.#after(suspect, skipped));
   }
 
   leaveSilent(silent: Route, next: Route): void {
     warn(`${silent.endpoint} is silent, so its requests move to a new connection to ${next.endpoint}`);
     this.#avoidedUntil.set(silent.index, now() + AVOID_SILENT);
-    if (next.index === silent.index) next.liveness.trustedUntil = now() + RECONNECT_INTERVAL;
     if (silent === this.#current) this.#switchTo(next);
     else next.retire();
+  }
+
+  #reconnect(): void {
+    if (this.#network.closed.aborted) return;
+    warn(`a node at ${this.#current.endpoint} is silent, so all requests move to new connections`);
+    this.#switchTo(this.#after(this.#current));
   }
 
   #after(route: Route, skipped = 0): Route {

@@ -11,6 +11,8 @@ const SUPERSEDED = new ClosedError('the renewal is no longer needed');
 
 /** Without a limit, many sessions would double the load on a cluster that is already slow. */
 const MAX_HEDGES = 16;
+/** The limit while a node behind a single URL is silent. A proxy that chooses a node per request defeats the checks. */
+const CHECKED_ATTEMPTS = 4;
 
 export interface Hedged {
   /** The first reply or final rejection, or else the last failure. It is `undefined` after `cancel`. */
@@ -31,6 +33,7 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
   const signals = [controller.signal, transport.closed];
   const timeout = Math.min(transport.attemptTimeout, Math.max(ttl / 3, 500));
   let running = 0;
+  let started = 0;
   let first: Route;
   let timer: ReturnType<typeof setTimeout> | undefined;
   let leaveSlot: (() => void) | undefined;
@@ -38,6 +41,8 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
 
   const start = async (route: Route): Promise<void> => {
     running++;
+    started++;
+    if (started === 1 || (route.balancer?.isChecking && started < CHECKED_ATTEMPTS)) hedgeLater();
     const outcome = await transport.attempt(call, { route, timeout, signals }).catch(() => undefined);
     running--;
     if (outcome?.ok && route !== first) endpoints.failOver(first);
@@ -60,7 +65,6 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
   };
   const startFirst = (): void => {
     first = endpoints.current;
-    hedgeLater();
     void start(first);
   };
 

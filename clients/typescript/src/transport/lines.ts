@@ -98,7 +98,7 @@ export class Lines {
     stopSuspecting?.();
     stopTracking();
     if (!next || next.done) return undefined;
-    liveness.noteResponse();
+    liveness.noteFrame();
     this.waited += now() - started;
     return next.value;
   }

@@ -4,6 +4,8 @@ import { platform } from '#platform';
 import { now, sleep } from '../clock.js';
 import type { Exchange, HttpResponse } from '../platform/platform.js';
 import { CLUSTER_HEADER, areDifferentClusters } from './affinity.js';
+import { sendProbe } from './balancer.js';
+import type { Balancer } from './balancer.js';
 import { header } from './call.js';
 import type { Route } from './endpoints.js';
 
@@ -13,9 +15,14 @@ export const PROBE_INTERVAL = 1000;
 const VERDICT_DELAY = 200;
 /** How long the probes of one round may take. */
 const ROUND = 6000;
+/** The time between the probes on new connections to a single URL. */
+const SEARCH_INTERVAL = 200;
 
 /** What a verdict needs from the choice of endpoints. */
 export interface Alternatives {
+  /** Only a client with a single URL has one. */
+  readonly balancer: Balancer | undefined;
+  readonly current: Route;
   /** Returns a new route to each other endpoint, or to the only one, which may be a load balancer. */
   candidates(suspect: Route): Route[];
   leaveSilent(silent: Route, next: Route): void;
@@ -24,8 +31,6 @@ export interface Alternatives {
 export class Liveness {
   /** How many responses and parts of streams have arrived. */
   responses = 0;
-  /** The node is not probed before this time. */
-  trustedUntil = 0;
   readonly #route: Route;
   readonly #alternatives: Alternatives;
   readonly #pending = new Set<() => void>();
@@ -42,6 +47,11 @@ export class Liveness {
     this.#quietSince = now();
   }
 
+  /** Records data on a stream. Behind a single URL, it says nothing about the nodes that have the other requests. */
+  noteFrame(): void {
+    if (this.#pending.size === 0 || !this.#route.balancer) this.noteResponse();
+  }
+
   /** Counts a request as pending until the result is called. `onSilent` must end it, so that it is repeated elsewhere. */
   track(onSilent: () => void): () => void {
     if (this.#pending.size === 0) this.#quietSince = now();
@@ -54,20 +64,47 @@ export class Liveness {
     return () => this.#pending.delete(onSilent);
   }
 
+  readonly #abandon = (): void => {
+    for (const onSilent of this.#pending) onSilent();
+    this.#pending.clear();
+  };
+
   async #monitor(): Promise<void> {
+    const { balancer, network } = this.#route;
+    balancer?.busyRoutes.add(this.#abandon);
     while (this.#pending.size > 0) {
-      const left = Math.max(this.#quietSince + PROBE_INTERVAL, this.trustedUntil) - now();
-      if (left > 0) {
-        await sleep(left, [this.#route.network.closed], true);
-        continue;
-      }
-      const next = await this.#judge();
-      if (!next) continue;
-      this.#alternatives.leaveSilent(this.#route, next);
-      for (const onSilent of this.#pending) onSilent();
-      this.#pending.clear();
+      const left = this.#quietSince + PROBE_INTERVAL - now();
+      if (left > 0) await sleep(left, [network.closed], true);
+      else if (balancer?.isChecking) await this.#probeChecked(balancer);
+      else await this.#leaveIfSilent();
     }
+    balancer?.busyRoutes.delete(this.#abandon);
     this.#isMonitored = false;
+  }
+
+  /** This needs no verdict, because a response reports a further silent member. */
+  async #probeChecked(balancer: Balancer): Promise<void> {
+    const route = this.#alternatives.current;
+    const lane = await balancer.checkedLane(route, route.network.closed);
+    if (lane) {
+      this.noteResponse();
+      route.returnLane(lane);
+    }
+    await sleep(PROBE_INTERVAL, [route.network.closed], true);
+  }
+
+  async #leaveIfSilent(): Promise<void> {
+    const started = now();
+    const next = await this.#judge();
+    if (!next) return;
+
+    if (this.#route.balancer) {
+      next.retire();
+      this.#route.balancer.noteSilence(started);
+    } else {
+      this.#alternatives.leaveSilent(this.#route, next);
+      this.#abandon();
+    }
   }
 
   /**
@@ -84,11 +121,13 @@ export class Liveness {
     let next: Route | undefined;
     const found = new AbortController();
     // A probe that fails proves nothing, and the request that it stands for has its own time limit.
-    const probe = async (route: Route): Promise<HttpResponse> => {
-      const request = { method: 'GET', target: '/livez', headers: {}, body: undefined };
-      const exchange = route.pool.send({ ...request, stream: false, background: true });
+    const probe = async (route: Route, step = 0): Promise<HttpResponse> => {
+      if (route.balancer && step > 0) await sleep(step * SEARCH_INTERVAL, [...signals, found.signal], true);
+      const exchange = sendProbe(route.pool);
       probes.push(exchange);
-      return exchange.response;
+      const response = await exchange.response;
+      route.balancer?.noteReport(response);
+      return response;
     };
     const pause = (delay: number, signal?: AbortSignal): Promise<void> =>
       sleep(delay, [...signals, signal], true).catch(() => undefined);
@@ -104,8 +143,8 @@ export class Liveness {
     await pause(PROBE_INTERVAL);
     if (!isCleared()) {
       candidates = this.#alternatives.candidates(this.#route);
-      for (const candidate of candidates) {
-        probe(candidate).then(
+      for (const [step, candidate] of candidates.entries()) {
+        probe(candidate, step).then(
           (response) => {
             if (!this.#isFromCluster(response)) return;
             responsive ??= candidate;

@@ -37,6 +37,8 @@ pub struct Presence {
     /// Where the member itself accepts connections.
     direct: Mutex<Option<SocketAddr>>,
     last_ping: Mutex<Option<Instant>>,
+    /// When the member last opened a connection after having none.
+    connected: Mutex<Option<Instant>>,
     /// The bytes that it has sent as log entries and snapshots, and as forwarded requests.
     log_bytes: Arc<AtomicU64>,
     forwarded_bytes: Arc<AtomicU64>,
@@ -53,6 +55,9 @@ impl Drop for InboundGuard {
 
 impl Presence {
     pub fn count_inbound(&self) -> InboundGuard {
+        if *self.inbound.borrow() == 0 {
+            *lock(&self.connected) = Some(Instant::now());
+        }
         self.inbound.send_modify(|count| *count += 1);
         InboundGuard(self.inbound.clone())
     }
@@ -83,6 +88,15 @@ impl PeerClient {
             let Presence { inbound, last_ping, .. } = &member.presence;
             *inbound.borrow() > 0 && lock(last_ping).is_some_and(|at| at.elapsed() < PING_GAP)
         })
+    }
+
+    /// When the member last pinged this node, unless all its connections have closed since.
+    pub(crate) fn last_ping(&self, id: NodeId) -> Option<Instant> {
+        let member = self.addresses(id)?;
+        let Presence { inbound, last_ping, connected, .. } = &member.presence;
+        let connected = (*lock(connected))?;
+        let pinged = (*lock(last_ping))?;
+        (*inbound.borrow() > 0 && pinged >= connected).then_some(pinged)
     }
 
     /// The bytes of log entries and snapshots that have arrived from a member, including those of incomplete frames.

@@ -21,6 +21,33 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A member that has just started may be reported as unreachable for up to this long.
 const REDIAL: Duration = Duration::from_secs(1);
+/// Members ping each other once a second.
+const SILENT_AFTER: Duration = Duration::from_secs(2);
+
+/// A member that has stopped sending without closing its connections, like a frozen process or an unplugged machine.
+#[derive(Debug, Clone, Copy)]
+pub struct SilentMember {
+    pub id: u64,
+    pub since: Instant,
+}
+
+/// Returns the member that fell silent last. If half of all members seem silent, the cause is probably this node.
+#[must_use]
+pub fn latest_silent(app: &App) -> Option<SilentMember> {
+    // Releases that predate incarnations do not ping regularly.
+    super::epoch_and_incarnation(app).1?;
+
+    let limit = app.node.timing().with_round_trips(SILENT_AFTER, 2);
+    let others = app.node.last_pings();
+    let silent: Vec<_> = others
+        .iter()
+        .filter_map(|&(id, pinged)| Some(SilentMember { id, since: pinged? }))
+        .filter(|member| member.since.elapsed() >= limit)
+        .collect();
+
+    let is_minority = 2 * silent.len() <= others.len();
+    silent.into_iter().max_by_key(|member| member.since).filter(|_| is_minority)
+}
 
 /// All members as this node sees them.
 #[must_use]

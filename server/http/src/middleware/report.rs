@@ -28,6 +28,7 @@ use crate::response::respond::{self, LEADER, MEMBER, REQUEST_ID, REVISION};
 use crate::socket::{ClientGone, while_connected};
 use crate::state::HttpState;
 use crate::state::identity::CLUSTER;
+use crate::state::silence::SilenceHeader;
 
 /// Responds to a request for `endpoint`. A router cannot fail, so [`ClientGone`] is an extension of the response.
 pub fn respond(
@@ -43,6 +44,7 @@ pub fn respond(
     let method = request.method().clone();
     let state = call.state.clone();
     let started = call.received.into_std();
+    let reports_silence = state.silence.applies_to(&request);
     let mut record = RequestRecord::open(&state, &request, &call.client, id, route);
 
     // Only POST requests acquire resources that other clients may be waiting for.
@@ -80,6 +82,9 @@ pub fn respond(
             response = problem_response(&state, *problem, &id, record.as_deref_mut());
         }
         add_common_headers(&state, &id, record.as_deref(), response.headers_mut());
+        if reports_silence {
+            SilenceHeader::add(&state, response.headers_mut());
+        }
 
         let took = parked.unwrap_or_else(Instant::now) - started;
         state.metrics.record_response(route, &method, response.status(), took);

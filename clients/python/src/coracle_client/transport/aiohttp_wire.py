@@ -6,10 +6,12 @@ import asyncio
 import functools
 import io
 import math
+import socket
 from collections.abc import Awaitable, Sequence
 from typing import TypeVar
 
 import aiohttp
+from aiohttp.abc import AbstractResolver, ResolveResult
 from yarl import URL
 
 from ..clock import now
@@ -90,13 +92,33 @@ async def _send_once(
         raise aiohttp.ClientConnectionResetError(str(error)) from error
 
 
+class _Resolver(AbstractResolver):
+    """Makes connections begin with the route's address."""
+
+    def __init__(self, route: Route) -> None:
+        self._route = route
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        lookup = self._route.lookup()
+        await wait_async((lookup.done,))
+        return [
+            ResolveResult(hostname=host, host=address[0], port=port, family=kind, proto=0, flags=0)
+            for kind, address in lookup.addresses(self._route.address)
+        ]
+
+    async def close(self) -> None:
+        """A lookup ends by itself."""
+
+
 class _Pool:
     """The connections of one route."""
 
-    def __init__(self) -> None:
+    def __init__(self, route: Route) -> None:
         self.users = 0
         self.session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0, use_dns_cache=False),
+            connector=aiohttp.TCPConnector(limit=0, use_dns_cache=False, resolver=_Resolver(route)),
             cookie_jar=aiohttp.DummyCookieJar(),
             skip_auto_headers=("Accept-Encoding", "Content-Type"),
             middlewares=(_send_once,),
@@ -135,7 +157,7 @@ class AiohttpWire:
         self._loop = loop
         pool = self._pools.get(attempt.route)
         if pool is None:
-            pool = self._pools[attempt.route] = _Pool()
+            pool = self._pools[attempt.route] = _Pool(attempt.route)
         pool.users += 1
         try:
             if len(self._pools) > 1:
@@ -176,6 +198,6 @@ class AiohttpWire:
 
     async def _close_failed_pools(self) -> None:
         for route, pool in list(self._pools.items()):
-            if route.has_failed and not pool.users and route in self._pools:
+            if route.is_over and not pool.users and route in self._pools:
                 del self._pools[route]
                 await pool.session.close()

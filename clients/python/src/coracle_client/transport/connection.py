@@ -54,7 +54,7 @@ class Connection:
 
     def is_reusable(self) -> bool:
         """Checks an idle connection, so that a write is not sent to one that the node closed."""
-        if self.route.has_failed:
+        if self.route.is_over:
             return False
         if self._tls and (
             self._incoming.pending or self._tls_generation != self.route.tls.generation
@@ -73,7 +73,7 @@ class Connection:
         lookup = self.route.lookup()
         if not lookup.done.is_set:
             await self._waiter.wait((lookup.done, *self.aborts), end - now())
-        addresses = lookup.addresses()
+        addresses = lookup.addresses(self.route.address)
         for index, address in enumerate(addresses):
             remaining = len(addresses) - index
             self.deadline = now() + (end - now()) / remaining

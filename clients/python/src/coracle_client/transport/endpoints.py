@@ -8,7 +8,7 @@ import math
 import re
 import socket
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -29,6 +29,8 @@ class Endpoint:
     port: int
     authority: str
     prefix: str
+    known_addresses: list[Address] = field(default_factory=list, compare=False)
+    """Name servers shuffle their records, but a position in this list keeps its meaning."""
 
     @classmethod
     def parse(cls, text: str) -> Endpoint:
@@ -81,16 +83,22 @@ class Lookup:
         host, port = self._endpoint.host, self._endpoint.port
         try:
             found = unpatched("socket", "getaddrinfo")(host, port, type=socket.SOCK_STREAM)
-            self._result = [(family, address) for family, _, _, _, address in found]
+            current = [(family, address) for family, _, _, _, address in found]
+            known = self._endpoint.known_addresses
+            ordered = [it for it in dict.fromkeys(known + current) if it in current]
+            known[:] = ordered
+            self._result = ordered
         except OSError as error:
             self._result = f"the host name does not resolve: {error}"
         finally:
             self.done.set()
 
-    def addresses(self) -> list[Address]:
+    def addresses(self, first: int) -> list[Address]:
+        """Returns all addresses, beginning with the one at position `first`."""
         if isinstance(self._result, str):
             raise OSError(self._result)
-        return self._result
+        skipped = first % len(self._result)
+        return self._result[skipped:] + self._result[:skipped]
 
 
 class Route:
@@ -99,6 +107,11 @@ class Route:
     def __init__(self, number: int, endpoint: Endpoint, tls: TlsContexts) -> None:
         self.number, self.endpoint, self.tls = number, endpoint, tls
         self.has_failed = False
+        self.address = 0
+        """The position of its address among those of the host name."""
+        self.lanes: list[Route] = []
+        """The lanes that no attempt is using."""
+        self.lane_of: Route | None = None
         self.last_renewal = -math.inf
         """When a renewal last succeeded here."""
         self.last_response = -math.inf
@@ -108,17 +121,37 @@ class Route:
         """When the node last sent anything, including a frame or the response to a probe."""
         self.pending: set[object] = set()
         """The requests that have waited for a while, and the streams that are being read."""
-        self.trusted_until = -math.inf
-        """Postpones the first probe."""
         self.silenced = Signal()
         """Ends all attempts and streams once the node is judged silent."""
         self._lookup: Lookup | None = None
+
+    @property
+    def is_over(self) -> bool:
+        """Whether its connections are of no further use."""
+        return self.has_failed or (self.lane_of is not None and self.lane_of.has_failed)
 
     def twin(self) -> Route:
         """Returns a route to the same addresses, whose connections outlast a failover."""
         twin = Route(self.number, self.endpoint, self.tls)
         twin._lookup = self.lookup()
+        twin.address = self.address
         return twin
+
+    def new_lane(self, address: int) -> Route:
+        lane = self.twin()
+        lane.address = address
+        lane.lane_of = self
+        return lane
+
+    def take_lane(self) -> Route:
+        try:
+            return self.lanes.pop()
+        except IndexError:
+            return self.new_lane(self.address)
+
+    def close_lanes(self) -> None:
+        while self.lanes:
+            self.take_lane().has_failed = True
 
     def lookup(self) -> Lookup:
         if self._lookup is None:

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 
 from ..clock import now
-from ..errors import ClosedError, CoracleError
+from ..errors import ClosedError
 from ..runtime.background import Background, log
 from ..runtime.signal import Signal, wait_async
 from ..runtime.threads import Mutex
@@ -19,9 +20,10 @@ from .endpoints import Route
 from .response import Response
 from .routes import PROBE_INTERVAL, Routes
 from .socket_wire import BackgroundWire
-from .wire import Attempt
 
 _PROBE_TIMEOUT = 6.0
+_SEARCH_INTERVAL = 0.2
+"""The time between the probes on new connections to a single URL."""
 _VERDICT_DELAY = 0.2
 """Lets responses that arrive together count together, as after a pause of this process."""
 
@@ -54,18 +56,35 @@ class Liveness:
         wire, twin = BackgroundWire(), route.twin()
         try:
             while self._is_needed(route):
-                due = max(route.last_heard + PROBE_INTERVAL, route.trusted_until)
+                due = route.last_heard + PROBE_INTERVAL
                 if now() < due:
                     await wait_async((self._closed,), min(due - now(), PROBE_INTERVAL))
-                elif responsive := await self._judge(route, twin, wire):
-                    log.warning(
-                        "%s is silent, so its requests move to %s",
-                        route.endpoint,
-                        responsive.endpoint,
-                    )
-                    self._routes.leave_silent(route, responsive)
+                elif self._routes.balancer.is_checking:
+                    await self._probe_checked(route, wire)
+                else:
+                    twin.address = route.address
+                    await self._leave_if_silent(route, twin, wire)
         finally:
             await wire.close()
+
+    async def _probe_checked(self, quiet: Route, wire: BackgroundWire) -> None:
+        """This needs no verdict, because a response reports a further silent member."""
+        route = self._routes.current
+        if lane := await self._routes.balancer.checked_lane(wire, route, math.inf, (self._closed,)):
+            quiet.last_heard = now()
+            route.lanes.append(lane)
+        await wait_async((self._closed,), PROBE_INTERVAL)
+
+    async def _leave_if_silent(self, route: Route, twin: Route, wire: BackgroundWire) -> None:
+        started = now()
+        responsive = await self._judge(route, twin, wire)
+        if responsive and self._routes.is_single_url:
+            self._routes.balancer.note_silence(started)
+        elif responsive:
+            log.warning(
+                "%s is silent, so its requests move to %s", route.endpoint, responsive.endpoint
+            )
+            self._routes.leave_silent(route, responsive)
 
     async def _judge(self, suspect: Route, twin: Route, wire: BackgroundWire) -> Route | None:
         """Returns a route to a node that responds although the suspect does not."""
@@ -78,7 +97,9 @@ class Liveness:
                 suspect.last_heard = now()
                 heard.set()
 
-        async def probe_other(other: Route) -> None:
+        async def probe_other(step: int, other: Route) -> None:
+            if self._routes.is_single_url:
+                await asyncio.sleep(step * _SEARCH_INTERVAL)
             if (response := await self._probe(others_wire, other)) and self._is_peer(response):
                 responsive.append(other)
                 found.set()
@@ -90,8 +111,8 @@ class Liveness:
         try:
             await wait_async(ends, PROBE_INTERVAL)
             if is_silent():
-                others = self._routes.alternatives(suspect)
-                probes += [asyncio.create_task(probe_other(it)) for it in others]
+                others = self._routes.alternatives(suspect, self._routes.balancer.start_search())
+                probes += [asyncio.create_task(probe_other(*it)) for it in enumerate(others)]
                 await wait_async((found, *ends), started + _PROBE_TIMEOUT - now())
                 await wait_async(ends, _VERDICT_DELAY)
             return responsive[0] if responsive and is_silent() else None
@@ -107,11 +128,4 @@ class Liveness:
         return is_node and not self._routes.affinity.chosen.conflicts_with(seen)
 
     async def _probe(self, wire: BackgroundWire, route: Route) -> Response | None:
-        """Returns any response to a request that needs neither credentials nor a leader."""
-        target, headers = f"{route.endpoint.prefix}/livez", {"Host": route.endpoint.authority}
-        try:
-            return await wire.exchange(
-                Attempt(route, "GET", target, headers, None, _PROBE_TIMEOUT, _PROBE_TIMEOUT, ())
-            )
-        except CoracleError:
-            return None
+        return await self._routes.balancer.probe(wire, route, _PROBE_TIMEOUT)

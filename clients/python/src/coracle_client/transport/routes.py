@@ -9,8 +9,10 @@ from ..clock import now
 from ..config import Config
 from ..errors import UnreachableError
 from ..runtime.background import log
+from ..runtime.signal import Signal
 from ..runtime.threads import Mutex
 from .affinity import Affinity, Cluster
+from .balancer import Balancer
 from .endpoints import Endpoint, Route
 from .response import Response
 from .tls import TlsContexts
@@ -22,8 +24,6 @@ PROBE_INTERVAL = 1.0
 """How long a node with pending requests may be quiet, and how long its probe may then take."""
 _FIRST_CONTACT_LIMIT = 2.0
 _AVOID_SILENT = 5.0
-_RECONNECT_INTERVAL = 30.0
-"""The least time between verdicts on a single URL, which may lead some probes to a frozen node."""
 
 
 class ClusterSwitchedError(UnreachableError):
@@ -38,6 +38,8 @@ class Routes:
         self.affinity = Affinity([repr(it) for it in self.endpoints])
         self.tls = TlsContexts(config)
         self._current = Route(0, self.endpoints[0], self.tls)
+        self.is_single_url = len(self.endpoints) == 1
+        self.balancer = Balancer(self._restart if self.is_single_url else None)
         self._mutex = Mutex()
         self._paused_until: dict[Endpoint, float] = {}
         self._avoided_until: dict[Endpoint, float] = {}
@@ -69,9 +71,10 @@ class Routes:
                 self._current = next(usable, None) or self._after(failed, len(self.endpoints))
                 failed.has_failed = True
 
-    def alternatives(self, route: Route) -> list[Route]:
+    def alternatives(self, route: Route, width: int = 1) -> list[Route]:
         """Returns new routes to the other endpoints, or to the only one, which may balance load."""
-        return [self._after(route, steps) for steps in range(1, max(len(self.endpoints), 2))]
+        count = len(self.endpoints) - 1 or width
+        return [self._after(route, steps + 1) for steps in range(count)]
 
     def leave_silent(self, silent: Route, responsive: Route) -> None:
         """Ends all attempts on a route, so that they are repeated on a node that responds."""
@@ -79,10 +82,24 @@ class Routes:
             self._avoided_until[silent.endpoint] = now() + _AVOID_SILENT
             if self._current is silent:
                 self._current = responsive
-            if len(self.endpoints) == 1:
-                self._current.trusted_until = now() + _RECONNECT_INTERVAL
             silent.has_failed = True
         silent.silenced.set()
+
+    def _restart(self) -> None:
+        """Ends all attempts at a single URL, whose routes share one signal."""
+        with self._mutex:
+            old = self._current
+            new = self._after(old, 1)
+            new.silenced = Signal()
+            self._current = new
+            old.has_failed = True
+        log.warning("a node at %s is silent, so all requests move to new connections", old.endpoint)
+        old.silenced.set()
+
+    def note_frame(self, route: Route) -> None:
+        """Behind a single URL, a stream's data says nothing about the other requests' nodes."""
+        if not (self.is_single_url and route.pending):
+            route.last_heard = now()
 
     def add_pending(self, route: Route, request: object) -> None:
         """Has the node probed while it is quiet, until `request` is removed from `pending`."""
@@ -91,7 +108,12 @@ class Routes:
 
     def _after(self, route: Route, steps: int) -> Route:
         number = route.number + steps
-        return Route(number, self.endpoints[number % len(self.endpoints)], self.tls)
+        following = Route(number, self.endpoints[number % len(self.endpoints)], self.tls)
+        # Each visit of a URL takes its next address.
+        following.address = number // len(self.endpoints)
+        if self.is_single_url:
+            following.silenced = route.silenced
+        return following
 
     def abandon(self, route: Route, sent: float) -> None:
         """Records an attempt whose caller stopped waiting too early to call it a failure."""
@@ -116,7 +138,7 @@ class Routes:
         attempt.reminders += (slow,)
         attempt.aborts = (*attempt.aborts, route.silenced)
         try:
-            response = await wire.exchange(attempt)
+            response = await self.balancer.exchange(wire, attempt)
         except UnreachableError as error:
             if now() >= self._contact_due:
                 self._warn_of_no_contact(str(error))

@@ -123,6 +123,8 @@ class _SocketWire(ABC):
         raise failed
 
     def _take(self, route: Route) -> Connection:
+        if route.lane_of:
+            return self._take_from_lane(route)
         while True:
             try:
                 connection = self._idle.pop()
@@ -131,6 +133,17 @@ class _SocketWire(ABC):
             if connection.route is route and connection.is_reusable():
                 return connection
             connection.close()
+
+    def _take_from_lane(self, lane: Route) -> Connection:
+        """Leaves the connections of the other lanes open."""
+        for connection in self._idle.copy():
+            if connection.route is lane:
+                with contextlib.suppress(ValueError):  # Another thread has closed it.
+                    self._idle.remove(connection)
+                    if connection.is_reusable():
+                        return connection
+                    connection.close()
+        return Connection(lane, self)
 
     def _trim(self, size: int) -> None:
         """Also closes the connections that a burst has left, because the latest is used first."""

@@ -208,8 +208,8 @@ public final class Call {
         return copy.waiting(duration);
     }
 
-    HttpRequest toRequest(String endpoint, @Nullable String token, ClusterId cluster, SendGate gate) {
-        var url = new StringBuilder(endpoint).append(path);
+    HttpRequest toRequest(String endpoint, String base, @Nullable String token, ClusterId cluster, SendGate gate) {
+        var url = new StringBuilder(base).append(path);
         char separator = '?';
         for (var parameter : query.entrySet()) {
             for (String value : parameter.getValue()) {
@@ -223,6 +223,10 @@ public final class Call {
                 .method(method, gate.guard(publisher))
                 .header("Coracle-Values", "base64");
         headers.forEach(request::header);
+        if (!base.equals(endpoint)) {
+            // A node reports no silent member to a client that seems to know only the node's own address.
+            request.header("Via", "1.1 coracle-java");
+        }
         if (idempotencyKey != null) {
             request.header("Idempotency-Key", idempotencyKey);
         }

@@ -28,19 +28,21 @@ final class ConnectionPool {
     private static final ThreadLocal<Boolean> MAY_BLOCK = ThreadLocal.withInitial(() -> false);
 
     private final Scheduler scheduler;
+    private final SSLContext tls;
     private final HttpClient http;
     private final Runnable shutdown;
     private int exchanges;
     private boolean isRetired;
     private volatile boolean hasConnected;
 
-    ConnectionPool(Scheduler scheduler, SSLContext tls) {
+    ConnectionPool(Scheduler scheduler, SSLContext tls, Addresses addresses) {
+        this.tls = tls;
         this.scheduler = scheduler;
         http = HttpClient.newBuilder()
                 .version(HttpClient.Version.HTTP_1_1)
                 .followRedirects(HttpClient.Redirect.NEVER)
                 .connectTimeout(CONNECT_TIMEOUT)
-                .sslContext(tls)
+                .sslContext(new NamedTlsContext(tls, addresses::nameOf))
                 .executor(this::execute)
                 .build();
         shutdown = findShutdown(http);
@@ -122,14 +124,18 @@ final class ConnectionPool {
         return result;
     }
 
-    boolean uses(SSLContext tls) {
-        return http.sslContext() == tls;
+    boolean uses(SSLContext context) {
+        return tls == context;
     }
 
     /** Whether the pool may contain idle connections. */
     boolean hasConnected() {
         return hasConnected;
     }
+
+    synchronized int exchanges() {
+ return exchanges;
+}
 
     synchronized void acquire() {
         exchanges++;

@@ -3,15 +3,16 @@ package coracle.client.internal.transport;
 import coracle.client.errors.Effect;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
-import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Scheduler;
 import java.io.ByteArrayOutputStream;
+import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
@@ -24,6 +25,8 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     /** A response keeps arriving if it has grown by this many bytes since its timer started. */
     private static final int PROGRESS_BYTES = 1 << 20;
 
+    private static final CancellationException ENDED = new CancellationException("the exchange has ended");
+
     private final Call call;
     private final Routes.Lease lease;
     private final Moment sent;
@@ -33,6 +36,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     private final ByteArrayOutputStream body = new ByteArrayOutputStream();
     private final SendGate gate = new SendGate();
     private final AtomicBoolean hasEnded = new AtomicBoolean();
+    private final Cancellation ended = new Cancellation();
     private volatile HttpResponse.@Nullable ResponseInfo head;
     private volatile @Nullable CompletableFuture<HttpResponse<Void>> sending;
     private volatile Flow.@Nullable Subscription subscription;
@@ -48,6 +52,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     /** Sends the request. The result is a response of any status, or an {@link AttemptFailure}. */
     CompletableFuture<Response> start(
+CompletableFuture<Dispatcher.Target> target,
             @Nullable String token,
             ClusterId cluster,
             Scheduler scheduler,
@@ -58,12 +63,11 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
             lease.liveness().detectBuffering(response);
         }
         startTimer(scheduler, limit, limit.timeout());
-        var started = Futures.attempt(() -> lease.pool().send(call.toRequest(endpoint, token, cluster, gate), info -> {
-            head = info;
-            lease.liveness().noteHeard();
-            return this;
-        }));
-        sending = started;
+        var started = target.thenCompose(chosen -> {
+            ended.onCancel(reason -> chosen.release());
+            ended.check();
+            return send(chosen.pool(), call.toRequest(endpoint, chosen.url(), token, cluster, gate));
+        });
         started.whenComplete((ignored, error) -> {
             if (error != null) {
                 onError(error instanceof CompletionException && error.getCause() != null ? error.getCause() : error);
@@ -75,6 +79,24 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
                 abort();
             }
         });
+    }
+
+    private CompletableFuture<HttpResponse<Void>> send(ConnectionPool pool, HttpRequest request) {
+        var started = pool.send(request, info -> {
+            head = info;
+            lease.liveness().noteHeard();
+            return this;
+        });
+        sending = started;
+        if (response.isCompletedExceptionally()) {
+            started.cancel(true);
+        }
+        return started;
+    }
+
+    /** Returns a signal that is cancelled when the exchange has ended, including its stream. */
+    Cancellation ended() {
+        return ended;
     }
 
     private void startTimer(Scheduler scheduler, AttemptLimit limit, Duration delay) {
@@ -119,6 +141,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     }
 
     private void release() {
+        ended.cancel(ENDED);
         lease.liveness().remove(this);
         lease.pool().release();
     }
@@ -153,7 +176,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     @Override
     public void onNext(List<ByteBuffer> buffers) {
-        lease.liveness().noteHeard();
+        lease.liveness().noteData();
         for (ByteBuffer buffer : buffers) {
             byte[] bytes = new byte[buffer.remaining()];
             buffer.get(bytes);

@@ -18,21 +18,28 @@ final class Liveness {
 
     private final Scheduler scheduler;
     private final Function<Routes.Lease, CompletableFuture<Boolean>> judge;
-    private final long trustedUntilNanos;
+    private final boolean isSingleUrl;
     private final Set<Exchange> open = new LinkedHashSet<>();
     private long busySinceNanos;
     private boolean isMonitored;
     private volatile long heardNanos = System.nanoTime();
 
-    /** {@code judge} returns whether the client has left the node. It is not called during {@code trust}. */
-    Liveness(Scheduler scheduler, Duration trust, Function<Routes.Lease, CompletableFuture<Boolean>> judge) {
+    /** {@code judge} returns whether the client has left the node. */
+    Liveness(Scheduler scheduler, boolean isSingleUrl, Function<Routes.Lease, CompletableFuture<Boolean>> judge) {
         this.scheduler = scheduler;
         this.judge = judge;
-        trustedUntilNanos = System.nanoTime() + trust.toNanos();
+        this.isSingleUrl = isSingleUrl;
     }
 
     void noteHeard() {
         heardNanos = System.nanoTime();
+    }
+
+    /** Records part of a body. Behind a single URL, it says nothing about the nodes that have the other requests. */
+    synchronized void noteData() {
+        if (!isSingleUrl || open.size() <= 1) {
+            noteHeard();
+        }
     }
 
     boolean wasHeardSince(long nanos) {
@@ -75,7 +82,7 @@ final class Liveness {
             }
             long now = System.nanoTime();
             long quiet = Math.min(now - heardNanos, now - busySinceNanos);
-            long left = Math.max(PROBE_INTERVAL.toNanos() - quiet, trustedUntilNanos - now);
+            long left = PROBE_INTERVAL.toNanos() - quiet;
             if (left > 0) {
                 scheduler.after(Duration.ofNanos(left), this::monitor);
                 return;

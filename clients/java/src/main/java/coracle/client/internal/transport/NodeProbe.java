@@ -17,9 +17,13 @@ final class NodeProbe {
     /** Lets responses that arrive together count together, as after a pause of this process. */
     private static final Duration VERDICT_DELAY = Duration.ofMillis(200);
 
+    /** The time between the probes on new connections to a single URL. */
+    private static final Duration SEARCH_INTERVAL = Duration.ofMillis(200);
+
     private final Scheduler scheduler;
     private final Routes routes;
-    private final Affinity affinity;
+    private final Balancer balancer;
+ private final Dispatcher dispatcher;
     private final Routes.Lease suspect;
     private final long startedNanos = System.nanoTime();
     private final Cancellation ended = new Cancellation();
@@ -27,15 +31,19 @@ final class NodeProbe {
     private final CompletableFuture<Optional<String>> verdict = new CompletableFuture<>();
 
     /** The probe releases one exchange on the pool of {@code suspect}. */
-    NodeProbe(Scheduler scheduler, Routes routes, Affinity affinity, Routes.Lease suspect) {
+    NodeProbe(Scheduler scheduler, Routes routes, Balancer balancer, Dispatcher dispatcher, Routes.Lease suspect) {
         this.scheduler = scheduler;
         this.routes = routes;
-        this.affinity = affinity;
+        this.balancer = balancer;
+this.dispatcher = dispatcher;
         this.suspect = suspect;
     }
 
-    /** Returns whether the client has left the node. */
+    /** Returns whether the client has left the node, and the caller must end the route's exchanges. */
     CompletableFuture<Boolean> run(Cancellation cancellation) {
+        if (balancer.isChecking()) {
+            return check(cancellation);
+        }
         send(suspect).thenRun(this::stay);
         scheduler.sleep(Liveness.PROBE_INTERVAL, ended).thenRunAsync(this::probeOthers, scheduler);
         scheduler.sleep(Transport.ATTEMPT_TIMEOUT, ended).thenRun(this::stay);
@@ -44,8 +52,17 @@ final class NodeProbe {
                 .whenComplete((next, error) -> ended.cancel(new CancellationException("the probe has ended")))
                 .thenApply(next -> {
                     next.ifPresent(this::moveTo);
-                    return next.isPresent();
+                    return next.isPresent() && routes.size() > 1;
                 });
+    }
+
+    /** This needs no verdict, because a response reports a further silent member. */
+    private CompletableFuture<Boolean> check(Cancellation cancellation) {
+        return dispatcher.choose(suspect, cancellation)
+                .thenAccept(Dispatcher.Target::release)
+                .whenComplete((ignored, error) -> suspect.pool().release())
+                .thenCompose(ignored -> scheduler.sleep(Liveness.PROBE_INTERVAL, cancellation))
+                .thenApply(ignored -> false);
     }
 
     private void probeOthers() {
@@ -53,25 +70,26 @@ final class NodeProbe {
             stay();
             return;
         }
-        for (Routes.Lease other : routes.leaseAlternatives(suspect.route())) {
-            send(other).thenAccept(response -> {
-                if (isFromCluster(response)) {
-                    scheduler.sleep(VERDICT_DELAY, ended).thenRun(() -> decide(other.route()));
-                }
-            });
+
+        int width = routes.size() == 1 ? balancer.startSearch() : routes.size() - 1;
+        Duration interval = routes.size() == 1 ? SEARCH_INTERVAL : Duration.ZERO;
+        for (int skipped = 0; skipped < width; skipped++) {
+            int steps = skipped + 1;
+            scheduler.sleep(interval.multipliedBy(skipped), ended).thenRunAsync(() -> probeOther(steps), scheduler);
         }
     }
 
-    private CompletableFuture<Response> send(Routes.Lease lease) {
-        return new Exchange(Call.get("/livez").anonymous(), lease, scheduler.now(), false)
-                .start(null, ClusterId.UNKNOWN, scheduler, AttemptLimit.fixed(Transport.ATTEMPT_TIMEOUT), ended);
+    private void probeOther(int steps) {
+        Routes.Lease other = routes.leaseAlternative(suspect, steps);
+        send(other).thenAccept(response -> {
+            if (dispatcher.isFromCluster(response)) {
+                scheduler.sleep(VERDICT_DELAY, ended).thenRun(() -> decide(other.route()));
+            }
+        });
     }
 
-    /** A proxy or web server can respond too, but not with a revision. */
-    private boolean isFromCluster(Response response) {
-        return response.status() == 200
-                && response.revision().isPresent()
-                && !affinity.chosen().conflictsWith(response.cluster());
+    private CompletableFuture<Response> send(Routes.Lease lease) {
+        return dispatcher.probe(lease, Transport.ATTEMPT_TIMEOUT, ended);
     }
 
     private boolean wasHeard() {
@@ -87,6 +105,10 @@ final class NodeProbe {
     }
 
     private void moveTo(String endpoint) {
+        if (routes.size() == 1) {
+            balancer.noteSilence(startedNanos);
+            return;
+        }
         routes.leaveSilent(suspect.route(), endpoint);
         Engine.LOG.log(
                 Level.WARNING,

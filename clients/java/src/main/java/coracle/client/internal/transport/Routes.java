@@ -2,16 +2,16 @@ package coracle.client.internal.transport;
 
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
-import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Moment;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /** Tracks the endpoint in use. A failover moves to the next endpoint and to new connections. */
@@ -23,8 +23,9 @@ public final class Routes {
      * A route, and the pool on which the caller has to release one exchange.
      *
      * @param responses the number of responses before this exchange
+     * @param address the position of the address among those of the host name
      */
-    record Lease(Route route, ConnectionPool pool, Liveness liveness, long responses) {}
+    record Lease(Route route, ConnectionPool pool, Liveness liveness, long responses, long address) {}
 
     /** How long an endpoint may respond to nothing after a request that its caller abandoned. */
     private static final Duration SILENCE_LIMIT = Duration.ofSeconds(1);
@@ -32,17 +33,21 @@ public final class Routes {
     /** How long failovers skip the endpoint of a silent node. */
     private static final Duration AVOID_SILENT = Duration.ofSeconds(5);
 
-    /** The least time between two verdicts on a single URL. A load balancer can keep sending probes to a frozen node. */
-    private static final Duration RECONNECT_INTERVAL = Duration.ofSeconds(30);
+    /** Each lane has a thread, so further attempts share them. */
+    private static final int MAX_LANES = 32;
 
     private final List<String> endpoints;
-    private final Function<Duration, Liveness> newLiveness;
+    private final Supplier<Liveness> newLiveness;
     private final Map<String, Long> judgedSilentNanos = new HashMap<>();
     private final Supplier<ConnectionPool> newPool;
     /** Renewals have their own pool, so that a large response to another call cannot delay them. */
     private final Map<Boolean, ConnectionPool> poolsByIsRenewal = new HashMap<>();
 
+    /** Pools that one attempt uses at a time, so that its request gets the connection that its probe has left idle. */
+    private final List<ConnectionPool> lanes = new ArrayList<>();
+
     private long generation;
+    private long address;
     private Liveness liveness;
     private long responses;
     /** When the response to the first abandoned request was due, unless there has been any response since. */
@@ -50,10 +55,9 @@ public final class Routes {
 
     private boolean isClosed;
 
-    /** {@code newLiveness} takes the time for which a route's node is not probed. */
-    Routes(List<String> endpoints, Supplier<ConnectionPool> newPool, Function<Duration, Liveness> newLiveness) {
+    Routes(List<String> endpoints, Supplier<ConnectionPool> newPool, Supplier<Liveness> newLiveness) {
         this.newLiveness = newLiveness;
-        liveness = newLiveness.apply(Duration.ZERO);
+        liveness = newLiveness.get();
         this.endpoints = endpoints;
         this.newPool = newPool;
     }
@@ -75,25 +79,55 @@ public final class Routes {
     }
 
     synchronized Lease lease(boolean isRenewal) {
-        if (isClosed) {
-            throw new ClosedException("the client is closed", Effect.NONE);
-        }
+        checkOpen();
         Route route = current();
         ConnectionPool pool = poolsByIsRenewal.computeIfAbsent(isRenewal, ignored -> newPool.get());
         pool.acquire();
-        return new Lease(route, pool, liveness, responses);
+        return new Lease(route, pool, liveness, responses, address);
     }
 
-    /** Leases new connections to all other endpoints. A single URL is its own alternative, as it may be a load balancer. */
-    List<Lease> leaseAlternatives(Route suspect) {
-        ConnectionPool pool = newPool.get();
-        var leases = new ArrayList<Lease>();
-        for (int step = 1; step <= Math.max(endpoints.size() - 1, 1); step++) {
-            pool.acquire();
-            leases.add(new Lease(routeAt(suspect.generation() + step), pool, newLiveness.apply(Duration.ZERO), 0));
+    private void checkOpen() {
+        if (isClosed) {
+            throw new ClosedException("the client is closed", Effect.NONE);
         }
+    }
+
+    /** Leases a new connection to a later endpoint. A single URL is its own alternative, as it may be a load balancer. */
+    Lease leaseAlternative(Lease suspect, int steps) {
+        ConnectionPool pool = newPool.get();
+        pool.acquire();
         pool.retire();
-        return leases;
+
+        long number = suspect.route().generation() + steps;
+        long position = size() == 1 ? suspect.address() + steps : number / size();
+        return new Lease(routeAt(number), pool, newLiveness.get(), 0, position);
+    }
+
+    synchronized Lease leaseLane(Lease attempt, long position) {
+        checkOpen();
+        ConnectionPool lane = lanes.stream().min(Comparator.comparingInt(ConnectionPool::exchanges)).orElse(null);
+        if (lane == null || (lane.exchanges() > 0 && lanes.size() < MAX_LANES)) {
+            lane = newPool.get();
+            lanes.add(lane);
+        }
+
+        lane.acquire();
+        return new Lease(attempt.route(), lane, attempt.liveness(), attempt.responses(), position);
+    }
+
+    synchronized void retireLanes() {
+        lanes.forEach(ConnectionPool::retire);
+        lanes.clear();
+    }
+
+    synchronized long address() {
+        return address;
+    }
+
+    synchronized void preferAddress(Lease responsive) {
+        if (responsive.route().generation() == generation) {
+            address = responsive.address();
+        }
     }
 
     synchronized void noteResponse(Route route) {
@@ -137,9 +171,9 @@ public final class Routes {
         do {
             generation++;
         } while (generation < fullCircle && !isSuitable.test(routeAt(generation).endpoint()));
-        Duration trust =
-                endpoints.size() == 1 ? RECONNECT_INTERVAL.minus(sinceSilent(endpoints.get(0))) : Duration.ZERO;
-        liveness = newLiveness.apply(Durations.max(trust, Duration.ZERO));
+        // Each visit of a URL takes its next address.
+        address = size() == 1 ? address + 1 : generation / size();
+        liveness = newLiveness.get();
         silentSinceNanos = null;
         retire(ConnectionPool::hasConnected);
     }
@@ -156,7 +190,8 @@ public final class Routes {
 
     /** Makes later requests use new connections instead of these pools. */
     synchronized void retire(Predicate<ConnectionPool> which) {
-        var retired = poolsByIsRenewal.values().stream().filter(which).toList();
+        var retired = Stream.concat(poolsByIsRenewal.values().stream(), lanes.stream()).filter(which).toList();
+        lanes.removeAll(retired);
         poolsByIsRenewal.values().removeAll(retired);
         retired.forEach(ConnectionPool::retire);
     }

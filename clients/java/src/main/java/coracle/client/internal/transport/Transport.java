@@ -41,6 +41,8 @@ public final class Transport {
 
     private final Scheduler scheduler;
     private final Routes routes;
+private final Balancer balancer;
+private final Dispatcher dispatcher;
     private final Cancellation background;
     private final RenewalSlots usualSlots;
     private final RenewalSlots retrySlots;
@@ -70,10 +72,13 @@ public final class Transport {
                 || (credentials instanceof Credentials.Login login && login.isFromFile())
                 || (credentials instanceof Credentials.None && tls.certFile() != null));
         firstContact = new FirstContact(scheduler, endpoints);
+        var addresses = new Addresses(scheduler);
         routes = new Routes(
                 endpoints,
-                () -> new ConnectionPool(scheduler, this.tls.context()),
-                trust -> new Liveness(scheduler, trust, this::probe));
+                () -> new ConnectionPool(scheduler, this.tls.context(), addresses),
+                () -> new Liveness(scheduler, endpoints.size() == 1, this::probe));
+balancer = new Balancer(routes);
+dispatcher = new Dispatcher(scheduler, routes, balancer, addresses, affinity, background);
         usualSlots = new RenewalSlots(scheduler, USUAL_RENEWALS);
         retrySlots = new RenewalSlots(scheduler, MAX_RETRIES);
         hedgeSlots = new RenewalSlots(scheduler, MAX_HEDGED_RENEWALS);
@@ -99,7 +104,7 @@ public final class Transport {
     }
 
     private CompletableFuture<Boolean> probe(Routes.Lease suspect) {
-        return new NodeProbe(scheduler, routes, affinity, suspect).run(background);
+        return new NodeProbe(scheduler, routes, balancer, dispatcher, suspect).run(background);
     }
 
     RenewalSlots usualSlots() {
@@ -179,9 +184,12 @@ public final class Transport {
         }
         var exchange = new Exchange(call, lease, sent, kind == Kind.STREAM);
         lease.liveness().add(exchange);
+        Runnable forget = balancer.restart().onCancel(reason -> exchange.abandon());
+        exchange.ended().onCancel(reason -> forget.run());
+        var target = dispatcher.choose(lease, exchange.ended());
         Runnable detach = call.idleTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
         return Futures.then(
-                exchange.start(token, expected, scheduler, limit, cancellation)
+                exchange.start(target, token, expected, scheduler, limit, cancellation)
                         .whenComplete((response, error) -> detach.run()),
                 response -> {
                     noteResponse(response);
@@ -213,6 +221,7 @@ public final class Transport {
     private void noteResponse(Response response) {
         int status = response.status();
         routes.noteResponse(response.route());
+        balancer.noteReport(response);
         firstContact.noteResponse(status);
         if (!response.call().isAnonymous()
                 && (status < 400 || status == 404 || hasWaited(response.call(), response.sent()))) {

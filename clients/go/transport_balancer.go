@@ -1,0 +1,181 @@
+package coracle
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// checkPeriod is how long connections are checked after the last sign of a silent node.
+	checkPeriod = 30 * time.Second
+	minPatience = 100 * time.Millisecond
+	maxPatience = time.Second
+	// searchWidth is how many new connections may look for a node that responds, one per searchInterval.
+	searchWidth    = 8
+	searchInterval = 200 * time.Millisecond
+	// A search within searchPause of another means that the URL is slow or down as a whole.
+	searchPause = 10 * time.Second
+)
+
+// balancer keeps a client with a single URL away from a silent node behind it.
+//
+// The client cannot tell which node has an unanswered request. So when a member falls silent, it repeats all open
+// attempts. For a while, it then sends requests only on connections that have just responded to a probe.
+type balancer struct {
+	mu sync.Mutex
+	// usable is shared by all routes since restarted.
+	usable      context.Context
+	abandon     context.CancelCauseFunc
+	restarted   time.Time
+	checksUntil time.Time
+	searched    time.Time
+	// patience is how long a check may take.
+	patience time.Duration
+}
+
+// lane is a pool that one attempt uses at a time, so that its request gets the connection that its probe has left idle.
+type lane struct {
+	pool    *http.Transport
+	address int64
+}
+
+func (b *balancer) verdict() (context.Context, context.CancelCauseFunc) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.usable == nil {
+		b.usable, b.abandon = context.WithCancelCause(context.Background())
+	}
+	return b.usable, b.abandon
+}
+
+// checks reports whether connections must be checked, and how long that may take.
+func (b *balancer) checks() (patience time.Duration, isChecking bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return max(b.patience, minPatience), time.Now().Before(b.checksUntil)
+}
+
+func (b *balancer) setPatience(patience time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.patience = min(patience, maxPatience)
+}
+
+// startSearch returns how many connections a search for a node that responds may open.
+func (b *balancer) startSearch() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	previous := b.searched
+	b.searched = time.Now()
+	if time.Since(previous) < searchPause {
+		return 1
+	}
+	return searchWidth
+}
+
+// restart starts or prolongs the checks. It returns a function that ends all open attempts, or nil if they were checked
+// after the silence began.
+func (b *balancer) restart(since time.Time) context.CancelCauseFunc {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	isKnown := now.Before(b.checksUntil) && b.restarted.After(since)
+	b.checksUntil = now.Add(checkPeriod)
+	if isKnown {
+		return nil
+	}
+
+	b.restarted = now
+	b.usable = nil
+	return b.abandon
+}
+
+// noteReport acts on "Coracle-Silent: ID; ms=N". The response must be complete, because this can end its attempt.
+func (t *transport) noteReport(header http.Header) {
+	for parameter := range strings.SplitSeq(header.Get("Coracle-Silent"), ";") {
+		if text, isAge := strings.CutPrefix(strings.TrimSpace(parameter), "ms="); isAge && t.routes.isSingleURL() {
+			if age, err := strconv.ParseUint(text, 10, 32); err == nil {
+				t.noteSilence(time.Now().Add(-time.Duration(age) * time.Millisecond))
+			}
+		}
+	}
+}
+
+func (t *transport) noteSilence(since time.Time) {
+	if abandon := t.routes.balancer.restart(since); abandon != nil {
+		route := t.routes.active.Load()
+		t.log.Warn("coracle: a node is silent, so all requests move to new connections", "url", route.base)
+		t.routes.failOver(route)
+		abandon(errNodeSilent)
+	}
+}
+
+// checkedLane returns a lane that has just responded. It returns nil if no check is needed, or if a probe fails or is
+// too slow for the greatest patience.
+func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
+	balancer := &t.routes.balancer
+	patience, isChecking := balancer.checks()
+	if !isChecking {
+		return nil
+	}
+
+	for lane := route.takeLane(); lane != nil; lane = route.newLane(lane.address + 1) {
+		started := time.Now()
+		limited, cancel := context.WithTimeout(ctx, patience)
+		head := t.probePool(limited, route, lane.pool)
+		cancel()
+		if head != nil {
+			balancer.setPatience(2 * time.Since(started))
+			route.address.Store(lane.address)
+			return lane
+		}
+
+		lane.pool.CloseIdleConnections()
+		if ctx.Err() != nil || time.Since(started) < patience || patience == maxPatience {
+			break
+		}
+		patience = min(patience*4/3, maxPatience)
+		balancer.setPatience(patience)
+	}
+	return nil
+}
+
+// newLane returns nil if the TLS files cannot be loaded.
+func (r *route) newLane(address int64) *lane {
+	pool, err := r.newPool(func() int64 { return address })
+	if err != nil {
+		return nil
+	}
+	return &lane{pool, address}
+}
+
+func (r *route) takeLane() *lane {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.lanes) == 0 {
+		return r.newLane(r.address.Load())
+	}
+	last := r.lanes[len(r.lanes)-1]
+	r.lanes = r.lanes[:len(r.lanes)-1]
+	return last
+}
+
+func (r *route) returnLane(idle *lane) {
+	r.mu.Lock()
+	r.lanes = append(r.lanes, idle)
+	r.mu.Unlock()
+	r.routes.discard(r)
+}
+
+func (r *route) closeLanes() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, idle := range r.lanes {
+		idle.pool.CloseIdleConnections()
+	}
+	r.lanes = nil
+}

@@ -1,0 +1,109 @@
+package coracle.client.internal.transport;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Scheduler;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+
+/** Chooses the address and the connections for each exchange, and sends the probes that this takes. */
+final class Dispatcher {
+    private static final Duration MIN_PATIENCE = Duration.ofMillis(100);
+    private static final Duration MAX_PATIENCE = Duration.ofSeconds(1);
+
+    /** Where an exchange goes. If the pool {@code isLane}, the exchange has to release it too. */
+    record Target(ConnectionPool pool, String url, boolean isLane) {
+        void release() {
+            if (isLane) {
+                pool.release();
+            }
+        }
+    }
+
+    private final Scheduler scheduler;
+    private final Routes routes;
+    private final Balancer balancer;
+    private final Addresses addresses;
+    private final Affinity affinity;
+    private final Cancellation background;
+    /** How long a check may take. */
+    private volatile Duration patience = MIN_PATIENCE;
+
+    Dispatcher(Scheduler scheduler, Routes routes, Balancer balancer, Addresses addresses, Affinity affinity, Cancellation background) {
+        this.scheduler = scheduler;
+        this.routes = routes;
+        this.balancer = balancer;
+        this.addresses = addresses;
+        this.affinity = affinity;
+        this.background = background;
+    }
+
+    /** While a node is silent, returns a lane that has just responded, unless a probe fails or all are too slow. */
+    CompletableFuture<Target> choose(Routes.Lease lease, Cancellation cancellation) {
+        if (!balancer.isChecking()) {
+            routes.retireLanes();
+            return locate(lease, false);
+        }
+        return Futures.attempt(() -> check(lease, routes.address(), patience, cancellation));
+    }
+
+    private CompletableFuture<Target> check(Routes.Lease lease, long address, Duration limit, Cancellation cancellation) {
+        Routes.Lease lane = routes.leaseLane(lease, address);
+        long started = System.nanoTime();
+        lane.pool().acquire();
+
+        return Futures.then(
+                probe(lane, limit, cancellation),
+                response -> {
+                    Duration twice = Duration.ofNanos(2 * (System.nanoTime() - started));
+                    patience = Durations.min(Durations.max(twice, MIN_PATIENCE), MAX_PATIENCE);
+                    routes.preferAddress(lane);
+                    return locate(lane, true);
+                },
+                error -> {
+                    lane.pool().release();
+                    cancellation.check();
+                    if (System.nanoTime() - started < limit.toNanos() || limit.equals(MAX_PATIENCE)) {
+                        return locate(lease, false);
+                    }
+
+                    Duration longer = Durations.min(limit.multipliedBy(4).dividedBy(3), MAX_PATIENCE);
+                    patience = longer;
+                    return check(lease, address + 1, longer, cancellation);
+                });
+    }
+
+    private CompletableFuture<Target> locate(Routes.Lease lease, boolean isLane) {
+        return addresses.locate(lease, url -> works(lease, url)).thenApply(url -> new Target(lease.pool(), url, isLane));
+    }
+
+    private CompletableFuture<Boolean> works(Routes.Lease lease, String url) {
+        lease.pool().acquire();
+        var target = completedFuture(new Target(lease.pool(), url, false));
+        return probe(lease, target, Transport.ATTEMPT_TIMEOUT, background).thenApply(this::isFromCluster);
+    }
+
+    /** Sends a request that needs neither credentials nor a leader, and releases one exchange on the lease's pool. */
+    CompletableFuture<Response> probe(Routes.Lease lease, Duration limit, Cancellation cancellation) {
+        return probe(lease, locate(lease, false), limit, cancellation);
+    }
+
+    private CompletableFuture<Response> probe(Routes.Lease lease, CompletableFuture<Target> target, Duration limit, Cancellation cancellation) {
+        return new Exchange(Call.get("/livez").anonymous(), lease, scheduler.now(), false)
+                .start(target, null, ClusterId.UNKNOWN, scheduler, AttemptLimit.fixed(limit), cancellation)
+                .thenApply(response -> {
+                    balancer.noteReport(response);
+                    return response;
+                });
+    }
+
+    /** A proxy or web server can respond too, but not with a revision. */
+    boolean isFromCluster(Response response) {
+        return response.status() == 200
+                && response.revision().isPresent()
+                && !affinity.chosen().conflictsWith(response.cluster());
+    }
+}

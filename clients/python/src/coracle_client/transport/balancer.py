@@ -1,0 +1,134 @@
+"""Keeps a client with a single URL away from a silent node behind it.
+
+The client cannot tell which node has an unanswered request. So when a member falls silent, it
+repeats all open attempts. For a while, it then sends requests only on connections that have just
+responded to a probe. A *lane* is a twin of a route that one attempt uses at a time, so that its
+request gets the connection that its probe has left idle.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Sequence
+
+from ..clock import now
+from ..errors import CoracleError, UnreachableError
+from ..runtime.signal import Signal
+from ..runtime.threads import Mutex
+from .endpoints import Route
+from .response import Response
+from .wire import Attempt, Wire
+
+_CHECK_PERIOD = 30.0
+"""How long connections are checked after the last sign of a silent node."""
+_MIN_PATIENCE = 0.1
+_MAX_PATIENCE = 1.0
+_SEARCH_WIDTH = 8
+_SEARCH_PAUSE = 10.0
+"""A search this soon after another means that the URL is slow or down as a whole."""
+_AGE = re.compile(r";\s*ms=([0-9]{1,10})\s*(;|$)")
+
+
+class Balancer:
+    def __init__(self, restart: Callable[[], None] | None) -> None:
+        """`restart` repeats all open attempts. A client with several URLs has none."""
+        self._restart = restart
+        self._mutex = Mutex()
+        self._restarted = -math.inf
+        self._checks_until = -math.inf
+        self._searched = -math.inf
+        self._patience = _MIN_PATIENCE
+
+    @property
+    def is_checking(self) -> bool:
+        return now() < self._checks_until
+
+    def note_silence(self, since: float) -> None:
+        """Starts or prolongs the checks, and repeats the attempts that may predate the silence."""
+        if self._restart is None:
+            return
+        with self._mutex:
+            is_known = self.is_checking and self._restarted > since
+            self._checks_until = now() + _CHECK_PERIOD
+            if is_known:
+                return
+            self._restarted = now()
+        self._restart()
+
+    def start_search(self) -> int:
+        """Returns how many connections a search for a node that responds may open."""
+        previous = self._searched
+        self._searched = now()
+        return 1 if now() < previous + _SEARCH_PAUSE else _SEARCH_WIDTH
+
+    async def exchange(self, wire: Wire, attempt: Attempt) -> Response:
+        if self.is_checking:
+            response = await self._exchange_checked(wire, attempt)
+        else:
+            attempt.route.close_lanes()
+            response = await wire.exchange(attempt)
+        if not response.stream:
+            self._note_report(response)
+        return response
+
+    async def _exchange_checked(self, wire: Wire, attempt: Attempt) -> Response:
+        route = attempt.route
+        end = now() + attempt.timeout
+        lane = await self.checked_lane(wire, route, end, attempt.aborts)
+        try:
+            attempt.route = lane or route
+            attempt.timeout = end - now()
+            attempt.connect_timeout = min(attempt.connect_timeout, attempt.timeout)
+            if attempt.timeout <= 0:
+                raise UnreachableError(f"no connection to {route.endpoint} has responded")
+            return await wire.exchange(attempt)
+        finally:
+            attempt.route = route
+            if lane:
+                route.lanes.append(lane)
+
+    async def checked_lane(
+        self, wire: Wire, route: Route, end: float, aborts: Sequence[Signal]
+    ) -> Route | None:
+        """Returns a lane that has just responded, unless a probe fails or all are too slow."""
+        lane = route.take_lane()
+        patience = self._patience
+        while True:
+            started = now()
+            response = None
+            try:
+                response = await self.probe(wire, lane, min(patience, end - started), aborts)
+            finally:
+                lane.has_failed = response is None
+
+            took = now() - started
+            if response:
+                self._patience = min(max(2 * took, _MIN_PATIENCE), _MAX_PATIENCE)
+                route.address = lane.address
+                return lane
+            # A wire may end a connection attempt somewhat before the timeout.
+            if took < 0.8 * patience or patience == _MAX_PATIENCE or now() >= end:
+                return None
+
+            patience = min(patience * 4 / 3, _MAX_PATIENCE)
+            self._patience = patience
+            lane = route.new_lane(lane.address + 1)
+
+    async def probe(
+        self, wire: Wire, route: Route, timeout: float, aborts: Sequence[Signal] = ()
+    ) -> Response | None:
+        """Returns any response to a request that needs neither credentials nor a leader."""
+        target = f"{route.endpoint.prefix}/livez"
+        headers = {"Host": route.endpoint.authority}
+        attempt = Attempt(route, "GET", target, headers, None, timeout, timeout, aborts)
+        try:
+            response = await wire.exchange(attempt)
+        except CoracleError:
+            return None
+        self._note_report(response)
+        return response
+
+    def _note_report(self, response: Response) -> None:
+        if (report := response.headers.get("coracle-silent")) and (age := _AGE.search(report)):
+            self.note_silence(now() - int(age[1]) / 1000)

@@ -1,0 +1,150 @@
+//! Keeps a client with a single URL away from a silent node behind it (ADR 0069).
+//!
+//! The client cannot tell which node has an unanswered request. So when a member falls silent, it repeats all open
+//! attempts. For a while, it then sends requests only on connections that have just responded to a probe.
+
+use std::time::Duration;
+
+use reqwest::header::HeaderMap;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::liveness::probe;
+use super::{Route, Routes};
+
+/// How long connections are checked after the last sign of a silent node.
+const CHECK_PERIOD: Duration = Duration::from_secs(30);
+const MIN_PATIENCE: Duration = Duration::from_millis(100);
+const MAX_PATIENCE: Duration = Duration::from_secs(1);
+/// How many new connections may look for a node that responds.
+const SEARCH_WIDTH: u32 = 8;
+/// A search this soon after another means that the URL is slow or down as a whole.
+const SEARCH_PAUSE: Duration = Duration::from_secs(10);
+
+/// What is known about silent nodes behind a single URL.
+pub(super) struct Balancer {
+    /// Ends the attempts on all routes since `restarted`.
+    pub(super) is_silent: watch::Sender<bool>,
+    restarted: Option<Instant>,
+    checks_until: Option<Instant>,
+    /// When a member fell silent, according to a response that has not been acted on.
+    reported: Option<Instant>,
+    searched: Option<Instant>,
+    /// How long a check may take.
+    patience: Duration,
+}
+
+impl Default for Balancer {
+    fn default() -> Self {
+        Self {
+            is_silent: watch::Sender::new(false),
+            restarted: None,
+            checks_until: None,
+            reported: None,
+            searched: None,
+            patience: MIN_PATIENCE,
+        }
+    }
+}
+
+impl Balancer {
+    pub(super) fn is_checking(&self) -> bool {
+        self.checks_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Starts a search for a node that responds, and returns how many connections it may open.
+    pub(super) fn start_search(&mut self) -> u32 {
+        let previous = self.searched.replace(Instant::now());
+        if previous.is_some_and(|at| at.elapsed() < SEARCH_PAUSE) { 1 } else { SEARCH_WIDTH }
+    }
+}
+
+/// A pool that one attempt uses at a time, so that its request gets the connection that its probe has left idle.
+pub(super) struct Lane {
+    pub(super) pool: reqwest::Client,
+    pub(super) address: usize,
+}
+
+impl Routes {
+    /// Remembers a response's `Coracle-Silent` for [`Self::act_on_report`], which would end the response's own attempt.
+    pub(super) fn record_report(&self, headers: &HeaderMap) {
+        if self.is_single_url()
+            && let Some(since) = silent_since(headers)
+        {
+            self.balancer().reported = Some(since);
+        }
+    }
+
+    pub(super) fn act_on_report(&self) {
+        let reported = self.balancer().reported.take();
+        if let Some(since) = reported {
+            self.note_silence(since);
+        }
+    }
+
+    /// Starts or prolongs the checks. Repeats all open attempts, unless they were checked after the silence began.
+    pub(super) fn note_silence(&self, since: Instant) {
+        let now = Instant::now();
+        let mut balancer = self.balancer();
+        let is_known = balancer.is_checking() && balancer.restarted.is_some_and(|at| at > since);
+        balancer.checks_until = Some(now + CHECK_PERIOD);
+        if is_known {
+            return;
+        }
+
+        balancer.restarted = Some(now);
+        let is_silent = std::mem::replace(&mut balancer.is_silent, watch::Sender::new(false));
+        drop(balancer);
+        self.fail_over(self.in_use());
+        tracing::warn!(url = self.endpoints[0], "a node is silent, so all requests move to new connections");
+        is_silent.send_replace(true);
+    }
+
+    /// Sends a request on a connection that has just responded, or else on its own pool.
+    pub(super) async fn send_checked(
+        &self,
+        route: Route,
+        request: reqwest::RequestBuilder,
+    ) -> reqwest::Result<reqwest::Response> {
+        let Some(lane) = self.checked_lane(route).await else { return request.send().await };
+        // Another task returns the probe's connection to the pool.
+        sleep(Duration::from_millis(1)).await;
+
+        let response = lane.pool.execute(request.build()?).await?;
+        self.return_lane(route, lane);
+        Ok(response)
+    }
+
+    /// Returns a lane that has just responded. Gives up if a probe fails, or is too slow for the greatest patience.
+    pub(super) async fn checked_lane(&self, route: Route) -> Option<Lane> {
+        let mut lane = self.take_lane()?;
+        let mut patience = self.balancer().patience;
+        loop {
+            let started = Instant::now();
+            if let Ok(response) = timeout(patience, probe(&lane.pool, self.endpoint(route))).await {
+                self.record_report(&response?.1);
+                self.balancer().patience = (2 * started.elapsed()).clamp(MIN_PATIENCE, MAX_PATIENCE);
+                self.prefer_address(route, lane.address);
+                return Some(lane);
+            }
+            if patience == MAX_PATIENCE {
+                return None;
+            }
+
+            patience = (patience * 4 / 3).min(MAX_PATIENCE);
+            self.balancer().patience = patience;
+            lane = self.new_lane(lane.address + 1)?;
+        }
+    }
+
+    pub(super) fn new_lane(&self, address: usize) -> Option<Lane> {
+        Some(Lane { pool: self.new_pool(address).ok()?, address })
+    }
+}
+
+/// Parses `Coracle-Silent: ID; ms=N`.
+fn silent_since(headers: &HeaderMap) -> Option<Instant> {
+    let text = headers.get("coracle-silent")?.to_str().ok()?;
+    let millis = text.split(';').find_map(|part| part.trim().strip_prefix("ms="))?;
+    Instant::now().checked_sub(Duration::from_millis(millis.parse().ok()?))
+}

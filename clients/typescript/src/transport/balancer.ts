@@ -1,0 +1,141 @@
+/**
+ * Keeps a client with a single URL away from a silent node behind it (ADR 0069).
+ *
+ * The client cannot tell which node has an unanswered request. So when a member falls silent, it repeats all open
+ * attempts. For a while, it then sends requests only on connections that have just responded to a probe.
+ */
+
+import { platform } from '#platform';
+import { onAbort } from '../abort.js';
+import { now } from '../clock.js';
+import type { Exchange, HttpRequest, HttpResponse, Pool } from '../platform/platform.js';
+import { header } from './call.js';
+import type { Route } from './endpoints.js';
+
+/** How long connections are checked after the last sign of a silent node. */
+const CHECK_PERIOD = 30_000;
+const MIN_PATIENCE = 100;
+const MAX_PATIENCE = 1000;
+const SEARCH_WIDTH = 8;
+/** A search this soon after another means that the URL is slow or down as a whole. */
+const SEARCH_PAUSE = 10_000;
+
+/** A pool that one attempt uses at a time, so that its request gets the connection that its probe has left idle. */
+export interface Lane {
+  readonly pool: Pool;
+  readonly address: number;
+  readonly tlsVersion: number;
+}
+
+/** Sends a request that needs neither credentials nor a leader. */
+export function sendProbe(pool: Pool): Exchange {
+  return pool.send({ method: 'GET', target: '/livez', headers: {}, body: undefined, stream: false, background: true });
+}
+
+async function probeWithin(pool: Pool, patience: number, signal: AbortSignal): Promise<HttpResponse | undefined> {
+  const probe = sendProbe(pool);
+  let isOver = false;
+  const cancel = (): void => {
+    if (!isOver) probe.cancel();
+  };
+  // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.
+  const timer = setTimeout(() => void platform.nextTurn().then(cancel), patience);
+  platform.unref(timer);
+  const stopListening = onAbort([signal], cancel);
+
+  const response = await probe.response.catch(() => undefined);
+  isOver = true;
+  clearTimeout(timer);
+  stopListening();
+  return response;
+}
+
+export class Balancer {
+  /** Each function ends the open attempts of one route. */
+  readonly busyRoutes = new Set<() => void>();
+  readonly #reconnect: () => void;
+  #restarted = -Infinity;
+  #checksUntil = -Infinity;
+  #searched = -Infinity;
+  #patience = MIN_PATIENCE;
+
+  constructor(reconnect: () => void) {
+    this.#reconnect = reconnect;
+  }
+
+  get isChecking(): boolean {
+    return now() < this.#checksUntil;
+  }
+
+  /** Acts on `Coracle-Silent: ID; ms=N`. */
+  noteReport(response: HttpResponse): void {
+    const age = header(response, 'coracle-silent')?.match(/;\s*ms=(\d+)\s*(;|$)/)?.[1];
+    if (age !== undefined) this.noteSilence(now() - Number(age));
+  }
+
+  /** Starts or prolongs the checks. Repeats all open attempts, unless they were checked after the silence began. */
+  noteSilence(since: number): void {
+    const isKnown = this.isChecking && this.#restarted > since;
+    this.#checksUntil = now() + CHECK_PERIOD;
+    if (isKnown) return;
+
+    this.#restarted = now();
+    this.#reconnect();
+    for (const abandon of this.busyRoutes) abandon();
+  }
+
+  /** Returns how many connections a search for a node that responds may open. */
+  startSearch(): number {
+    const previous = this.#searched;
+    this.#searched = now();
+    return now() < previous + SEARCH_PAUSE ? 1 : SEARCH_WIDTH;
+  }
+
+  /** Sends a request on a connection that has just responded, or else on the route's own pool. */
+  sendChecked(route: Route, request: HttpRequest): Exchange {
+    const cancelled = new AbortController();
+    let exchange: Exchange | undefined;
+    const send = async (): Promise<HttpResponse> => {
+      const lane = await this.checkedLane(route, cancelled.signal);
+      try {
+        cancelled.signal.throwIfAborted();
+        exchange = (lane ?? route).pool.send(request);
+        return await exchange.response;
+      } finally {
+        if (lane) route.returnLane(lane);
+      }
+    };
+
+    return {
+      response: send(),
+      receivedBytes: () => exchange?.receivedBytes() ?? 0,
+      maybeSent: () => exchange?.maybeSent() ?? false,
+      cancel() {
+        cancelled.abort();
+        exchange?.cancel();
+      },
+    };
+  }
+
+  /** Returns a lane that has just responded. Gives up if a probe fails, or is too slow for the greatest patience. */
+  async checkedLane(route: Route, signal: AbortSignal): Promise<Lane | undefined> {
+    let patience = this.#patience;
+    for (let lane = route.takeLane(); ; lane = route.newLane(lane.address + 1)) {
+      const started = now();
+      const response = await probeWithin(lane.pool, patience, signal);
+      const took = now() - started;
+      if (response) {
+        this.#patience = Math.min(Math.max(2 * took, MIN_PATIENCE), MAX_PATIENCE);
+        route.preferAddress(lane.address);
+        this.noteReport(response);
+        return lane;
+      }
+
+      lane.pool.retire();
+      // A timer can fire somewhat early.
+      if (signal.aborted || took < patience / 2 || patience === MAX_PATIENCE) return undefined;
+      patience = Math.min((patience * 4) / 3, MAX_PATIENCE);
+      this.#patience = patience;
+    }
+  }
+}
