@@ -22,7 +22,9 @@ PROBE_TIMEOUT = 3
 FAILURE_THRESHOLD = 3
 
 
-async def start(kind: str, servers: Servers, logs: Path, cleanup: contextlib.AsyncExitStack) -> None:
+async def start(
+    kind: str, servers: Servers, logs: Path, cleanup: contextlib.AsyncExitStack
+) -> None:
     """Makes `URL` lead to a TCP load balancer, or resolve to the addresses of all nodes."""
     addresses = [machine.host("clients") for machine in servers.machines.values()]
     if kind == "balancer":

@@ -326,8 +326,9 @@ class Steps:
     async def do_leader(self, given: Clause, _: Clause) -> None:
         _take_down(await self._cluster.leader(), given.words[0])
 
-    async def do_follower(self, given: Clause, _: Clause) -> None:
-        _take_down(self._cluster.nodes[-1], given.words[0])
+    async def do_node(self, given: Clause, _: Clause) -> None:
+        endpoint, signal_name = given.words
+        _take_down(self._cluster.nodes["abc".index(endpoint)], signal_name)
 
     async def do_keep_writing(self, given: Clause, _: Clause) -> None:
         async def write() -> None:
