@@ -141,8 +141,8 @@ func (t *transport) roundTrip(
 	if err != nil {
 		return nil, &failure{err: &TLSError{newBase(ErrTLS, err, "the TLS settings cannot be loaded")}}
 	}
-	if lane := t.checkedLane(ctx, route); lane != nil {
-		defer route.returnLane(lane)
+	if lane := t.laneFor(ctx, request); lane != nil {
+		defer lane.route.returnLane(lane)
 		pool = lane.pool
 	}
 	var connected atomic.Bool

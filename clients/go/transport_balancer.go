@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"coracle.invalid/client/internal/wire"
 )
 
 const (
@@ -14,6 +16,8 @@ const (
 	checkPeriod = 30 * time.Second
 	minPatience = 100 * time.Millisecond
 	maxPatience = time.Second
+	// More than maxChecks at once would delay each other, time out, and open ever more connections.
+	maxChecks = 16
 	// searchWidth is how many new connections may look for a node that responds, one per searchInterval.
 	searchWidth    = 8
 	searchInterval = 200 * time.Millisecond
@@ -41,6 +45,7 @@ type balancer struct {
 type lane struct {
 	pool    *http.Transport
 	address int64
+	route   *route
 }
 
 func (b *balancer) verdict() (context.Context, context.CancelCauseFunc) {
@@ -59,10 +64,16 @@ func (b *balancer) checks() (patience time.Duration, isChecking bool) {
 	return max(b.patience, minPatience), time.Now().Before(b.checksUntil)
 }
 
-func (b *balancer) setPatience(patience time.Duration) {
+func (b *balancer) isChecking() bool {
+	_, isChecking := b.checks()
+	return isChecking
+}
+
+// notePassed lowers the patience only gradually, because a busy node responds to some checks at once.
+func (b *balancer) notePassed(took time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.patience = min(patience, maxPatience)
+	b.patience = min(max(3*took, b.patience*9/10), maxPatience)
 }
 
 // startSearch returns how many connections a search for a node that responds may open.
@@ -114,22 +125,36 @@ func (t *transport) noteSilence(since time.Time) {
 	}
 }
 
-// checkedLane returns a lane that has just responded. It returns nil if no check is needed, or if a probe fails or is
-// too slow for the greatest patience.
-func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
-	balancer := &t.routes.balancer
-	patience, isChecking := balancer.checks()
-	if !isChecking {
+// laneFor returns a checked lane once the request has a slot, or nil if the request is to be sent unchecked.
+func (t *transport) laneFor(ctx context.Context, request *wire.Request) *lane {
+	if !t.routes.balancer.isChecking() {
 		return nil
 	}
+	slots := t.callChecks
+	if strings.HasSuffix(request.Path, "/renew") {
+		slots = t.renewalChecks
+	}
 
+	select {
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
+		return t.checkedLane(ctx, t.routes.active.Load())
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// checkedLane returns a lane that has just responded, or nil if a probe fails or is too slow for the greatest patience.
+func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
+	balancer := &t.routes.balancer
+	patience, _ := balancer.checks()
 	for lane := route.takeLane(); lane != nil; lane = route.newLane(lane.address + 1) {
 		started := time.Now()
 		limited, cancel := context.WithTimeout(ctx, patience)
 		head := t.probePool(limited, route, lane.pool)
 		cancel()
 		if head != nil {
-			balancer.setPatience(2 * time.Since(started))
+			balancer.notePassed(time.Since(started))
 			route.address.Store(lane.address)
 			return lane
 		}
@@ -139,7 +164,6 @@ func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
 			break
 		}
 		patience = min(patience*4/3, maxPatience)
-		balancer.setPatience(patience)
 	}
 	return nil
 }
@@ -150,7 +174,7 @@ func (r *route) newLane(address int64) *lane {
 	if err != nil {
 		return nil
 	}
-	return &lane{pool, address}
+	return &lane{pool, address, r}
 }
 
 func (r *route) takeLane() *lane {

@@ -96,7 +96,7 @@ func (t *transport) monitor(route *route) {
 			return
 		} else if left > 0 {
 			sleep(t.routes.open, left)
-		} else if _, isChecking := t.routes.balancer.checks(); isChecking {
+		} else if t.routes.balancer.isChecking() {
 			t.probeChecked(route)
 		} else if t.leaveIfSilent(route) {
 			return

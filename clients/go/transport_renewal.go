@@ -62,7 +62,8 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 	// A single URL may be a load balancer, where a new connection can reach another node.
 	limit := max(len(t.routes.endpoints), 2)
 	results := make(chan result, 2*limit)
-	if _, isChecking := t.routes.balancer.checks(); isChecking {
+	isChecking := t.routes.balancer.isChecking
+	if isChecking() {
 		limit = checkedAttempts
 	}
 	attempts, cancel := context.WithCancel(ctx)
@@ -99,7 +100,8 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 		case r := <-results:
 			running--
 			if r.failed == nil || !r.failed.leavesNode {
-				if ctx.Err() == nil {
+				// A failover would drop the connections that have passed their check.
+				if ctx.Err() == nil && !isChecking() {
 					t.routes.replace(first, r.route)
 				}
 				if r.failed != nil {
@@ -111,6 +113,10 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 				t.routes.failOver(first)
 				return nil, r.failed.err
 			}
+			if isChecking() && !r.failed.isConnection {
+				// All attempts use the current route's lanes, so only a failover leads to another address.
+				t.routes.failOver(first)
+			}
 			if running == 0 {
 				beforeRetry()
 			}
@@ -118,7 +124,7 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 		if len(tried) == limit {
 			continue
 		}
-		if current := t.routes.current(); !slices.Contains(tried, current) {
+		if current := t.routes.current(); !isChecking() && !slices.Contains(tried, current) {
 			// Another call has failed over. Its connections are shared, and the other endpoints follow in turn.
 			first, limit = current, max(limit, min(len(tried)+len(t.routes.endpoints), cap(results)))
 			start(current)

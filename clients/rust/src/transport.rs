@@ -261,7 +261,7 @@ impl Transport {
     ) -> Result<reqwest::Response, AttemptError> {
         let is_checking = self.routes.balancer().is_checking();
         let sent = if is_checking {
-            Box::pin(self.routes.send_checked(route, request)).await
+            Box::pin(self.routes.send_checked(request)).await
         } else {
             request.send().await
         };

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use reqwest::header::HeaderMap;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::liveness::probe;
@@ -20,6 +20,21 @@ const MAX_PATIENCE: Duration = Duration::from_secs(1);
 const SEARCH_WIDTH: u32 = 8;
 /// A search this soon after another means that the URL is slow or down as a whole.
 const SEARCH_PAUSE: Duration = Duration::from_secs(10);
+
+/// More checks at once would delay each other, time out, and open ever more connections.
+const MAX_CHECKS: usize = 16;
+
+/// Limits the checks in flight. Renewals have their own slots, so that the caller cannot occupy them.
+pub(super) struct CheckSlots {
+    calls: Semaphore,
+    renewals: Semaphore,
+}
+
+impl Default for CheckSlots {
+    fn default() -> Self {
+        Self { calls: Semaphore::new(MAX_CHECKS), renewals: Semaphore::new(MAX_CHECKS) }
+    }
+}
 
 /// What is known about silent nodes behind a single URL.
 pub(super) struct Balancer {
@@ -50,6 +65,11 @@ impl Default for Balancer {
 impl Balancer {
     pub(super) fn is_checking(&self) -> bool {
         self.checks_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Lowers the patience only gradually, because a busy node responds to some checks at once.
+    fn note_passed(&mut self, took: Duration) {
+        self.patience = (3 * took).max(self.patience * 9 / 10).clamp(MIN_PATIENCE, MAX_PATIENCE);
     }
 
     /// Starts a search for a node that responds, and returns how many connections it may open.
@@ -103,14 +123,23 @@ impl Routes {
     /// Sends a request on a connection that has just responded, or else on its own pool.
     pub(super) async fn send_checked(
         &self,
-        route: Route,
         request: reqwest::RequestBuilder,
     ) -> reqwest::Result<reqwest::Response> {
-        let Some(lane) = self.checked_lane(route).await else { return request.send().await };
+        let (pool, request) = request.build_split();
+        let request = request?;
+        let is_renewal = request.url().path().ends_with("/renew");
+        let slots = if is_renewal { &self.check_slots.renewals } else { &self.check_slots.calls };
+        let slot = slots.acquire().await;
+
+        // The client may have failed over meanwhile.
+        let route = self.in_use();
+        let checked = self.checked_lane(route).await;
+        drop(slot);
+        let Some(lane) = checked else { return pool.execute(request).await };
         // Another task returns the probe's connection to the pool.
         sleep(Duration::from_millis(1)).await;
 
-        let response = lane.pool.execute(request.build()?).await?;
+        let response = lane.pool.execute(request).await?;
         self.return_lane(route, lane);
         Ok(response)
     }
@@ -123,7 +152,7 @@ impl Routes {
             let started = Instant::now();
             if let Ok(response) = timeout(patience, probe(&lane.pool, self.endpoint(route))).await {
                 self.record_report(&response?.1);
-                self.balancer().patience = (2 * started.elapsed()).clamp(MIN_PATIENCE, MAX_PATIENCE);
+                self.balancer().note_passed(started.elapsed());
                 self.prefer_address(route, lane.address);
                 return Some(lane);
             }
@@ -132,7 +161,6 @@ impl Routes {
             }
 
             patience = (patience * 4 / 3).min(MAX_PATIENCE);
-            self.balancer().patience = patience;
             lane = self.new_lane(lane.address + 1)?;
         }
     }

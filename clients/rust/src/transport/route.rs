@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::Error;
 use crate::call::ApiCall;
-use crate::transport::balancer::{Balancer, Lane};
+use crate::transport::balancer::{Balancer, CheckSlots, Lane};
 use crate::transport::dns::{DnsResolver, RotatedResolver};
 use crate::transport::liveness::Liveness;
 use crate::transport::tls::ReloadableTls;
@@ -54,6 +54,7 @@ pub(crate) struct Routes {
     /// The endpoint that was last judged silent, and when.
     last_silent: Mutex<Option<(usize, Instant)>>,
     balancer: Mutex<Balancer>,
+    pub(super) check_slots: CheckSlots,
 }
 
 /// The current route. Its connection pools are created on first use.
@@ -118,6 +119,7 @@ impl Routes {
             current: Mutex::default(),
             last_silent: Mutex::default(),
             balancer: Mutex::default(),
+            check_slots: CheckSlots::default(),
         }
     }
 

@@ -11,17 +11,21 @@ import { now } from '../clock.js';
 import type { Exchange, HttpRequest, HttpResponse, Pool } from '../platform/platform.js';
 import { header } from './call.js';
 import type { Route } from './endpoints.js';
+import { RenewalSlots } from './renewal-slots.js';
 
 /** How long connections are checked after the last sign of a silent node. */
 const CHECK_PERIOD = 30_000;
 const MIN_PATIENCE = 100;
 const MAX_PATIENCE = 1000;
+/** More checks at once would delay each other, time out, and open ever more connections. */
+const MAX_CHECKS = 16;
 const SEARCH_WIDTH = 8;
 /** A search this soon after another means that the URL is slow or down as a whole. */
 const SEARCH_PAUSE = 10_000;
 
 /** A pool that one attempt uses at a time, so that its request gets the connection that its probe has left idle. */
 export interface Lane {
+  readonly route: Route;
   readonly pool: Pool;
   readonly address: number;
   readonly tlsVersion: number;
@@ -54,12 +58,17 @@ export class Balancer {
   /** Each function ends the open attempts of one route. */
   readonly busyRoutes = new Set<() => void>();
   readonly #reconnect: () => void;
+  readonly #current: () => Route;
+  readonly #callChecks = new RenewalSlots(MAX_CHECKS);
+  /** Renewals have their own slots, so that the caller cannot occupy them. */
+  readonly #renewalChecks = new RenewalSlots(MAX_CHECKS);
   #restarted = -Infinity;
   #checksUntil = -Infinity;
   #searched = -Infinity;
   #patience = MIN_PATIENCE;
 
-  constructor(reconnect: () => void) {
+  constructor(current: () => Route, reconnect: () => void) {
+    this.#current = current;
     this.#reconnect = reconnect;
   }
 
@@ -96,13 +105,13 @@ export class Balancer {
     const cancelled = new AbortController();
     let exchange: Exchange | undefined;
     const send = async (): Promise<HttpResponse> => {
-      const lane = await this.checkedLane(route, cancelled.signal);
+      const lane = await this.#laneFor(request, cancelled.signal);
       try {
         cancelled.signal.throwIfAborted();
         exchange = (lane ?? route).pool.send(request);
         return await exchange.response;
       } finally {
-        if (lane) route.returnLane(lane);
+        if (lane) lane.route.returnLane(lane);
       }
     };
 
@@ -117,6 +126,20 @@ export class Balancer {
     };
   }
 
+  async #laneFor(request: HttpRequest, signal: AbortSignal): Promise<Lane | undefined> {
+    const slots = /\/renew(\?|$)/.test(request.target) ? this.#renewalChecks : this.#callChecks;
+    let leave: (() => void) | undefined;
+    await new Promise<void>((admit) => {
+      leave = slots.take({ deadline: now(), patience: Infinity }, admit);
+    });
+
+    try {
+      return signal.aborted ? undefined : await this.checkedLane(this.#current(), signal);
+    } finally {
+      leave?.();
+    }
+  }
+
   /** Returns a lane that has just responded. Gives up if a probe fails, or is too slow for the greatest patience. */
   async checkedLane(route: Route, signal: AbortSignal): Promise<Lane | undefined> {
     let patience = this.#patience;
@@ -125,7 +148,8 @@ export class Balancer {
       const response = await probeWithin(lane.pool, patience, signal);
       const took = now() - started;
       if (response) {
-        this.#patience = Math.min(Math.max(2 * took, MIN_PATIENCE), MAX_PATIENCE);
+        // It falls only gradually, because a busy node responds to some checks at once.
+        this.#patience = Math.min(Math.max(3 * took, 0.9 * this.#patience, MIN_PATIENCE), MAX_PATIENCE);
         route.preferAddress(lane.address);
         this.noteReport(response);
         return lane;
@@ -135,7 +159,6 @@ export class Balancer {
       // A timer can fire somewhat early.
       if (signal.aborted || took < patience / 2 || patience === MAX_PATIENCE) return undefined;
       patience = Math.min((patience * 4) / 3, MAX_PATIENCE);
-      this.#patience = patience;
     }
   }
 }

@@ -72,7 +72,7 @@ export class Route {
 
   newLane(address: number): Lane {
     const { connector } = this.network;
-    return { pool: connector.createPool(this.endpoint, address), address, tlsVersion: connector.version };
+    return { route: this, pool: connector.createPool(this.endpoint, address), address, tlsVersion: connector.version };
   }
 
   takeLane(): Lane {
@@ -115,7 +115,8 @@ export class Endpoints implements Alternatives {
 
   constructor(network: Network) {
     this.#network = network;
-    this.balancer = network.urls.length === 1 ? new Balancer(() => this.#reconnect()) : undefined;
+    const current = (): Route => this.#current;
+    this.balancer = network.urls.length === 1 ? new Balancer(current, () => this.#reconnect()) : undefined;
     this.#current = new Route(network, 0, this);
     this.#next = this.#after(this.#current);
   }

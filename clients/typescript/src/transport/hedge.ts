@@ -50,13 +50,15 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
   };
   const hedge = (): void => {
     // One successful hedge causes a failover, after which all late renewals follow it.
-    if (endpoints.current !== first) {
+    const isChecking = endpoints.balancer?.isChecking ?? false;
+    if (endpoints.current !== first && !isChecking) {
       void start(endpoints.current);
     } else if (transport.hedges >= MAX_HEDGES) {
       hedgeLater();
     } else {
       transport.hedges++;
-      void start(endpoints.next).finally(() => transport.hedges--);
+      // A failover would drop the connections that have passed their check.
+      void start(isChecking ? endpoints.current : endpoints.next).finally(() => transport.hedges--);
     }
   };
   const hedgeLater = (): void => {

@@ -11,19 +11,24 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 
 from ..clock import now
 from ..errors import CoracleError, UnreachableError
 from ..runtime.signal import Signal
 from ..runtime.threads import Mutex
 from .endpoints import Route
+from .renewal_slots import RenewalSlots
 from .response import Response
+from .socket_wire import BlockingWire
 from .wire import Attempt, Wire
 
 _CHECK_PERIOD = 30.0
 """How long connections are checked after the last sign of a silent node."""
 _MIN_PATIENCE = 0.1
 _MAX_PATIENCE = 1.0
+_MAX_CHECKS = 16
+"""More checks at once would delay each other, time out, and open ever more connections."""
 _SEARCH_WIDTH = 8
 _SEARCH_PAUSE = 10.0
 """A search this soon after another means that the URL is slow or down as a whole."""
@@ -31,14 +36,17 @@ _AGE = re.compile(r";\s*ms=([0-9]{1,10})\s*(;|$)")
 
 
 class Balancer:
-    def __init__(self, restart: Callable[[], None] | None) -> None:
+    def __init__(self, current: Callable[[], Route], restart: Callable[[], None] | None) -> None:
         """`restart` repeats all open attempts. A client with several URLs has none."""
+        self._current = current
         self._restart = restart
         self._mutex = Mutex()
         self._restarted = -math.inf
         self._checks_until = -math.inf
         self._searched = -math.inf
         self._patience = _MIN_PATIENCE
+        self._slots: dict[Wire, RenewalSlots] = {}
+        """The checks on each event loop. Blocking calls are limited by their threads."""
 
     @property
     def is_checking(self) -> bool:
@@ -75,7 +83,15 @@ class Balancer:
     async def _exchange_checked(self, wire: Wire, attempt: Attempt) -> Response:
         route = attempt.route
         end = now() + attempt.timeout
-        lane = await self.checked_lane(wire, route, end, attempt.aborts)
+        slots = self._slots.setdefault(wire, RenewalSlots(_MAX_CHECKS))
+        async with (
+            nullcontext(True)
+            if isinstance(wire, BlockingWire)
+            else slots.turn(attempt.timeout, attempt.aborts, deadline=now())
+        ) as has_slot:
+            owner = self._current()  # The client may have failed over meanwhile.
+            lane = await self.checked_lane(wire, owner, end, attempt.aborts) if has_slot else None
+
         try:
             attempt.route = lane or route
             attempt.timeout = end - now()
@@ -86,7 +102,7 @@ class Balancer:
         finally:
             attempt.route = route
             if lane:
-                route.lanes.append(lane)
+                owner.lanes.append(lane)
 
     async def checked_lane(
         self, wire: Wire, route: Route, end: float, aborts: Sequence[Signal]
@@ -104,7 +120,9 @@ class Balancer:
 
             took = now() - started
             if response:
-                self._patience = min(max(2 * took, _MIN_PATIENCE), _MAX_PATIENCE)
+                # It falls only gradually, because a busy node responds to some checks at once.
+                needed = max(3 * took, 0.9 * self._patience, _MIN_PATIENCE)
+                self._patience = min(needed, _MAX_PATIENCE)
                 route.address = lane.address
                 return lane
             # A wire may end a connection attempt somewhat before the timeout.
@@ -112,7 +130,6 @@ class Balancer:
                 return None
 
             patience = min(patience * 4 / 3, _MAX_PATIENCE)
-            self._patience = patience
             lane = route.new_lane(lane.address + 1)
 
     async def probe(

@@ -23,7 +23,7 @@ class _Waiter:
 
 
 class RenewalSlots:
-    """Serves the earliest deadline first. Only the keep-alive thread may use it."""
+    """Serves the earliest deadline first. Only one event loop may use it."""
 
     def __init__(self, count: int) -> None:
         self._free = count

@@ -39,7 +39,9 @@ class Routes:
         self.tls = TlsContexts(config)
         self._current = Route(0, self.endpoints[0], self.tls)
         self.is_single_url = len(self.endpoints) == 1
-        self.balancer = Balancer(self._restart if self.is_single_url else None)
+        self.balancer = Balancer(
+            lambda: self._current, self._restart if self.is_single_url else None
+        )
         self._mutex = Mutex()
         self._paused_until: dict[Endpoint, float] = {}
         self._avoided_until: dict[Endpoint, float] = {}

@@ -71,7 +71,8 @@ final class Balancer {
         Routes.Route route = routes.current();
         routes.failOver(route);
         open.cancel(new CancellationException("a node is silent"));
-        Engine.LOG.log(Level.WARNING, "a node at " + route.endpoint() + " is silent, so all requests move to new connections");
+        Engine.LOG.log(
+                Level.WARNING, "a node at " + route.endpoint() + " is silent, so all requests move to new connections");
     }
 
     /** Returns how many connections a search for a node that responds may open. */

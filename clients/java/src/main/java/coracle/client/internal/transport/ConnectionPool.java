@@ -134,8 +134,8 @@ final class ConnectionPool {
     }
 
     synchronized int exchanges() {
- return exchanges;
-}
+        return exchanges;
+    }
 
     synchronized void acquire() {
         exchanges++;

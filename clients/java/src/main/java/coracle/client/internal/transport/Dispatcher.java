@@ -7,12 +7,16 @@ import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 
 /** Chooses the address and the connections for each exchange, and sends the probes that this takes. */
 final class Dispatcher {
     private static final Duration MIN_PATIENCE = Duration.ofMillis(100);
     private static final Duration MAX_PATIENCE = Duration.ofSeconds(1);
+
+    /** More checks at once would delay each other, time out, and open ever more connections. */
+    private static final int MAX_CHECKS = 16;
 
     /** Where an exchange goes. If the pool {@code isLane}, the exchange has to release it too. */
     record Target(ConnectionPool pool, String url, boolean isLane) {
@@ -29,28 +33,45 @@ final class Dispatcher {
     private final Addresses addresses;
     private final Affinity affinity;
     private final Cancellation background;
+    private final RenewalSlots callChecks;
+    /** Renewals have their own slots, so that the caller cannot occupy them. */
+    private final RenewalSlots renewalChecks;
     /** How long a check may take. */
     private volatile Duration patience = MIN_PATIENCE;
 
-    Dispatcher(Scheduler scheduler, Routes routes, Balancer balancer, Addresses addresses, Affinity affinity, Cancellation background) {
+    Dispatcher(
+            Scheduler scheduler,
+            Routes routes,
+            Balancer balancer,
+            Addresses addresses,
+            Affinity affinity,
+            Cancellation background) {
         this.scheduler = scheduler;
         this.routes = routes;
         this.balancer = balancer;
         this.addresses = addresses;
         this.affinity = affinity;
         this.background = background;
+        callChecks = new RenewalSlots(scheduler, MAX_CHECKS);
+        renewalChecks = new RenewalSlots(scheduler, MAX_CHECKS);
     }
 
     /** While a node is silent, returns a lane that has just responded, unless a probe fails or all are too slow. */
-    CompletableFuture<Target> choose(Routes.Lease lease, Cancellation cancellation) {
+    CompletableFuture<Target> choose(Routes.Lease lease, boolean isRenewal, Cancellation cancellation) {
         if (!balancer.isChecking()) {
             routes.retireLanes();
             return locate(lease, false);
         }
-        return Futures.attempt(() -> check(lease, routes.address(), patience, cancellation));
+
+        var admitted = cancellation.bind(new CompletableFuture<Void>());
+        var checked = new Cancellation();
+        (isRenewal ? renewalChecks : callChecks).acquire(scheduler.now(), checked, () -> admitted.complete(null));
+        return admitted.thenCompose(ignored -> check(lease, routes.address(), patience, cancellation))
+                .whenComplete((target, error) -> checked.cancel(new CancellationException("the check has ended")));
     }
 
-    private CompletableFuture<Target> check(Routes.Lease lease, long address, Duration limit, Cancellation cancellation) {
+    private CompletableFuture<Target> check(
+            Routes.Lease lease, long address, Duration limit, Cancellation cancellation) {
         Routes.Lease lane = routes.leaseLane(lease, address);
         long started = System.nanoTime();
         lane.pool().acquire();
@@ -58,8 +79,9 @@ final class Dispatcher {
         return Futures.then(
                 probe(lane, limit, cancellation),
                 response -> {
-                    Duration twice = Duration.ofNanos(2 * (System.nanoTime() - started));
-                    patience = Durations.min(Durations.max(twice, MIN_PATIENCE), MAX_PATIENCE);
+                    // It falls only gradually, because a busy node responds to some checks at once.
+                    long needed = Math.max(3 * (System.nanoTime() - started), patience.toNanos() * 9 / 10);
+                    patience = Durations.min(Durations.max(Duration.ofNanos(needed), MIN_PATIENCE), MAX_PATIENCE);
                     routes.preferAddress(lane);
                     return locate(lane, true);
                 },
@@ -71,13 +93,14 @@ final class Dispatcher {
                     }
 
                     Duration longer = Durations.min(limit.multipliedBy(4).dividedBy(3), MAX_PATIENCE);
-                    patience = longer;
                     return check(lease, address + 1, longer, cancellation);
                 });
     }
 
     private CompletableFuture<Target> locate(Routes.Lease lease, boolean isLane) {
-        return addresses.locate(lease, url -> works(lease, url)).thenApply(url -> new Target(lease.pool(), url, isLane));
+        return addresses
+                .locate(lease, url -> works(lease, url))
+                .thenApply(url -> new Target(lease.pool(), url, isLane));
     }
 
     private CompletableFuture<Boolean> works(Routes.Lease lease, String url) {
@@ -91,7 +114,8 @@ final class Dispatcher {
         return probe(lease, locate(lease, false), limit, cancellation);
     }
 
-    private CompletableFuture<Response> probe(Routes.Lease lease, CompletableFuture<Target> target, Duration limit, Cancellation cancellation) {
+    private CompletableFuture<Response> probe(
+            Routes.Lease lease, CompletableFuture<Target> target, Duration limit, Cancellation cancellation) {
         return new Exchange(Call.get("/livez").anonymous(), lease, scheduler.now(), false)
                 .start(target, null, ClusterId.UNKNOWN, scheduler, AttemptLimit.fixed(limit), cancellation)
                 .thenApply(response -> {

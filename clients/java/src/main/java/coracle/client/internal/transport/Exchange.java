@@ -52,7 +52,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     /** Sends the request. The result is a response of any status, or an {@link AttemptFailure}. */
     CompletableFuture<Response> start(
-CompletableFuture<Dispatcher.Target> target,
+            CompletableFuture<Dispatcher.Target> target,
             @Nullable String token,
             ClusterId cluster,
             Scheduler scheduler,

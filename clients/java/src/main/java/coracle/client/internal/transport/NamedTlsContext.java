@@ -38,7 +38,8 @@ final class NamedTlsContext extends SSLContext {
         }
 
         @Override
-        protected void engineInit(KeyManager[] keys, TrustManager[] trust, SecureRandom random) throws KeyManagementException {
+        protected void engineInit(KeyManager[] keys, TrustManager[] trust, SecureRandom random)
+                throws KeyManagementException {
             inner.init(keys, trust, random);
         }
 

@@ -23,7 +23,7 @@ final class NodeProbe {
     private final Scheduler scheduler;
     private final Routes routes;
     private final Balancer balancer;
- private final Dispatcher dispatcher;
+    private final Dispatcher dispatcher;
     private final Routes.Lease suspect;
     private final long startedNanos = System.nanoTime();
     private final Cancellation ended = new Cancellation();
@@ -35,7 +35,7 @@ final class NodeProbe {
         this.scheduler = scheduler;
         this.routes = routes;
         this.balancer = balancer;
-this.dispatcher = dispatcher;
+        this.dispatcher = dispatcher;
         this.suspect = suspect;
     }
 
@@ -58,7 +58,8 @@ this.dispatcher = dispatcher;
 
     /** This needs no verdict, because a response reports a further silent member. */
     private CompletableFuture<Boolean> check(Cancellation cancellation) {
-        return dispatcher.choose(suspect, cancellation)
+        return dispatcher
+                .choose(suspect, false, cancellation)
                 .thenAccept(Dispatcher.Target::release)
                 .whenComplete((ignored, error) -> suspect.pool().release())
                 .thenCompose(ignored -> scheduler.sleep(Liveness.PROBE_INTERVAL, cancellation))

@@ -105,7 +105,9 @@ public final class Routes {
 
     synchronized Lease leaseLane(Lease attempt, long position) {
         checkOpen();
-        ConnectionPool lane = lanes.stream().min(Comparator.comparingInt(ConnectionPool::exchanges)).orElse(null);
+        ConnectionPool lane = lanes.stream()
+                .min(Comparator.comparingInt(ConnectionPool::exchanges))
+                .orElse(null);
         if (lane == null || (lane.exchanges() > 0 && lanes.size() < MAX_LANES)) {
             lane = newPool.get();
             lanes.add(lane);
@@ -190,7 +192,9 @@ public final class Routes {
 
     /** Makes later requests use new connections instead of these pools. */
     synchronized void retire(Predicate<ConnectionPool> which) {
-        var retired = Stream.concat(poolsByIsRenewal.values().stream(), lanes.stream()).filter(which).toList();
+        var retired = Stream.concat(poolsByIsRenewal.values().stream(), lanes.stream())
+                .filter(which)
+                .toList();
         lanes.removeAll(retired);
         poolsByIsRenewal.values().removeAll(retired);
         retired.forEach(ConnectionPool::retire);

@@ -41,8 +41,8 @@ public final class Transport {
 
     private final Scheduler scheduler;
     private final Routes routes;
-private final Balancer balancer;
-private final Dispatcher dispatcher;
+    private final Balancer balancer;
+    private final Dispatcher dispatcher;
     private final Cancellation background;
     private final RenewalSlots usualSlots;
     private final RenewalSlots retrySlots;
@@ -77,8 +77,8 @@ private final Dispatcher dispatcher;
                 endpoints,
                 () -> new ConnectionPool(scheduler, this.tls.context(), addresses),
                 () -> new Liveness(scheduler, endpoints.size() == 1, this::probe));
-balancer = new Balancer(routes);
-dispatcher = new Dispatcher(scheduler, routes, balancer, addresses, affinity, background);
+        balancer = new Balancer(routes);
+        dispatcher = new Dispatcher(scheduler, routes, balancer, addresses, affinity, background);
         usualSlots = new RenewalSlots(scheduler, USUAL_RENEWALS);
         retrySlots = new RenewalSlots(scheduler, MAX_RETRIES);
         hedgeSlots = new RenewalSlots(scheduler, MAX_HEDGED_RENEWALS);
@@ -105,6 +105,13 @@ dispatcher = new Dispatcher(scheduler, routes, balancer, addresses, affinity, ba
 
     private CompletableFuture<Boolean> probe(Routes.Lease suspect) {
         return new NodeProbe(scheduler, routes, balancer, dispatcher, suspect).run(background);
+    }
+
+    /** Leaves a route with a slow renewal, unless that would drop connections that have passed their check. */
+    void leaveSlow(Routes.Route route) {
+        if (!balancer.isChecking()) {
+            routes.failOver(route);
+        }
     }
 
     RenewalSlots usualSlots() {
@@ -186,7 +193,7 @@ dispatcher = new Dispatcher(scheduler, routes, balancer, addresses, affinity, ba
         lease.liveness().add(exchange);
         Runnable forget = balancer.restart().onCancel(reason -> exchange.abandon());
         exchange.ended().onCancel(reason -> forget.run());
-        var target = dispatcher.choose(lease, exchange.ended());
+        var target = dispatcher.choose(lease, kind == Kind.RENEWAL, exchange.ended());
         Runnable detach = call.idleTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
         return Futures.then(
                 exchange.start(target, token, expected, scheduler, limit, cancellation)
