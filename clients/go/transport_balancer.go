@@ -14,6 +14,8 @@ import (
 const (
 	// checkPeriod is how long connections are checked after the last sign of a silent node.
 	checkPeriod = 30 * time.Second
+	// checkPause is how long checks are skipped after they have proved too slow to tell the nodes apart.
+	checkPause  = 10 * time.Second
 	minPatience = 100 * time.Millisecond
 	maxPatience = time.Second
 	// More than maxChecks at once would delay each other, time out, and open ever more connections.
@@ -36,6 +38,7 @@ type balancer struct {
 	abandon     context.CancelCauseFunc
 	restarted   time.Time
 	checksUntil time.Time
+	paused      time.Time
 	searched    time.Time
 	// patience is how long a check may take.
 	patience time.Duration
@@ -61,7 +64,7 @@ func (b *balancer) verdict() (context.Context, context.CancelCauseFunc) {
 func (b *balancer) checks() (patience time.Duration, isChecking bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return max(b.patience, minPatience), time.Now().Before(b.checksUntil)
+	return max(b.patience, minPatience), time.Now().Before(b.checksUntil) && time.Since(b.paused) >= checkPause
 }
 
 func (b *balancer) isChecking() bool {
@@ -74,6 +77,12 @@ func (b *balancer) notePassed(took time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.patience = min(max(3*took, b.patience*9/10), maxPatience)
+}
+
+func (b *balancer) pause() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.paused = time.Now()
 }
 
 // startSearch returns how many connections a search for a node that responds may open.
@@ -101,6 +110,7 @@ func (b *balancer) restart(since time.Time) context.CancelCauseFunc {
 	}
 
 	b.restarted = now
+	b.paused = time.Time{}
 	b.usable = nil
 	return b.abandon
 }
@@ -147,7 +157,11 @@ func (t *transport) laneFor(ctx context.Context, request *wire.Request) *lane {
 // checkedLane returns a lane that has just responded, or nil if a probe fails or is too slow for the greatest patience.
 func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
 	balancer := &t.routes.balancer
-	patience, _ := balancer.checks()
+	patience, isChecking := balancer.checks()
+	if !isChecking {
+		return nil
+	}
+
 	for lane := route.takeLane(); lane != nil; lane = route.newLane(lane.address + 1) {
 		started := time.Now()
 		limited, cancel := context.WithTimeout(ctx, patience)
@@ -160,10 +174,14 @@ func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
 		}
 
 		lane.pool.CloseIdleConnections()
-		if ctx.Err() != nil || time.Since(started) < patience || patience == maxPatience {
+		if ctx.Err() != nil || time.Since(started) < patience {
 			break
 		}
-		patience = min(patience*4/3, maxPatience)
+		if patience > maxPatience {
+			balancer.pause()
+			break
+		}
+		patience = patience * 4 / 3
 	}
 	return nil
 }

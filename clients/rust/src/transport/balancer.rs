@@ -14,6 +14,8 @@ use super::{Route, Routes};
 
 /// How long connections are checked after the last sign of a silent node.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
+/// How long checks are skipped after they have proved too slow to tell the nodes apart.
+const CHECK_PAUSE: Duration = Duration::from_secs(10);
 const MIN_PATIENCE: Duration = Duration::from_millis(100);
 const MAX_PATIENCE: Duration = Duration::from_secs(1);
 /// How many new connections may look for a node that responds.
@@ -42,6 +44,7 @@ pub(super) struct Balancer {
     pub(super) is_silent: watch::Sender<bool>,
     restarted: Option<Instant>,
     checks_until: Option<Instant>,
+    paused: Option<Instant>,
     /// When a member fell silent, according to a response that has not been acted on.
     reported: Option<Instant>,
     searched: Option<Instant>,
@@ -55,6 +58,7 @@ impl Default for Balancer {
             is_silent: watch::Sender::new(false),
             restarted: None,
             checks_until: None,
+            paused: None,
             reported: None,
             searched: None,
             patience: MIN_PATIENCE,
@@ -65,6 +69,7 @@ impl Default for Balancer {
 impl Balancer {
     pub(super) fn is_checking(&self) -> bool {
         self.checks_until.is_some_and(|until| Instant::now() < until)
+            && self.paused.is_none_or(|at| at.elapsed() >= CHECK_PAUSE)
     }
 
     /// Lowers the patience only gradually, because a busy node responds to some checks at once.
@@ -106,13 +111,14 @@ impl Routes {
     pub(super) fn note_silence(&self, since: Instant) {
         let now = Instant::now();
         let mut balancer = self.balancer();
-        let is_known = balancer.is_checking() && balancer.restarted.is_some_and(|at| at > since);
+        let is_known = balancer.checks_until > Some(now) && balancer.restarted.is_some_and(|at| at > since);
         balancer.checks_until = Some(now + CHECK_PERIOD);
         if is_known {
             return;
         }
 
         balancer.restarted = Some(now);
+        balancer.paused = None;
         let is_silent = std::mem::replace(&mut balancer.is_silent, watch::Sender::new(false));
         drop(balancer);
         self.fail_over(self.in_use());
@@ -146,6 +152,10 @@ impl Routes {
 
     /// Returns a lane that has just responded. Gives up if a probe fails, or is too slow for the greatest patience.
     pub(super) async fn checked_lane(&self, route: Route) -> Option<Lane> {
+        if !self.balancer().is_checking() {
+            return None;
+        }
+
         let mut lane = self.take_lane()?;
         let mut patience = self.balancer().patience;
         loop {
@@ -156,11 +166,12 @@ impl Routes {
                 self.prefer_address(route, lane.address);
                 return Some(lane);
             }
-            if patience == MAX_PATIENCE {
+            if patience > MAX_PATIENCE {
+                self.balancer().paused = Some(Instant::now());
                 return None;
             }
 
-            patience = (patience * 4 / 3).min(MAX_PATIENCE);
+            patience = patience * 4 / 3;
             lane = self.new_lane(lane.address + 1)?;
         }
     }

@@ -15,6 +15,8 @@ import { RenewalSlots } from './renewal-slots.js';
 
 /** How long connections are checked after the last sign of a silent node. */
 const CHECK_PERIOD = 30_000;
+/** How long checks are skipped after they have proved too slow to tell the nodes apart. */
+const CHECK_PAUSE = 10_000;
 const MIN_PATIENCE = 100;
 const MAX_PATIENCE = 1000;
 /** More checks at once would delay each other, time out, and open ever more connections. */
@@ -64,6 +66,7 @@ export class Balancer {
   readonly #renewalChecks = new RenewalSlots(MAX_CHECKS);
   #restarted = -Infinity;
   #checksUntil = -Infinity;
+  #pausedUntil = -Infinity;
   #searched = -Infinity;
   #patience = MIN_PATIENCE;
 
@@ -73,7 +76,7 @@ export class Balancer {
   }
 
   get isChecking(): boolean {
-    return now() < this.#checksUntil;
+    return now() < this.#checksUntil && now() >= this.#pausedUntil;
   }
 
   /** Acts on `Coracle-Silent: ID; ms=N`. */
@@ -84,11 +87,12 @@ export class Balancer {
 
   /** Starts or prolongs the checks. Repeats all open attempts, unless they were checked after the silence began. */
   noteSilence(since: number): void {
-    const isKnown = this.isChecking && this.#restarted > since;
+    const isKnown = now() < this.#checksUntil && this.#restarted > since;
     this.#checksUntil = now() + CHECK_PERIOD;
     if (isKnown) return;
 
     this.#restarted = now();
+    this.#pausedUntil = -Infinity;
     this.#reconnect();
     for (const abandon of this.busyRoutes) abandon();
   }
@@ -134,7 +138,7 @@ export class Balancer {
     });
 
     try {
-      return signal.aborted ? undefined : await this.checkedLane(this.#current(), signal);
+      return signal.aborted || !this.isChecking ? undefined : await this.checkedLane(this.#current(), signal);
     } finally {
       leave?.();
     }
@@ -157,8 +161,12 @@ export class Balancer {
 
       lane.pool.retire();
       // A timer can fire somewhat early.
-      if (signal.aborted || took < patience / 2 || patience === MAX_PATIENCE) return undefined;
-      patience = Math.min((patience * 4) / 3, MAX_PATIENCE);
+      if (signal.aborted || took < patience / 2) return undefined;
+      if (patience > MAX_PATIENCE) {
+        this.#pausedUntil = now() + CHECK_PAUSE;
+        return undefined;
+      }
+      patience *= 4 / 3;
     }
   }
 }

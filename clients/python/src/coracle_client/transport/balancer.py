@@ -25,6 +25,8 @@ from .wire import Attempt, Wire
 
 _CHECK_PERIOD = 30.0
 """How long connections are checked after the last sign of a silent node."""
+_CHECK_PAUSE = 10.0
+"""How long checks are skipped after they have proved too slow to tell the nodes apart."""
 _MIN_PATIENCE = 0.1
 _MAX_PATIENCE = 1.0
 _MAX_CHECKS = 16
@@ -43,6 +45,7 @@ class Balancer:
         self._mutex = Mutex()
         self._restarted = -math.inf
         self._checks_until = -math.inf
+        self._paused_until = -math.inf
         self._searched = -math.inf
         self._patience = _MIN_PATIENCE
         self._slots: dict[Wire, RenewalSlots] = {}
@@ -50,18 +53,19 @@ class Balancer:
 
     @property
     def is_checking(self) -> bool:
-        return now() < self._checks_until
+        return self._paused_until <= now() < self._checks_until
 
     def note_silence(self, since: float) -> None:
         """Starts or prolongs the checks, and repeats the attempts that may predate the silence."""
         if self._restart is None:
             return
         with self._mutex:
-            is_known = self.is_checking and self._restarted > since
+            is_known = now() < self._checks_until and self._restarted > since
             self._checks_until = now() + _CHECK_PERIOD
             if is_known:
                 return
             self._restarted = now()
+            self._paused_until = -math.inf
         self._restart()
 
     def start_search(self) -> int:
@@ -108,6 +112,9 @@ class Balancer:
         self, wire: Wire, route: Route, end: float, aborts: Sequence[Signal]
     ) -> Route | None:
         """Returns a lane that has just responded, unless a probe fails or all are too slow."""
+        if not self.is_checking:
+            return None
+
         lane = route.take_lane()
         patience = self._patience
         while True:
@@ -126,10 +133,13 @@ class Balancer:
                 route.address = lane.address
                 return lane
             # A wire may end a connection attempt somewhat before the timeout.
-            if took < 0.8 * patience or patience == _MAX_PATIENCE or now() >= end:
+            if took < 0.8 * patience or now() >= end:
+                return None
+            if patience > _MAX_PATIENCE:
+                self._paused_until = now() + _CHECK_PAUSE
                 return None
 
-            patience = min(patience * 4 / 3, _MAX_PATIENCE)
+            patience *= 4 / 3
             lane = route.new_lane(lane.address + 1)
 
     async def probe(

@@ -18,6 +18,9 @@ final class Balancer {
     /** How long connections are checked after the last sign of a silent node. */
     private static final Duration CHECK_PERIOD = Duration.ofSeconds(30);
 
+    /** How long checks are skipped after they have proved too slow to tell the nodes apart. */
+    private static final Duration CHECK_PAUSE = Duration.ofSeconds(10);
+
     /** A search this soon after another means that the URL is slow or down as a whole. */
     private static final Duration SEARCH_PAUSE = Duration.ofSeconds(10);
 
@@ -27,6 +30,7 @@ final class Balancer {
     private final Routes routes;
     private volatile Cancellation restart = new Cancellation();
     private volatile long checksUntilNanos = System.nanoTime();
+    private volatile long pausedUntilNanos = System.nanoTime();
     private long restartedNanos;
     private long searchedNanos = System.nanoTime() - SEARCH_PAUSE.toNanos();
 
@@ -35,7 +39,11 @@ final class Balancer {
     }
 
     boolean isChecking() {
-        return System.nanoTime() - checksUntilNanos < 0;
+        return System.nanoTime() - checksUntilNanos < 0 && System.nanoTime() - pausedUntilNanos >= 0;
+    }
+
+    void pause() {
+        pausedUntilNanos = System.nanoTime() + CHECK_PAUSE.toNanos();
     }
 
     /** Returns a signal that is cancelled when the attempts that start now must be repeated. */
@@ -58,12 +66,13 @@ final class Balancer {
     void noteSilence(long sinceNanos) {
         Cancellation open;
         synchronized (this) {
-            boolean isKnown = isChecking() && restartedNanos - sinceNanos > 0;
+            boolean isKnown = System.nanoTime() - checksUntilNanos < 0 && restartedNanos - sinceNanos > 0;
             checksUntilNanos = System.nanoTime() + CHECK_PERIOD.toNanos();
             if (isKnown) {
                 return;
             }
             restartedNanos = System.nanoTime();
+            pausedUntilNanos = restartedNanos;
             open = restart;
             restart = new Cancellation();
         }

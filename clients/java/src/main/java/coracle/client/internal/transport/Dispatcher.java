@@ -72,6 +72,10 @@ final class Dispatcher {
 
     private CompletableFuture<Target> check(
             Routes.Lease lease, long address, Duration limit, Cancellation cancellation) {
+        if (!balancer.isChecking()) {
+            return locate(lease, false);
+        }
+
         Routes.Lease lane = routes.leaseLane(lease, address);
         long started = System.nanoTime();
         lane.pool().acquire();
@@ -88,11 +92,15 @@ final class Dispatcher {
                 error -> {
                     lane.pool().release();
                     cancellation.check();
-                    if (System.nanoTime() - started < limit.toNanos() || limit.equals(MAX_PATIENCE)) {
+                    if (System.nanoTime() - started < limit.toNanos()) {
+                        return locate(lease, false);
+                    }
+                    if (limit.compareTo(MAX_PATIENCE) > 0) {
+                        balancer.pause();
                         return locate(lease, false);
                     }
 
-                    Duration longer = Durations.min(limit.multipliedBy(4).dividedBy(3), MAX_PATIENCE);
+                    Duration longer = limit.multipliedBy(4).dividedBy(3);
                     return check(lease, address + 1, longer, cancellation);
                 });
     }
