@@ -94,7 +94,7 @@ export class Lines {
     stopSuspecting?.();
     stopTracking();
     if (!next || next.done) return undefined;
-    liveness.noteResponse();
+    liveness.noteFrame();
     return next.value;
   }
 }
