@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coracle_app::App;
+use coracle_raft::transport::ConnectionClass;
 use coracle_raft::{Node, RenewError, Timing, Unavailable};
 use coracle_store::command::{DeleteRange, OpenSession};
 use coracle_store::etcd::{EtcdCommand, EtcdOp, EtcdPut, EtcdTxn};
@@ -168,5 +169,37 @@ fn disks_that_were_slow_do_not_delay_a_later_failover() {
         firewall.inject(&cluster, &leader, Duration::from_secs(3)).await;
         let is_replaced = || cluster.leader().is_some_and(|it| !Rc::ptr_eq(&it, &leader));
         timeout(PROMPT, until(is_replaced)).await.expect("another leader is elected");
+    });
+}
+
+#[test]
+fn a_follower_that_pauses_to_load_a_snapshot_gets_no_second_one() {
+    run([Timing::DEFAULT; 3], Duration::ZERO, async |cluster| {
+        let leader = ready(&cluster).await;
+        let follower = cluster.machines().into_iter().find(|it| !Rc::ptr_eq(it, &leader)).unwrap();
+        follower.hold_down();
+        let log_end = leader.status().unwrap().last_log;
+        while leader.status().unwrap().purged <= log_end {
+            propose(&leader, put(0, 1)).await.unwrap();
+            sleep(PROMPT).await;
+        }
+
+        let snapshot_frames = || -> u64 {
+            let links = leader.inspect(|node| node.metrics().traffic).unwrap();
+            links
+                .iter()
+                .filter(|(_, class, _)| *class == ConnectionClass::Snapshot)
+                .map(|(.., it)| it.frames_out)
+                .sum()
+        };
+        follower.host.slow_down_disk(PROMPT, LONG);
+        follower.allow_start();
+        until(|| snapshot_frames() > 0).await;
+        follower.process().unwrap().pause(Duration::from_secs(40)).await;
+
+        let sent = snapshot_frames();
+        ready(&cluster).await;
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(snapshot_frames(), sent);
     });
 }

@@ -28,6 +28,8 @@ use crate::types::{NodeId, RaftTypes, SnapshotMeta, Vote};
 
 /// The timeout for sending one chunk, and for the next keep-alive while the peer installs the snapshot.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a snapshot file is kept for a peer that responds to nothing.
+const MAX_PAUSE: Duration = Duration::from_mins(5);
 /// How often the receiver sends a keep-alive while it receives and installs a snapshot.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The largest chunk that is accepted, in bytes.
@@ -152,7 +154,7 @@ impl SnapshotTransfer {
 
         tokio::select! {
             biased;
-            response = receive_response(&mut reader, &counters) => response,
+            response = receive_response(&mut reader, &counters, || self.peers.connection_error(self.to).is_some()) => response,
             never = send => never,
         }
     }
@@ -206,12 +208,23 @@ impl SnapshotTransfer {
 }
 
 /// Waits for the final response. Any other frame only shows that the peer is alive.
+///
+/// A peer may pause while it loads the snapshot, and another one would only make it pause again. So silence ends the transfer
+/// only once the peer's other connections work, or after [`MAX_PAUSE`].
 async fn receive_response(
     reader: &mut Reader,
     counters: &ConnectionCounters,
+    is_unreachable: impl Fn() -> bool,
 ) -> Result<SnapshotResponse<RaftTypes>, SendError> {
+    let mut heard = Instant::now();
     loop {
-        let frame = timeout(PROGRESS_TIMEOUT, reader.next()).await.map_err(|_| SendError::Stalled)??;
+        let frame = match timeout(PROGRESS_TIMEOUT, reader.next()).await {
+            Ok(frame) => frame?,
+            Err(_) if is_unreachable() && heard.elapsed() < MAX_PAUSE => continue,
+            Err(_) => return Err(SendError::Stalled),
+        };
+        heard = Instant::now();
+
         counters.received();
         let Some(PeerFrame { kind, body, .. }) = frame else {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
