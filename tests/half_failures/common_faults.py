@@ -29,7 +29,11 @@ def prepare(fault: str, machine: Machine) -> None:
 
     for first in range(0, DELETED_VALUES, VALUES_PER_TRANSACTION):
         puts = [
-            {"op": "put", "key": f"old/{number}", "value": secrets.token_hex(DELETED_VALUE_BYTES // 2)}
+            {
+                "op": "put",
+                "key": f"old/{number}",
+                "value": secrets.token_hex(DELETED_VALUE_BYTES // 2),
+            }
             for number in range(first, first + VALUES_PER_TRANSACTION)
         ]
         expect(machine, "POST", "/v1/txn", json.dumps({"then": puts}), timeout=30)

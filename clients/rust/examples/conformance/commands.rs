@@ -119,7 +119,7 @@ impl Driver {
         let target = self.target(command.target);
         match command.op.as_str() {
             "connect" => {
-                *lock(&self.client) = Some(Coracle::from_env()?.with_warnings(|text| eprintln!("{text}")))
+                *lock(&self.client) = Some(Coracle::from_env()?.with_warnings(|text| eprintln!("{text}")));
             }
             "close" => self.client()?.close().await?,
             "cancel" => target.cancel.notify_one(),

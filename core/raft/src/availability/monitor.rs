@@ -176,7 +176,7 @@ impl Monitor<'_> {
         node.availability.set_lagging(self.verdict.is_lagging);
         match (node.availability.set_cannot_commit(self.verdict.cannot_commit), self.verdict.cannot_commit) {
             (false, true) => {
-                tracing::warn!("rejecting writes, because this node {}", node.explain(Outage::CannotCommit))
+                tracing::warn!("rejecting writes, because this node {}", node.explain(Outage::CannotCommit));
             }
             (true, false) => tracing::info!("this node no longer rejects writes"),
             _ => {}

@@ -108,16 +108,16 @@ impl App {
         // A session also changes with each key that is attached to it, whatever its resource type.
         let has_sessions = request.filter.includes(ResourceType::SESSION);
         let selection = if has_sessions { Selection::All } else { request.filter.selection() };
-        let watched = match &request.sessions {
+        let relevant = match &request.sessions {
             Some(sessions) => sessions.iter().copied().map(Selection::Session).collect(),
             None => vec![selection.clone()],
         };
-        let watches = Watches::new(self, &watched);
+        let watches = Watches::new(self, &relevant);
         self.prepare_read(caller, &selection, request.freshness).await?;
 
         let position = request.after.unwrap_or_default().0;
         let is_foreign = self.is_beyond_cluster(caller, position, |store| store.revision().0).await?;
-        let selections = if has_sessions { watched } else { request.filter.selections() };
+        let selections = if has_sessions { relevant } else { request.filter.selections() };
         if let Some(after) = request.after {
             check_readable(self, &selections, after).await?;
         }

@@ -11,7 +11,10 @@ use crate::cluster::summary::api_time;
 /// The error codes that are reported, each with its remedy. A lost leader, a full disk and a full quota are left out,
 /// because they have items of their own.
 const REMEDIES: [(ErrorCode, &str); 9] = [
-    (ErrorCode::Overloaded, "Send less, or raise --max-requests if the node has CPU to spare."),
+    (
+        ErrorCode::Overloaded,
+        "Check the disks, send less, or raise --max-requests if the node has CPU to spare.",
+    ),
     (ErrorCode::CommitTimeout, "Check the members' disks and the network between them."),
     (ErrorCode::QueueFull, "Start more consumers, or raise the queue's max_length."),
     (ErrorCode::TopicFull, "Raise the topic's retention limits."),
