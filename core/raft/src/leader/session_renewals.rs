@@ -22,7 +22,7 @@ use crate::timing::millis;
 /// How soon to retry the renewal of a session that waits for a log entry.
 const PENDING_PAUSE: Duration = Duration::from_millis(20);
 /// How long a renewal waits to be logged, if it can be acknowledged with a shorter validity instead.
-const LOG_TIMEOUT: Duration = Duration::from_millis(250);
+const LOG_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long applying up to the read index may take.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -71,7 +71,7 @@ fn apply_renewals(node: &Arc<NodeInner>, batch: Vec<PendingRenewal>) {
                         RenewalOutcome::Renewed(ttl) => PeerResponse::Renewed(millis(ttl)),
                         RenewalOutcome::Unknown => PeerResponse::Failed(PeerFailure::NotLeader),
                         RenewalOutcome::Unlogged(valid_for)
-                            if renewal.arrival.elapsed() >= node.timing.with_round_trips(LOG_TIMEOUT, 3) =>
+                            if renewal.arrival.elapsed() >= node.timing.scale(LOG_TIMEOUT) =>
                         {
                             PeerResponse::Renewed(millis(valid_for))
                         }

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::timing::{open_session, ready, renew, run};
 use crate::cluster::{Cluster, Machine, until};
 use crate::drill::half_failure::{Direction, HalfFailure, Traffic};
+use crate::plan::Plan;
 
 const LONG: Duration = Duration::from_mins(5);
 const MIB: usize = 1 << 20;
@@ -174,14 +175,16 @@ fn disks_that_were_slow_do_not_delay_a_later_failover() {
 
 #[test]
 fn a_follower_that_pauses_to_load_a_snapshot_gets_no_second_one() {
-    run([Timing::DEFAULT; 3], Duration::ZERO, async |cluster| {
+    let mut plan = Plan::quiet(0, 3);
+    plan.setup.keep_entries = 1;
+    let result = crate::run::run(&plan, true, async |cluster| {
         let leader = ready(&cluster).await;
         let follower = cluster.machines().into_iter().find(|it| !Rc::ptr_eq(it, &leader)).unwrap();
         follower.hold_down();
         let log_end = leader.status().unwrap().last_log;
         while leader.status().unwrap().purged <= log_end {
             propose(&leader, put(0, 1)).await.unwrap();
-            sleep(PROMPT).await;
+            sleep(5 * PROMPT).await;
         }
 
         let snapshot_frames = || -> u64 {
@@ -201,5 +204,7 @@ fn a_follower_that_pauses_to_load_a_snapshot_gets_no_second_one() {
         ready(&cluster).await;
         sleep(Duration::from_secs(5)).await;
         assert_eq!(snapshot_frames(), sent);
+        Ok(())
     });
+    assert!(result.violation().is_none(), "{}", result.trace(true));
 }
