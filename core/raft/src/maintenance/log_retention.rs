@@ -13,8 +13,7 @@ use tokio::time::Instant;
 use crate::state::inner::NodeInner;
 use crate::types::NodeId;
 
-/// A member that is silent for this long is considered down. One that installs a snapshot sends a keep-alive every
-/// second.
+/// A member that is silent for this long is considered down, unless it may be pausing to load a snapshot.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Decides how far the log may be purged without leaving a live member behind.
@@ -65,7 +64,7 @@ impl LogRetention {
         self.heard.retain(|id, _| frames.contains_key(id));
         for (id, frames) in frames {
             let heard = self.heard.entry(id).or_insert((0, Instant::now()));
-            if heard.0 != frames {
+            if heard.0 != frames || node.peers.is_sending_snapshot(id) {
                 *heard = (frames, Instant::now());
             }
         }

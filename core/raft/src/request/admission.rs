@@ -11,7 +11,7 @@ use coracle_store::{Action, Command, Operation};
 
 use crate::errors::Unavailable;
 use crate::state::inner::NodeInner;
-use crate::state::pending_writes::SMALL_COMMAND_BYTES;
+use crate::state::pending_writes::SizeClass;
 
 /// Bytes by which new sessions may grow the state on a full disk. Far less than the space reserved for a checkpoint.
 const SESSIONS_ON_FULL_DISK: u64 = 256 << 10;
@@ -22,6 +22,7 @@ const MAX_URGENT_BYTES: usize = 64 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
     Large,
+    Medium,
     Small,
     /// It opens or updates a session, or claims something with one.
     Claim,
@@ -31,21 +32,25 @@ enum Priority {
 
 impl Priority {
     fn by_size(command: &Bytes) -> Self {
-        if command.len() as u64 > SMALL_COMMAND_BYTES { Self::Large } else { Self::Small }
+        match SizeClass::of(command.len() as u64) {
+            Some(SizeClass::Large) => Self::Large,
+            Some(SizeClass::Medium) => Self::Medium,
+            None => Self::Small,
+        }
     }
 
     /// The number of pending proposals at which a command is rejected.
     fn max_count(self) -> u64 {
         match self {
-            Self::Large | Self::Small => 4096,
+            Self::Large | Self::Medium | Self::Small => 4096,
             Self::Claim => 5120,
             Self::Drain => 6144,
         }
     }
 
-    /// Raises a limit in bytes by a quarter for each step of priority.
+    /// Raises a limit in bytes by a fifth for each step of priority.
     fn raise(self, limit: u64) -> u64 {
-        limit.saturating_add(limit / 4 * self as u64)
+        limit.saturating_add(limit / 5 * self as u64)
     }
 }
 
@@ -67,7 +72,7 @@ impl NodeInner {
     /// Whether a rejection of this command is probably due to a disk's pace. Its proposer then tries again for a while, so
     /// that a burst of writes is slowed down instead of failing.
     pub(super) fn is_paced(&self, command: &Bytes) -> bool {
-        Priority::by_size(command) == Priority::Large || self.shared.archive.has_backlog()
+        Priority::by_size(command) < Priority::Small || self.shared.archive.has_backlog()
     }
 
     /// The size that a command counts with. One command never takes all room, however large it is.
@@ -84,12 +89,15 @@ impl NodeInner {
 
         let backlog = self.shared.archive.backlog_bytes();
         let max_backlog = self.shared.archive.max_backlog_bytes();
+        // Entries commit without the leader's own disk, and stay in memory until it has written them.
+        let keeps_pace = |class| {
+            !self.pending.is_window_full(class)
+                && self.wal.queued_bytes() < max_bytes
+                && backlog <= priority.raise(max_backlog)
+        };
         match priority {
-            Priority::Large => {
-                // Entries commit without the leader's own disk, and stay in memory until it has written them.
-                let is_log_late = self.pending.is_window_full() || self.wal.queued_bytes() >= max_bytes;
-                !is_log_late && backlog <= max_backlog
-            }
+            Priority::Large => keeps_pace(SizeClass::Large),
+            Priority::Medium => keeps_pace(SizeClass::Medium),
             // The large commands that are already pending can add half of the limit.
             Priority::Small => backlog <= max_backlog / 4 * 7,
             Priority::Claim | Priority::Drain => true,

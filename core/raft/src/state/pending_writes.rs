@@ -10,12 +10,35 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A command above this size is *large*.
-pub const SMALL_COMMAND_BYTES: u64 = 4 << 10;
-/// The pending large commands should take this long to commit, because a lock's entry waits behind them.
+/// The pending commands of one size class should take this long to commit, because a lock's entry waits behind them.
 const TARGET_DELAY: Duration = Duration::from_millis(500);
-/// However slow commits are, large commands are accepted while fewer of their bytes are pending.
-const MIN_WINDOW_BYTES: u64 = 1 << 20;
+
+/// The sizes of commands that are paced by the rate of commits. Each class has its own window, so that neither starves
+/// the other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SizeClass {
+    Medium,
+    Large,
+}
+
+impl SizeClass {
+    /// Returns `None` for a small command. The limit on their number also bounds their bytes.
+    pub fn of(bytes: u64) -> Option<Self> {
+        match bytes {
+            0..=1024 => None,
+            1025..=65_536 => Some(Self::Medium),
+            _ => Some(Self::Large),
+        }
+    }
+
+    /// However slow commits are, commands are accepted while fewer bytes of their class are pending.
+    fn min_window_bytes(self) -> u64 {
+        match self {
+            Self::Medium => 512 << 10,
+            Self::Large => 1 << 20,
+        }
+    }
+}
 
 /// The number and size of the pending proposals.
 #[derive(Default)]
@@ -24,8 +47,9 @@ pub struct PendingWrites {
     completed: AtomicU64,
     has_completed: Notify,
     bytes: AtomicU64,
-    large_bytes: AtomicU64,
-    /// How many bytes commit within [`TARGET_DELAY`], as the last large command has measured it.
+    /// The pending bytes of each [`SizeClass`].
+    class_bytes: [AtomicU64; 2],
+    /// How many bytes commit within [`TARGET_DELAY`], as the last paced command has measured it.
     window_bytes: AtomicU64,
 }
 
@@ -33,13 +57,13 @@ impl PendingWrites {
     /// Counts a command of this size until the result is dropped.
     pub fn add(self: &Arc<Self>, bytes: u64) -> PendingWrite {
         self.accepted.fetch_add(1, Ordering::Relaxed);
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let bytes_to_commit = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
 
-        let large = (bytes > SMALL_COMMAND_BYTES).then(|| LargeWrite {
-            accepted: Instant::now(),
-            bytes_to_commit: self.large_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes,
+        let paced = SizeClass::of(bytes).map(|class| {
+            self.class_bytes[class as usize].fetch_add(bytes, Ordering::Relaxed);
+            PacedWrite { class, accepted: Instant::now(), bytes_to_commit }
         });
-        PendingWrite { all: self.clone(), bytes, large }
+        PendingWrite { all: self.clone(), bytes, paced }
     }
 
     /// The number of proposals since the node started.
@@ -56,10 +80,10 @@ impl PendingWrites {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether another large command would make later entries wait too long.
-    pub fn is_window_full(&self) -> bool {
-        let window = self.window_bytes.load(Ordering::Relaxed).max(MIN_WINDOW_BYTES);
-        self.large_bytes.load(Ordering::Relaxed) >= window
+    /// Whether another command of this class would make later entries wait too long.
+    pub fn is_window_full(&self, class: SizeClass) -> bool {
+        let window = self.window_bytes.load(Ordering::Relaxed).max(class.min_window_bytes());
+        self.class_bytes[class as usize].load(Ordering::Relaxed) >= window
     }
 
     /// Waits until `count` proposals have completed since the node started. Only one task may wait at a time.
@@ -74,29 +98,30 @@ impl PendingWrites {
 pub struct PendingWrite {
     all: Arc<PendingWrites>,
     bytes: u64,
-    large: Option<LargeWrite>,
+    paced: Option<PacedWrite>,
 }
 
-struct LargeWrite {
+struct PacedWrite {
+    class: SizeClass,
     accepted: Instant,
-    /// Its own bytes, and those of the large commands before it.
+    /// Its own bytes, and those of the commands before it.
     bytes_to_commit: u64,
 }
 
 impl PendingWrite {
     /// Adjusts the window to the rate at which this proposal was committed.
     pub fn record_commit(&self) {
-        let Some(large) = &self.large else { return };
-        let took = large.accepted.elapsed().as_micros().max(1);
-        let window = u128::from(large.bytes_to_commit) * TARGET_DELAY.as_micros() / took;
+        let Some(paced) = &self.paced else { return };
+        let took = paced.accepted.elapsed().as_micros().max(1);
+        let window = u128::from(paced.bytes_to_commit) * TARGET_DELAY.as_micros() / took;
         self.all.window_bytes.store(u64::try_from(window).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 }
 
 impl Drop for PendingWrite {
     fn drop(&mut self) {
-        if self.large.is_some() {
-            self.all.large_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        if let Some(paced) = &self.paced {
+            self.all.class_bytes[paced.class as usize].fetch_sub(self.bytes, Ordering::Relaxed);
         }
         self.all.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         self.all.completed.fetch_add(1, Ordering::AcqRel);
@@ -113,7 +138,7 @@ mod tests {
         let pending = Arc::new(PendingWrites::default());
         for (millis, expected) in [(50, 1), (250, 10), (5000, 20), (5000, 2), (50, 1), (50, 10)] {
             let mut writes = Vec::new();
-            while !pending.is_window_full() {
+            while !pending.is_window_full(SizeClass::Large) {
                 writes.push(pending.add(1 << 20));
             }
             assert_eq!(pending.count(), expected);

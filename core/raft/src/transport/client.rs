@@ -364,6 +364,11 @@ impl PeerClient {
         Ok((reached.reader, counters))
     }
 
+    /// Whether this member is receiving or loading a snapshot from this node.
+    pub(crate) fn is_sending_snapshot(&self, to: NodeId) -> bool {
+        read(&self.0.known).members.get(&to).is_some_and(|peer| peer.snapshots.has_transfer())
+    }
+
     pub(crate) fn keyring(&self) -> &Keyring {
         &self.dial().keyring
     }

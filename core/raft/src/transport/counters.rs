@@ -22,6 +22,7 @@ pub struct ConnectionCounters {
     connects: AtomicU64,
     timeouts: AtomicU64,
     missed_pings: AtomicU64,
+    transfers: AtomicU64,
     /// How long the last three pings took, oldest first.
     pings: Mutex<Option<[Duration; 3]>>,
     pub ping_micros: Arc<Histogram>,
@@ -65,6 +66,16 @@ impl ConnectionCounters {
         self.missed_pings.fetch_add(1, Relaxed);
     }
 
+    /// Counts a snapshot transfer until the result is dropped.
+    pub fn begin_transfer(&self) -> OpenTransfer<'_> {
+        self.transfers.fetch_add(1, Relaxed);
+        OpenTransfer(self)
+    }
+
+    pub fn has_transfer(&self) -> bool {
+        self.transfers.load(Relaxed) > 0
+    }
+
     pub fn disconnected(&self) {
         *lock(&self.pings) = None;
     }
@@ -97,6 +108,15 @@ impl ConnectionCounters {
             missed_pings: self.missed_pings.load(Relaxed),
             round_trip: self.round_trip().unwrap_or_default(),
         }
+    }
+}
+
+/// A snapshot transfer in progress.
+pub struct OpenTransfer<'a>(&'a ConnectionCounters);
+
+impl Drop for OpenTransfer<'_> {
+    fn drop(&mut self) {
+        self.0.transfers.fetch_sub(1, Relaxed);
     }
 }
 

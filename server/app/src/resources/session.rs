@@ -19,6 +19,7 @@ use coracle_store::{
 
 use crate::auth::ReadFilter;
 use crate::error::rejection::{rejection_to_error, session_expired, session_not_found};
+use crate::request::report;
 use crate::request::write::AppReply;
 use crate::stream::hold::{self, HoldSession, HoldStream};
 use crate::{AdmissionSlot, ApiError, App, Caller, generate_session_id};
@@ -66,6 +67,8 @@ pub struct RenewedSession {
     pub holds: Vec<AttachedHold>,
     pub is_stalled: bool,
     pub lost: SessionLosses,
+    /// False if the reported progress may not have been stored.
+    pub is_recorded: bool,
 }
 
 /// Opens a session. Returns its ID and remaining TTL.
@@ -117,9 +120,9 @@ pub async fn renew(
     // A plain renewal is idempotent and bypasses the log. Guards must be checked in the log before the renewal.
     let guarded = !caller.guards.is_empty();
     let has_update = update.progress.is_some() || update.meta.is_some();
-    let mut update = (has_update || guarded).then_some((caller, Operation::UpdateSession(update)));
+    let mut update = (has_update || guarded).then_some((caller, update));
     if guarded && let Some((caller, update)) = update.take() {
-        app.write(caller, update).await?;
+        app.write(caller, Operation::UpdateSession(update)).await?;
     }
 
     // Without guards, renew first, because the update may fail if the log is full or slow. The reported holds must be
@@ -144,10 +147,10 @@ pub async fn renew(
     };
     caught_up?;
 
-    if let Some((caller, update)) = update {
-        let AppReply { revision, .. } = app.write(caller, update).await?;
-        app.node.wait_revision(revision, deadline).await?;
-    }
+    let is_recorded = match update {
+        Some((caller, update)) => Box::pin(record_update(app, caller, update, valid_for)).await?,
+        None => true,
+    };
 
     app.renewals.record(id, received, valid_for);
     Ok(app.node.read(|store| RenewedSession {
@@ -155,7 +158,36 @@ pub async fn renew(
         holds: attached::holds(store.view(), id),
         is_stalled: store.session(id).is_some_and(|session| session.stalled.is_some()),
         lost: attached::lost(store, &who, id, after),
+        is_recorded,
     }))
+}
+
+/// Writes what has changed in a renewal's update. Returns false if the progress may not have been stored. New metadata
+/// is stored or fails the request, because a client sends it only once.
+async fn record_update(
+    app: &App,
+    caller: Caller,
+    update: UpdateSession,
+    valid_for: Duration,
+) -> Result<bool, ApiError> {
+    let stored = app.node.read(|store| store.session(update.id).cloned());
+    let stored = stored.ok_or_else(|| app.session_gone_error(update.id))?;
+    let has_new_meta = update.meta.as_ref().is_some_and(|meta| *meta != stored.meta);
+    let has_new_percent = update.progress.is_some() && update.progress != stored.progress;
+    let has_new_note = update.note.is_some() && update.note != stored.note;
+
+    let deadline = caller.deadline;
+    let write = async {
+        let AppReply { revision, .. } = app.write(caller, Operation::UpdateSession(update)).await?;
+        Ok(app.node.wait_revision(revision, deadline).await?)
+    };
+
+    if has_new_meta {
+        write.await?;
+    } else if has_new_percent || has_new_note {
+        return Ok(report::try_write(valid_for, write).await?.is_some());
+    }
+    Ok(true)
 }
 
 /// Keeps a session alive as long as the client stays connected, and reports what it has lost since the revision

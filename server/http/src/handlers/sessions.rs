@@ -46,8 +46,9 @@ fn routes() -> Routes {
             .summary("Renew a session.")
             .description(
                 "The response also lists what the session has lost. Pass its `revision` as `after` in the \
-                 next renewal.",
+                 next renewal. 202 means that the session is renewed, but `progress` may not have been stored.",
             )
+            .statuses(&[200, 202])
             .limit_exempt()
             .exposing_state()
             .problems(&[SessionNotFound, SessionExpired]),

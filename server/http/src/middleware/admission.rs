@@ -31,13 +31,19 @@ fn take_slot(call: &mut Context) -> Result<(), Refusal> {
 
 /// Decides whether a connection beyond the limit is served.
 fn admit_reserved(slot: &ReservedSlot, endpoint: &Endpoint) -> bool {
-    if endpoint.path.ends_with("/renew") {
+    if renews_session(endpoint) {
         slot.admit_renewal();
         return true;
     }
 
     let releases = endpoint.is_limit_exempt && !endpoint.method.is_safe();
     (releases || is_claim(endpoint)) && slot.try_admit()
+}
+
+/// The renewal of a delivery is a write instead, which a disk can hold up.
+fn renews_session(endpoint: &Endpoint) -> bool {
+    let is_delivery = ["/v1/queues/", "/v1/topics/"].iter().any(|prefix| endpoint.path.starts_with(prefix));
+    endpoint.path.ends_with("/renew") && !is_delivery
 }
 
 /// Whether a request acquires something, or opens the session for that.

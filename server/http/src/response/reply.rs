@@ -119,6 +119,10 @@ impl<T> Reply<T> {
         self
     }
 
+    pub fn accepted_if(self, is_pending: bool) -> Self {
+        self.status(if is_pending { StatusCode::ACCEPTED } else { StatusCode::OK })
+    }
+
     pub fn created_if(self, is_new: bool) -> Self {
         self.status(if is_new { StatusCode::CREATED } else { StatusCode::OK })
     }

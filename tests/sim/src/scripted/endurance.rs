@@ -3,10 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_app::App;
+use coracle_app::resources::{service, session};
+use coracle_app::{App, Caller};
 use coracle_raft::transport::ConnectionClass;
 use coracle_raft::{Node, RenewError, Timing, Unavailable};
-use coracle_store::command::{DeleteRange, OpenSession};
+use coracle_recipes::service::{InstanceDescription, InstanceRef, InstanceUpdate, Register, Status};
+use coracle_store::command::{Attach, DeleteRange, OpenSession, UpdateSession};
 use coracle_store::etcd::{EtcdCommand, EtcdOp, EtcdPut, EtcdTxn};
 use coracle_store::{Action, Command, Key, Millis, Operation, Principal, ResourceType, SessionId};
 use futures::future::{join, join_all};
@@ -136,6 +138,78 @@ fn a_leader_that_cannot_commit_rejects_only_writes() {
 }
 
 #[test]
+fn large_writes_leave_room_for_medium_ones_which_are_paced_too() {
+    on_one_and_three_nodes(async |cluster| {
+        let leader = ready(&cluster).await;
+        stall_disks(&cluster, Duration::from_secs(8));
+        join_all((0..20).map(|number| propose(&leader, put(number, MIB)))).await;
+
+        let medium = propose(&leader, put(0, 5000));
+        let flood = join_all((0..=255).map(|number| propose(&leader, put(number, 3000))));
+        let (medium, flood) = join(medium, flood).await;
+        assert_eq!(medium, Ok(()));
+        assert!(flood.contains(&Err(Unavailable::Overloaded)));
+    });
+}
+
+fn caller(app: &App) -> Caller {
+    Caller::new(Principal("ann".into()), Instant::now(), app.deadline())
+}
+
+fn instance() -> InstanceRef {
+    InstanceRef { service: "api".into(), id: "a".into(), generation: None }
+}
+
+/// Renews with this progress and load. Returns whether each of them was recorded.
+async fn report(machine: &Machine, id: SessionId, number: u8) -> [bool; 2] {
+    let renewals = machine.run(async move |app: App| {
+        let update = UpdateSession { id, progress: Some(number), note: None, meta: None };
+        let session = session::renew(&app, caller(&app), update, app.revision()).await.unwrap();
+
+        let update = InstanceUpdate { load: Some(number.into()), ..InstanceUpdate::default() };
+        let instance = service::renew(&app, caller(&app), &instance(), update).await.unwrap();
+        [session.is_recorded, instance.outcome.is_recorded]
+    });
+    timeout(Duration::from_secs(3), renewals).await.expect("a report does not wait long").unwrap()
+}
+
+#[test]
+fn renewals_that_report_progress_or_load_succeed_on_stalled_disks() {
+    on_one_and_three_nodes(async |cluster| {
+        let leader = ready(&cluster).await;
+        let id = SessionId(2);
+        propose(&leader, open(id, Millis(10_000))).await.unwrap();
+        let register = Register {
+            named: instance(),
+            description: InstanceDescription { address: "10.0.0.1".into(), ..InstanceDescription::default() },
+            status: Status::Passing,
+            attach: Attach::Session(id),
+            note: None,
+            unverified: None,
+        };
+        let registration = leader.run(async |app: App| {
+            service::register(&app, caller(&app), register).await.unwrap().1.disarm();
+        });
+        registration.await.unwrap();
+        assert_eq!(report(&leader, id, 1).await, [true; 2]);
+
+        let end = Instant::now() + Duration::from_secs(45);
+        stall_disks(&cluster, Duration::from_secs(55));
+        while Instant::now() < end {
+            for machine in cluster.machines() {
+                assert_eq!(report(&machine, id, 1).await, [true; 2], "nothing has changed");
+                assert_eq!(report(&machine, id, 2).await, [false; 2]);
+            }
+            sleep(PROMPT).await;
+        }
+
+        while report(&leader, id, 3).await != [true; 2] {
+            sleep(PROMPT).await;
+        }
+    });
+}
+
+#[test]
 fn no_renewal_is_acknowledged_while_the_expiry_waits_for_a_disk() {
     on_one_and_three_nodes(async |cluster| {
         let leader = ready(&cluster).await;
@@ -198,7 +272,13 @@ fn a_follower_that_pauses_to_load_a_snapshot_gets_no_second_one() {
         follower.host.slow_down_disk(PROMPT, LONG);
         follower.allow_start();
         until(|| snapshot_frames() > 0).await;
-        follower.process().unwrap().pause(Duration::from_secs(40)).await;
+        let writes = async {
+            for _ in 0..70 {
+                propose(&leader, put(0, 1)).await.unwrap();
+                sleep(5 * PROMPT).await;
+            }
+        };
+        join(follower.process().unwrap().pause(Duration::from_secs(40)), writes).await;
 
         let sent = snapshot_frames();
         ready(&cluster).await;

@@ -163,3 +163,13 @@ fn a_leader_whose_archive_is_stuck_stays_if_the_others_have_a_backlog_too() {
     }
     assert_eq!(decide(&sample, &results), None);
 }
+
+#[test]
+fn a_resent_packet_causes_no_rehearsal_and_two_cause_no_resignation() {
+    let sample = Sample { last_log: 1, ..healthy(1) };
+    let mut tracker = StallTracker::default();
+    assert!((0..5).all(|_| tracker.update(&sample).is_none()));
+
+    let stalls = (0..4).map(|_| tracker.update(&sample)).last().flatten().unwrap();
+    assert_eq!(find_successors(&sample, stalls, &rehearsals(&sample)), None);
+}

@@ -145,6 +145,7 @@ impl SnapshotTransfer {
         let head = SnapshotHead { vote, meta, bytes };
 
         let (reader, counters) = self.peers.dial_snapshot(self.to).await?;
+        let _transfer = counters.begin_transfer();
         let (mut reader, mut writer) = reader.split(&counters);
         let send = async {
             self.send_chunks::<S>(&mut writer, &head, chunks, &counters).await?;

@@ -98,8 +98,9 @@ pub fn taken(frames: &mut FrameBuffer, taken: SessionLoss) {
 }
 
 pub fn renewed(renewed: RenewedSession, aliases: Option<&LegacyAliases>) -> Reply<api::SessionRenewed> {
-    let RenewedSession { valid_for, holds, is_stalled, lost: SessionLosses { after, revision, items } } =
-        renewed;
+    let RenewedSession { valid_for, holds, is_stalled, lost: losses, is_recorded } = renewed;
+    let SessionLosses { after, revision, items } = losses;
+
     let mut out = Vec::with_capacity(128);
     out.extend_from_slice(b"{\"valid_for\":");
     json::string(&mut out, &Span::from(valid_for).to_string());
@@ -114,5 +115,5 @@ pub fn renewed(renewed: RenewedSession, aliases: Option<&LegacyAliases>) -> Repl
     json::number_field(&mut out, "revision", revision.0);
     out.push(b'}');
     debug_assert!(serde_json::from_slice::<api::SessionRenewed>(&out).is_ok());
-    Reply::hand_written(revision, out)
+    Reply::hand_written(revision, out).accepted_if(!is_recorded)
 }

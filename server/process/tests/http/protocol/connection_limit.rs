@@ -61,6 +61,7 @@ async fn silent_connections_and_holds_do_not_use_up_the_reserve() {
     })
     .await;
     server.expect(503, "POST", &hold, "").await;
+    server.expect(503, "POST", "/v1/queues/a/renew?receipt=r1:1-0.2", "").await;
 
     let mut silent = Vec::new();
     for _ in 0..6 {
