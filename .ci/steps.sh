@@ -171,6 +171,7 @@ step_half_failures() {
 
 step_memory() {
 	with_release tests/memory/run
+	with_release tests/memory/run --rounds 8000 locks values
 	with_release tests/memory/run --limit 1024
 	with_release tests/memory/run soak
 }

@@ -1,7 +1,6 @@
 """Runs a node that sees a memory limit, and measures its memory.
 
-The limit is in mock cgroup files, so the node is not killed at it, and its peak shows by how much
-it fails. Only anonymous memory counts, because the kernel can reclaim the rest.
+Only anonymous memory counts, because the kernel can reclaim the rest.
 """
 
 import asyncio
@@ -12,19 +11,13 @@ from pathlib import Path
 from runner.nodes import Node, Ports
 
 from .client import Connection, Failure, Response, require_success
+from .limit import Limit
 
 MIB = 1024 * 1024
 
-_WITH_LIMIT = """
-mount -t tmpfs tmpfs /sys/fs/cgroup
-mkdir /sys/fs/cgroup/memory
-echo "$0" | tee /sys/fs/cgroup/memory.max >/sys/fs/cgroup/memory/memory.limit_in_bytes
-exec "$@"
-"""
-
 
 class Server:
-    def __init__(self, name: str, directory: Path, ports: Ports, limit: int, *flags: str) -> None:
+    def __init__(self, name: str, directory: Path, ports: Ports, limit: Limit, *flags: str) -> None:
         self.node = Node(name, directory, ports.reserve(), ports.reserve())
         self.limit = limit
         self._flags = flags
@@ -32,15 +25,7 @@ class Server:
     async def start(self) -> None:
         """Waits until the node has applied the whole log."""
         node = self.node
-        limited = [
-            "unshare",
-            "--map-root-user",
-            "--mount",
-            "sh",
-            "-ec",
-            _WITH_LIMIT,
-            str(self.limit),
-        ]
+        limited = self.limit.launcher(node.name)
         serve = [os.environ["CORACLE_BIN"], "serve", "--name", node.name, "--data", node.name]
         node.spawn(
             [*limited, *serve, "--listen", node.address, "--peer-listen", node.peer, *self._flags]
@@ -53,8 +38,12 @@ class Server:
             await asyncio.wait([reading], timeout=1)
         await reading
 
-        if await self.metric("memory_limit_bytes") != self.limit:
+        if await self.metric("memory_limit_bytes") != self.limit.size:
             raise Failure(f"{node.name} does not see its memory limit")
+
+    def close(self) -> None:
+        self.node.kill()
+        self.limit.release(self.node.name)
 
     def connect(self) -> Connection:
         return Connection(self.node.port)

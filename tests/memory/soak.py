@@ -7,9 +7,11 @@ from pathlib import Path
 from runner.nodes import Ports
 
 from .client import Connection, Failure
+from .limit import Limit
 from .resources import INSTANCE, YEARLY
 from .server import MIB, Server
 
+ROUNDS = 40_000
 SAMPLES = 10
 CLIENTS = 16
 # The default log and history take gigabytes to fill.
@@ -51,15 +53,14 @@ STEPS: list[tuple[str, bytes]] = [
 ]
 
 
-async def run(rounds: int, limit: int, directory: Path, ports: Ports) -> None:
+async def run(rounds: int, limit: Limit, directory: Path, ports: Ports) -> None:
     server = Server("n1", directory, ports, limit, *SHORT_RETENTION)
     samples: dict[str, list[float]] = {"memory": [], "quota": [], "disk": []}
     try:
         await server.start()
         for sample in range(SAMPLES):
             numbers = range(sample * rounds // SAMPLES, (sample + 1) * rounds // SAMPLES)
-            await asyncio.gather(*(_work(server, numbers[n::CLIENTS]) for n in range(CLIENTS)))
-            await _await_expiry(server)
+            await run_rounds(server, numbers)
 
             samples["memory"].append(server.memory())
             samples["quota"].append(await server.metric("state_bytes"))
@@ -70,11 +71,16 @@ async def run(rounds: int, limit: int, directory: Path, ports: Ports) -> None:
         if await server.metric("queue_dropped_messages") != rounds:
             raise Failure("the metrics do not count every lost reply")
     finally:
-        server.node.kill()
+        server.close()
 
     for name, values in samples.items():
         if min(values[-2:]) > 1.1 * max(values[: SAMPLES * 6 // 10]):
             raise Failure(f"the use of {name} still grows")
+
+
+async def run_rounds(server: Server, numbers: range) -> None:
+    await asyncio.gather(*(_work(server, numbers[n::CLIENTS]) for n in range(CLIENTS)))
+    await _await_expiry(server)
 
 
 async def _work(server: Server, numbers: range) -> None:

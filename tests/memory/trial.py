@@ -9,7 +9,9 @@ from pathlib import Path
 
 from runner.nodes import Ports
 
+from . import soak
 from .client import DISCONNECTED, Connection, Failure, require_success
+from .limit import Limit
 from .resources import FILLS
 from .server import MIB, Server
 
@@ -24,12 +26,17 @@ WAITS = (
 )
 
 
-async def run(kind: str, limit: int, directory: Path, ports: Ports) -> None:
+async def run(kind: str, limit: Limit, rounds: int, directory: Path, ports: Ports) -> None:
+    """Before the fill, `rounds` of the soak leave the records of finished work."""
     leader = Server("n1", directory, ports, limit, "--keep-log-entries", "10")
     learner = Server("n2", directory, ports, limit, "--join", leader.node.url, "--learner")
     peaks: dict[str, int] = {}
     try:
         await leader.start()
+        if rounds:
+            await soak.run_rounds(leader, range(rounds))
+            peaks["soak"] = leader.take_peak()
+
         lock = json.loads((await leader.call("POST /v1/locks/held/acquire?ttl=24h")).body)
         await leader.call("PUT /v1/kv/large", LARGE)
         await leader.call("PUT /v1/kv/medium", MEDIUM)
@@ -57,12 +64,12 @@ async def run(kind: str, limit: int, directory: Path, ports: Ports) -> None:
         peaks["rejoin"] = learner.take_peak()
         peaks["send snapshots"] = leader.take_peak()
     finally:
-        leader.node.kill()
-        learner.node.kill()
+        leader.close()
+        learner.close()
         print("  peaks in MiB:", ", ".join(f"{step} {peak // MIB}" for step, peak in peaks.items()))
 
-    if max(peaks.values()) > limit:
-        raise Failure(f"a node exceeded {limit // MIB} MiB")
+    if max(peaks.values()) > limit.size:
+        raise Failure(f"a node exceeded {limit.size // MIB} MiB")
 
 
 async def _fill(server: Server, target: str, body: bytes) -> int:

@@ -145,7 +145,10 @@ fn large_writes_leave_room_for_medium_ones_which_are_paced_too() {
         join_all((0..20).map(|number| propose(&leader, put(number, MIB)))).await;
 
         let medium = propose(&leader, put(0, 5000));
-        let flood = join_all((0..=255).map(|number| propose(&leader, put(number, 3000))));
+        let flood = async {
+            sleep(PROMPT).await;
+            join_all((0..=255).map(|number| propose(&leader, put(number, 3000)))).await
+        };
         let (medium, flood) = join(medium, flood).await;
         assert_eq!(medium, Ok(()));
         assert!(flood.contains(&Err(Unavailable::Overloaded)));
