@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use coracle_api::ErrorCode;
 use coracle_raft::runtime;
 use coracle_recipes::{self as recipes, RecipeOperation};
 use coracle_store::{
@@ -139,6 +140,22 @@ impl App {
     pub(crate) async fn has_expired(&self, session: SessionId) -> Result<bool, ApiError> {
         self.read_barrier(self.deadline()).await.map_err(ApiError::with_unknown_effect)?;
         Ok(session_end_reason(self, session).await == Some(SESSION_EXPIRED))
+    }
+
+    /// Whether a replayed request must start over, because it [opened a session that has expired](Self::has_expired).
+    ///
+    /// # Errors
+    /// The session has lost the resource in another way.
+    pub(crate) async fn must_start_over(
+        &self,
+        session: SessionId,
+        resource: &ClaimedResource,
+        opened_session: bool,
+    ) -> Result<bool, ApiError> {
+        // In this order, because the session can expire between the two checks.
+        let Err(error) = self.ensure_still_held(session, resource).await else { return Ok(false) };
+        let has_ended = error.code == ErrorCode::SessionExpired;
+        if opened_session && has_ended && self.has_expired(session).await? { Ok(true) } else { Err(error) }
     }
 
     /// Verifies that a session still holds a resource, before a replayed response says that it does.

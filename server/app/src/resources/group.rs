@@ -206,10 +206,10 @@ pub async fn join(
     };
 
     if done.replayed {
-        if matches!(join.attach, Attach::Private(_)) && app.has_expired(session).await? {
+        let resource = group::claimed_resource(&name, &id, session);
+        if app.must_start_over(session, &resource, matches!(join.attach, Attach::Private(_))).await? {
             return Box::pin(self::join(app, caller.part(1), join)).await;
         }
-        app.ensure_still_held(session, &group::claimed_resource(&name, &id, session)).await?;
     }
     Ok((done.map(|_| GroupJoined { group, session, is_new }), undo_guard))
 }

@@ -115,10 +115,10 @@ pub async fn register(
     };
 
     if replayed && let Some(session) = instance.session() {
-        if matches!(register.attach, Attach::Private(_)) && app.has_expired(session).await? {
+        let is_private = matches!(register.attach, Attach::Private(_));
+        if app.must_start_over(session, &resource(session), is_private).await? {
             return Box::pin(self::register(app, caller.part(1), register)).await;
         }
-        app.ensure_still_held(session, &resource(session)).await?;
     }
 
     // This registration opened the session, unless it kept an existing one or is a replay.

@@ -90,11 +90,10 @@ pub async fn open(
             }
         })?;
 
-    if done.replayed {
-        if app.has_expired(done.outcome).await? {
-            return Box::pin(self::open(app, caller.part(1), open)).await;
-        }
-        app.ensure_still_held(done.outcome, &ClaimedResource::session(done.outcome)).await?;
+    if done.replayed
+        && app.must_start_over(done.outcome, &ClaimedResource::session(done.outcome), true).await?
+    {
+        return Box::pin(self::open(app, caller.part(1), open)).await;
     }
 
     let valid_for = app.initial_ttl(Some(drawn), done.outcome, received).await;

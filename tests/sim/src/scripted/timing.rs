@@ -6,8 +6,9 @@ use std::time::Duration;
 use coracle_app::resources::session;
 use coracle_app::{App, Caller};
 use coracle_raft::{Node, RenewError, Timing, Unavailable};
-use coracle_store::command::OpenSession;
+use coracle_store::command::{IdempotencyKey, OpenSession};
 use coracle_store::{Action, Command, FeatureLevel, Millis, Principal, SessionId};
+use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Machine, until};
@@ -244,5 +245,26 @@ fn a_replaced_leader_with_a_longer_timeout_acknowledges_nothing() {
             Some(true),
             "the node still reports itself as leader"
         );
+    });
+}
+
+#[test]
+fn a_retry_opens_a_new_session_whenever_the_first_one_expires() {
+    run([Timing::DEFAULT; 3], Duration::from_millis(40), async |cluster| {
+        let leader = ready(&cluster).await;
+        let attempt = async |number: u64| {
+            sleep(Duration::from_millis(10 * number)).await;
+            let open = leader.run(async move |app: App| {
+                let mut caller = Caller::new(Principal("ann".into()), Instant::now(), deadline());
+                caller.idempotency = Some(IdempotencyKey { key: "once".into(), fingerprint: 1 });
+                let done =
+                    session::open(&app, caller, OpenSession::new(SessionId(number), Millis(1000))).await;
+                done.unwrap().outcome.0
+            });
+            open.await.unwrap()
+        };
+
+        let sessions = join_all((1..200).map(attempt)).await;
+        assert_ne!(sessions.first(), sessions.last());
     });
 }
