@@ -139,3 +139,12 @@ withAuth('shows a large service in parts, and offers a reader no drain', async (
   await sees(page, 'All (1)');
   await sees(rows(page), /^i1007 passing .* 0\.8 %$/);
 });
+
+withoutAuth('lists each instance with its tags', async ({ api, open }) => {
+  await register(api, 'tagged', 'a', { tags: ['canary', 'v2'] });
+  await register(api, 'tagged', 'b');
+
+  const page = await open('#/services/tagged');
+  await sees(row(page, 'a'), 'canary v2');
+  await seesNo(row(page, 'b'), 'canary');
+});

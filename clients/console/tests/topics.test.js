@@ -1,6 +1,9 @@
 // The Topics screens answer: who is behind, and by how much?
 
-import { inBothModes, sees } from './support/index.js';
+import assert from 'node:assert/strict';
+import { tokenWith } from './support/claims.js';
+import { inBothModes, path, sees, seesNo, withAuth } from './support/index.js';
+import { answer, go } from './support/page.js';
 
 inBothModes('shows which subscription is behind, and by how much', async ({ api, open }) => {
   const topic = '/v1/topics/shipments';
@@ -32,10 +35,39 @@ inBothModes('follows a subscription into its queue', async ({ api, open }) => {
   const page = await open('#/topics/refunds');
   const row = page.getByRole('row', { name: 'payouts' });
   await sees(row, 'held back: queue full');
-  await sees(row.getByRole('link'), 'refund-jobs');
+  await sees(row.getByRole('link').last(), 'refund-jobs');
 
   const { items } = await api.get('/v1/queues/refund-jobs/messages');
   const forwarded = await open(`#/queues/refund-jobs/${items.find((it) => it.topic).id}`);
   await sees(forwarded.getByRole('link', { name: 'refunds' }), 'refunds');
   await sees(await open(`#/queues/refund-jobs/${own.id}`), 'Deduplication ID', 'ann');
+});
+
+withAuth('lists the subscriptions of matching patterns, as far as the user may read them', async ({ api, open }) => {
+  const patterns = async (page) => (await page.locator('[data-label=Pattern]').allTextContents()).sort();
+  const subscription = (pattern) => path`/v1/topics/${pattern}/subscriptions/audit`;
+  const plain = ['pay.*', '*.eu', '*.us', 'pay.*.card', 'pay.eu.>', 'pay.a.b.c.d.*'];
+  await api.post('/v1/topics/pay.eu/messages', 'x');
+  const page = await open('#/topics/pay.eu');
+  await sees(answer(page), 'This topic has no subscriptions.');
+
+  for (const pattern of plain) await api.put(subscription(pattern), {});
+  await api.put(subscription('pay.>'), { forward_to: 'pay-jobs' });
+  await page.getByRole('row', { name: 'pay.>' }).getByRole('link', { name: 'pay-jobs' }).waitFor();
+  await api.post('/v1/topics/pay.asia/messages', 'x');
+  await sees(answer(page), 'audit is 1 message behind on pay.*');
+  assert.deepEqual(await patterns(page), ['*.eu', 'pay.*', 'pay.>']);
+
+  await go(page, '#/topics/pay.a.b.c.d.e');
+  await sees(answer(page), 'does not exist');
+  assert.deepEqual(await patterns(page), ['pay.>', 'pay.a.b.c.d.*']);
+
+  await go(page, '#/topics?contains=pay.');
+  await sees(page.getByRole('row', { name: 'pay.asia' }), 'matched by pay.*');
+  await seesNo(page, 'no subscriptions');
+
+  const limited = await open('#/topics/pay.eu', { token: await tokenWith(api, 'payments', 'read topics/pay.*') });
+  await sees(limited, 'Patterns that you may not read');
+  assert.deepEqual(await patterns(limited), ['pay.*', 'pay.>']);
+  for (const pattern of [...plain, 'pay.>']) await api.delete(subscription(pattern));
 });

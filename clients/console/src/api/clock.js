@@ -4,6 +4,7 @@
 const TOLERANCE_MS = 2000;
 
 let offset = 0;
+let slept = 0;
 
 /** @type {() => number} */
 export function serverNow() {
@@ -17,4 +18,11 @@ export function serverNow() {
 export function observeClock(response, sent) {
   const difference = Date.parse(response.headers.get('Date') ?? '') + 500 - Date.now();
   if (Date.now() - sent < TOLERANCE_MS / 2 && Math.abs(difference - offset) > TOLERANCE_MS) offset = difference;
+}
+
+/** Returns milliseconds that never go back, and that also pass while the computer sleeps. @type {() => number} */
+export function steadyNow() {
+  const awake = performance.now();
+  slept = Math.max(slept, Date.now() - performance.timeOrigin - awake);
+  return awake + slept;
 }

@@ -7,12 +7,17 @@ import { Reader } from '../api/reader.js';
 /** @typedef {import('./hub.js').Frame} Frame */
 /** @typedef {import('../ui/dom.js').View} View */
 /**
+ * Whether the data still holds: `loading` if newer data is on its way, and `unknown` if the page cannot follow changes.
+ * @typedef {'current' | 'loading' | 'unknown'} Freshness
+ */
+/**
  * What a view can use besides its data.
  * @template Local
  * @typedef {object} Context
  * @property {Route} route The route for which the data was loaded.
  * @property {Local} local The screen's own state, such as a draft. It lasts until the user leaves the object.
  * @property {boolean} isOffline Whether the stream is disconnected, so that the data may be out of date.
+ * @property {Freshness} freshness
  * @property {() => void} redraw Call this after changing `local`.
  * @property {() => void} reload Call this after an action, so that its result shows at once.
  */
@@ -82,7 +87,14 @@ export class Visit {
     if (!this.loaded) return null;
     const { data, route } = this.loaded;
     const { local, redraw } = this;
-    return this.screen.view(data, { route, local, isOffline, redraw, reload: () => void this.load() });
+    const freshness = this.#freshness(isOffline);
+    return this.screen.view(data, { route, local, isOffline, freshness, redraw, reload: () => void this.load() });
+  }
+
+  /** @type {(isOffline: boolean) => Freshness} */
+  #freshness(isOffline) {
+    if (isOffline || this.isPaused || this.error || this.loaded?.isStale) return 'unknown';
+    return this.#isOutdated || this.#loading ? 'loading' : 'current';
   }
 
   /** Loads the data now, in place of any load in progress. @returns {Promise<void>} */

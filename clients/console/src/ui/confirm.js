@@ -4,6 +4,7 @@ import { account } from '../api/account.js';
 import { ApiError, readJson, send } from '../api/http.js';
 import { command } from './command.js';
 import { h, render } from './dom.js';
+import { fieldView, initialValues, shownFields } from './fields.js';
 import { notice } from './text.js';
 
 /** @typedef {import('./dom.js').View} View */
@@ -14,8 +15,9 @@ import { notice } from './text.js';
  * @property {View} detail What will happen.
  * @property {string} label The text of the button that confirms.
  * @property {boolean} [isDestructive]
- * @property {{ label: string, maxLength: number, isOptional?: boolean }} [input] A text field, such as a reason.
- * @property {(input: string) => Request[]} requests These are sent in order, up to the first failure.
+ * @property {import('./fields.js').Field[]} [fields]
+ * @property {() => Promise<string | false>} [obstacle] Checks for a reason not to send, if a request has no precondition.
+ * @property {(values: import('./fields.js').Values) => Request[]} requests These are sent in order, up to the first failure.
  * @property {string[]} [handles] Error codes that close the dialog, because the caller deals with them.
  */
 /** @typedef {{ responses: unknown[], error?: ApiError }} Outcome */
@@ -33,20 +35,38 @@ export function confirmAction(action) {
   const responses = [];
   /** @type {Outcome | null} */
   let outcome = null;
-  /** @type {ApiError | null} */
+  /** @type {View} */
   let failure = null;
-  let [input, idempotencyKey, isBusy] = ['', randomKey(), false];
+  const { fields = [] } = action;
+  const values = initialValues(fields);
+  let idempotencyKey = randomKey();
+  let isBusy = false;
   /** Whether an attempt of the current request may have been applied. */
   let isUnknown = false;
 
   /** @type {(event: SubmitEvent) => Promise<void>} */
   async function submit(event) {
     event.preventDefault();
-    if (isBusy) return;
-    [isBusy, failure] = [true, null];
+    if (isBusy || outcome) return;
+    isBusy = true;
+    failure = null;
     draw();
+
+    // After an unknown result, the obstacle may be this action's own effect. Only the retry can tell.
+    const obstacle = !isUnknown && (await findObstacle(action, values));
+    if (obstacle) failure = notice('bad', 'Nothing was sent. ', obstacle);
+    else if (dialog.open) await sendRemaining();
+
+    isBusy = false;
+    if (outcome) dialog.close();
+    else draw();
+  }
+
+  /** @type {() => Promise<void>} */
+  async function sendRemaining() {
+    const requests = action.requests(values);
     try {
-      for (const request of action.requests(input.trim()).slice(responses.length)) {
+      for (const request of requests.slice(responses.length)) {
         const headers = { ...request.headers, 'Idempotency-Key': idempotencyKey };
         responses.push(
           await readJson(await send({ ...request, headers }, account.token, AbortSignal.timeout(TIMEOUT_MS))),
@@ -61,40 +81,36 @@ export function confirmAction(action) {
       isUnknown = isUncertain(error) || (isUnknown && (error.isTemporary || [401, 403].includes(error.status)));
       // A retry with the same key is applied at most once. After a rejection, it would only repeat the rejection.
       if (!isUnknown) idempotencyKey = randomKey();
-      failure = error;
+      failure = failureNotice(error, isUnknown, responses.length, requests.length);
     }
-    isBusy = false;
-    if (outcome) dialog.close();
-    else draw();
-  }
-
-  /** @type {(event: { currentTarget: HTMLInputElement }) => void} */
-  function oninput({ currentTarget }) {
-    input = currentTarget.value;
-    draw();
   }
 
   /** @type {() => void} */
   function draw() {
-    const requests = action.requests(input.trim());
-    const required = action.input &&
-      !action.input.isOptional && { required: true, pattern: '.*\\S.*', autofocus: true };
-    const field = { ...required, maxlength: action.input?.maxLength, oninput };
+    const needsInput = fields.some((it) => !it.isOptional || it.rows);
+    const controls = shownFields(fields, values).map((field, index) => {
+      const state = { value: values[field.name], isLocked: isBusy || isUnknown, hasFocus: needsInput && index === 0 };
+      return fieldView(field, state, (value) => {
+        values[field.name] = value;
+        draw();
+      });
+    });
+
     const form = h(
       'form',
       { onsubmit: submit },
       h('h2', { id: 'dialog-title' }, action.title),
       h('div.detail', null, action.detail),
-      action.input && h('label', null, action.input.label, h('input', { ...field, readonly: isBusy || isUnknown })),
+      controls.length > 0 && h('div.fields', null, controls),
       h('p.hint', null, 'The same with curl:'),
-      command(...requests),
-      h('div', { role: 'alert' }, failure && failureNotice(failure, isUnknown, responses.length, requests.length)),
+      command(...action.requests(values)),
+      h('div', { role: 'alert' }, failure),
       h(
         'div.actions',
         null,
         h(
           'button',
-          { key: 'cancel', type: 'button', autofocus: !required, disabled: isBusy, onclick: () => dialog.close() },
+          { key: 'cancel', type: 'button', autofocus: !needsInput, disabled: isBusy, onclick: () => dialog.close() },
           'Cancel',
         ),
         h(
@@ -104,6 +120,7 @@ export function confirmAction(action) {
             type: 'submit',
             class: action.isDestructive ? 'primary danger' : 'primary',
             'aria-disabled': String(isBusy),
+            onclick: ignoreSecondClick,
           },
           action.label,
         ),
@@ -130,6 +147,22 @@ export function confirmAction(action) {
       resolve(outcome);
     };
   });
+}
+
+/** A double click that opens a dialog must not also confirm it. @type {(event: MouseEvent) => void} */
+function ignoreSecondClick(event) {
+  if (event.detail > 1) event.preventDefault();
+}
+
+/** @type {(action: Action, values: import('./fields.js').Values) => Promise<string | false | undefined>} */
+async function findObstacle({ fields = [], obstacle }, values) {
+  const errors = shownFields(fields, values).map((it) => it.error?.(values));
+  try {
+    return errors.find(Boolean) ?? (await obstacle?.());
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    return `The current state could not be read: ${error.message}.`;
+  }
 }
 
 /** Whether the request may have been applied although it failed. @type {(error: ApiError) => boolean} */

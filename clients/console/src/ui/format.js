@@ -10,6 +10,7 @@ const UNIT_MS = new Map([
   ['d', 86_400_000],
 ]);
 const GROUPED = new Intl.NumberFormat('en-US');
+const RATE = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 2 });
 
 /**
  * Groups the digits of an integer. An integer too large for a JavaScript number arrives as a string, and stays exact.
@@ -25,6 +26,11 @@ export function count(number) {
  */
 export function plural(number, one, many = `${one}s`) {
   return `${count(number)} ${number === 1 ? one : many}`;
+}
+
+/** @type {(rate: number) => string} */
+export function perSecond(rate) {
+  return `${RATE.format(rate)}/s`;
 }
 
 /** @type {(size: number) => string} */
@@ -79,10 +85,11 @@ export function clockTime(time) {
 
 /**
  * Converts a local time, typed as `clockTime` prints it, to RFC 3339. A time without a date is the latest one that has
- * passed. Any other text is returned unchanged, for the server to parse or reject.
- * @type {(text: string) => string}
+ * passed. Any other text is returned unchanged, for the server to parse or reject. By default the result is the end of its
+ * second, so that a range up to it includes the events that are displayed with that second.
+ * @type {(text: string, milliseconds?: number) => string}
  */
-export function parseClockTime(text) {
+export function parseClockTime(text, milliseconds = 999) {
   const match = /^(?:(\d{4})-(\d\d)-(\d\d)[ T])?([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?$/.exec(text);
   if (!match) return text;
   const [, year, month, day, hours, minutes, seconds] = match;
@@ -90,8 +97,7 @@ export function parseClockTime(text) {
   if (year) date.setFullYear(Number(year), Number(month) - 1, Number(day));
   // `Date` turns a day that does not exist into one of another month.
   if (year && date.getMonth() !== Number(month) - 1) return text;
-  // An event that is displayed with this second is included.
-  date.setHours(Number(hours), Number(minutes), Number(seconds ?? 0), 999);
+  date.setHours(Number(hours), Number(minutes), Number(seconds ?? 0), milliseconds);
   if (!year && date.getTime() > serverNow() + 999) date.setDate(date.getDate() - 1);
   return date.toISOString();
 }

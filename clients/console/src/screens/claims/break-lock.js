@@ -61,8 +61,10 @@ export async function breakLock({ name: lock, holders, hasMoreHolders, waiters }
     ],
     label: 'Break lock',
     isDestructive: true,
-    input: { label: 'Reason (sent to the holder, and kept in the history)', maxLength: REASON_LENGTH },
-    requests: (reason) => [
+    fields: [
+      { name: 'reason', label: 'Reason (sent to the holder, and kept in the history)', maxLength: REASON_LENGTH },
+    ],
+    requests: ({ reason }) => [
       {
         method: 'DELETE',
         path: path`v1/locks/${lock}`,

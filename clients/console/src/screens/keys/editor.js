@@ -22,6 +22,7 @@ import { fromField, toField } from './line-endings.js';
 /** A text field with more than this responds slowly to typing. */
 export const EDITABLE_BYTES = 256 * 1024;
 export const COMMENT_INPUT = {
+  name: 'comment',
   label: 'Comment (stored only under a versioned prefix)',
   maxLength: 512,
   isOptional: true,
@@ -136,8 +137,8 @@ export async function reviewAndSave(key, draft, current, handles) {
     ],
     label,
     isDestructive: overwrites,
-    input: COMMENT_INPUT,
-    requests: (comment) => [
+    fields: [COMMENT_INPUT],
+    requests: ({ comment }) => [
       {
         method: 'PUT',
         path: 'v1/kv',

@@ -102,8 +102,8 @@ export async function confirmRollback(scope, comparison) {
     ],
     label: 'Roll back',
     isDestructive: true,
-    input: { ...COMMENT_INPUT, label: 'Comment (optional)' },
-    requests: (comment) => [
+    fields: [{ ...COMMENT_INPUT, label: 'Comment (optional)' }],
+    requests: ({ comment }) => [
       {
         method: 'POST',
         path: 'v1/versions/rollback',

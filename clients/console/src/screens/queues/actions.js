@@ -3,7 +3,6 @@
 import { may } from '../../api/account.js';
 import { ApiError, path } from '../../api/http.js';
 import { Reader } from '../../api/reader.js';
-import { setParams } from '../../router.js';
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
 import { count, plural } from '../../ui/format.js';
@@ -21,19 +20,6 @@ const SKIP_REASONS = new Map([
   ['not_ready', 'is not ready in the dead-letter queue'],
   ['no_origin', 'has no original queue'],
 ]);
-
-/** Runs an action, and shows its result and the new state. @type {(context: Context, action: Promise<View>) => Promise<void>} */
-export async function perform({ route, local, reload }, action) {
-  local.result = await action;
-  // Later pages are read at the revision of the first, so they would still show the messages that are now gone.
-  if (local.result && route.params.has('cursor')) setParams({});
-  else reload();
-}
-
-/** @type {(state: ActionState) => View} */
-export function resultView({ result }) {
-  return h('div.result', { role: 'status' }, result);
-}
 
 /** @type {(queueName: string, isPausing: boolean) => Promise<View>} */
 export async function setPaused(queueName, isPausing) {

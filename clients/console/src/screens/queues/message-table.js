@@ -4,10 +4,11 @@ import { may } from '../../api/account.js';
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
 import { bytes, count } from '../../ui/format.js';
+import { perform } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
 import { age, badge, button, name, objectLink, ownerLink, prose, relativeTime } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
-import { mayRequeue, mayRetry, perform, remove, requeue, retry } from './actions.js';
+import { mayRequeue, mayRetry, remove, requeue, retry } from './actions.js';
 
 /** @typedef {import('./actions.js').Message} Message */
 /** @typedef {import('../../ui/dom.js').View} View */

@@ -1,13 +1,17 @@
 // The screen of one queue: what holds it up, its throughput, and a search of its messages and dead letters.
 
 import { may } from '../../api/account.js';
+import { steadyNow } from '../../api/clock.js';
 import { defineScreen } from '../../live/visit.js';
 import { href, hrefWith } from '../../router.js';
+import { activityCharts } from '../../ui/activity/charts.js';
+import { Recording } from '../../ui/activity/recording.js';
 import { empty } from '../../ui/command.js';
 import { pager, searchBox, tabs, toolbar } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
-import { bytes, clockTime, count, duration, plural } from '../../ui/format.js';
+import { bytes, clockTime, count, duration, perSecond, plural } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
+import { perform, resultView } from '../../ui/result.js';
 import {
   age,
   answer,
@@ -21,13 +25,15 @@ import {
   section,
   series,
 } from '../../ui/text.js';
-import { perform, resultView, retryAll, setPaused } from './actions.js';
+import { retryAll, setPaused } from './actions.js';
+import { FIGURES, readingOf } from './activity.js';
 import { backlogBar, backlogSize } from './backlog.js';
 import { deadSentence, diagnose } from './diagnosis.js';
 import { sendRequest } from './list.js';
 import { messageLink, messageTable } from './message-table.js';
-import { addSample, rate } from './rates.js';
 import { findMessages, hasReadableDeadLetters, isDeadLetterName, isMessageId, mayAffect, readQueue } from './reads.js';
+import { release } from './release.js';
+import { sendMessage } from './send.js';
 
 /** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('../../router.js').Route} Route */
@@ -35,7 +41,6 @@ import { findMessages, hasReadableDeadLetters, isDeadLetterName, isMessageId, ma
 /** @typedef {import('./reads.js').Queue} Queue */
 /** @typedef {import('./reads.js').QueueState} QueueState */
 /** @typedef {import('./actions.js').Context} Context */
-/** @typedef {import('./rates.js').Sample} Sample */
 
 /** One request can retry up to 50 messages, so a page must not have more. */
 const PAGE_SIZE = 50;
@@ -49,17 +54,10 @@ const STATES = /** @type {const} */ ([
   ['blocked', 'Blocked'],
   ['held', 'Held'],
 ]);
-const TOTALS = /** @type {const} */ ([
-  ['sent', 'Sent'],
-  ['acked', 'Acknowledged'],
-  ['failed', 'Failed deliveries'],
-  ['dead', 'Dead-lettered'],
-]);
-const RATE = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 2 });
 
 export const queueScreen = defineScreen({
-  /** @type {() => import('./actions.js').ActionState & { samples: Sample[] }} */
-  local: () => ({ result: null, selected: new Set(), samples: [] }),
+  /** @type {() => import('./actions.js').ActionState & { recording: Recording }} */
+  local: () => ({ result: null, selected: new Set(), recording: new Recording() }),
 
   async load(reader, { path: [queueName], params }, local) {
     const [queueState, problems] = await Promise.all([
@@ -67,18 +65,20 @@ export const queueScreen = defineScreen({
       loadProblems(reader, { family: 'queues', name: queueName }),
     ]);
     const state = { ...queueState, problems };
-    local.samples = addSample(local.samples, state.queue?.totals, performance.now());
+    const reading = readingOf(state.queue);
     const [id, shown, cursor] = ['id', 'state', 'cursor'].map((it) => params.get(it));
-    if (id && !isMessageId(id)) return { ...state, messages: null, letters: null };
+    const canMatch = !id || isMessageId(id);
 
     const filter = { id, contains: params.get('contains'), group: params.get('group'), preview: PREVIEW_BYTES };
     const page = { ...filter, state: shown, cursor, limit: PAGE_SIZE };
     const letterPage =
       shown === 'dead' ? page : !shown && !cursor && { ...filter, state: 'dead', limit: FIRST_DEAD_LETTERS };
     const [messages, letters] = await Promise.all([
-      state.queue && shown !== 'dead' ? findMessages(reader, queueName, page) : null,
-      letterPage && hasReadableDeadLetters(state) ? findMessages(reader, queueName, letterPage) : null,
+      canMatch && state.queue && shown !== 'dead' ? findMessages(reader, queueName, page) : null,
+      canMatch && letterPage && hasReadableDeadLetters(state) ? findMessages(reader, queueName, letterPage) : null,
     ]);
+
+    if (!reader.stale) local.recording.add(reading);
     return { ...state, messages, letters };
   },
 
@@ -87,17 +87,14 @@ export const queueScreen = defineScreen({
   view(data, context) {
     const { queueName, queue, dead, isDeadUnknown, deadName, problems, messages, letters } = data;
     const { route, local } = context;
-    const isPaused = queue?.config.paused;
-    const pause =
-      queue &&
-      may('configure', 'queues', queueName) &&
-      button(isPaused ? 'Resume' : 'Pause', () => perform(context, setPaused(queueName, !isPaused)));
+    local.recording.tick(context.freshness, steadyNow());
+
     const [main, ...others] = queue ? diagnose(queue) : [];
     const absence =
       dead > 0 ? 'is empty.' : 'does not exist. A queue that was never configured exists only while it is in use.';
     const shown = route.params.get('state');
     return [
-      heading(queueName, { parents: [['Queues', href(['queues'])]], actions: pause }),
+      heading(queueName, { parents: [['Queues', href(['queues'])]], actions: buttons(data, context) }),
       answer(
         name(queueName),
         ' ',
@@ -111,8 +108,9 @@ export const queueScreen = defineScreen({
         others.map(({ sentence }) => ['It ', sentence, ' ']),
       ),
       problemPanel(problems),
-      queue && throughput(queue, local.samples),
       resultView(local),
+      queue && throughput(queue, local.recording),
+      activityCharts(local.recording, FIGURES, context.redraw),
       filters(data, route),
       (shown === 'dead' || (!shown && dead > 0 && !route.params.has('cursor'))) && deadSection(data, letters, context),
       shown !== 'dead' && messageSection(data, messages, context),
@@ -122,23 +120,40 @@ export const queueScreen = defineScreen({
   },
 });
 
-/** @type {(queue: Queue, samples: Sample[]) => View} */
-function throughput(queue, samples) {
+/** @type {(state: QueueState, context: Context) => View} */
+function buttons({ queueName, queue }, context) {
+  const mayWrite = may('write', 'queues', queueName);
+  const { barrier, paused: isPaused } = queue?.config ?? {};
+  const filling = queue?.filling;
+  return [
+    mayWrite &&
+      barrier &&
+      filling &&
+      filling.items > 0 &&
+      button('Release now', () => perform(context, release(queueName, barrier, filling)), 'danger'),
+    mayWrite && button('Send message', () => perform(context, sendMessage(queueName, queue))),
+    queue &&
+      may('configure', 'queues', queueName) &&
+      button(isPaused ? 'Resume' : 'Pause', () => perform(context, setPaused(queueName, !isPaused))),
+  ];
+}
+
+/** @type {(queue: Queue, recording: Recording) => View} */
+function throughput(queue, recording) {
   const { totals, dropped, oldest, bytes: size, consumers = [], waiting, configured } = queue;
-  const now = performance.now();
   /** @type {[string, View][]} */
-  const sums = TOTALS.map(([total, label]) => {
-    const current = rate(samples, total, now);
+  const sums = FIGURES.totals.map(([total, label]) => {
+    const current = recording.rate(total);
     return [
       label,
-      totals && [count(totals[total]), current && h('span.muted', null, ` · ${RATE.format(current.perSecond)}/s`)],
+      totals && [count(totals[total]), current && h('span.muted', null, ` · ${perSecond(current.perSecond)}`)],
     ];
   });
   const named = consumers
     .filter((it) => it.owner)
     .slice(0, 3)
     .map(ownerLink);
-  const span = rate(samples, 'sent', now)?.span;
+  const span = recording.rate('sent')?.span;
   return [
     facts([
       ['Backlog', backlogSize(queue) > 0 && backlogBar(queue, backlogSize(queue))],

@@ -166,6 +166,11 @@ function addressOf({ address, port }) {
   return port ? `${address.includes(':') ? `[${address}]` : address}:${port}` : address;
 }
 
+/** @type {(instance: Instance) => View} */
+function tagList({ tags = [] }) {
+  return tags.length > 0 && tags.map((it) => [h('span.tag', null, name(it)), ' ']);
+}
+
 /** Lists the instances that are not picked or not healthy first. @type {(pool: Pool, context: Context) => View} */
 function instancesSection(pool, context) {
   const { route } = context;
@@ -217,6 +222,7 @@ function instanceTable(pool, instances, context) {
     { label: 'Picks', kind: 'wide', cell: picking },
     { label: 'Address', cell: (it) => name(addressOf(it)) },
     instances.some((it) => it.zone) && { label: 'Zone', cell: (it) => it.zone && name(it.zone, 30) },
+    instances.some((it) => it.tags?.length) && { label: 'Tags', cell: tagList },
     instances.some((it) => it.load !== undefined) && {
       label: 'Load',
       kind: 'number',
@@ -230,7 +236,7 @@ function instanceTable(pool, instances, context) {
 
 /** @type {(pool: Pool, instance: Instance) => View} */
 function instanceFacts(pool, instance) {
-  const { session, ttl, zone, version, scheme, tags = [], up_since: upSince } = instance;
+  const { session, ttl, zone, version, scheme, up_since: upSince } = instance;
   /** @type {(map: Record<string, string | number> | undefined) => View} */
   const pairs = (map = {}) =>
     Object.keys(map).length > 0 &&
@@ -254,14 +260,7 @@ function instanceFacts(pool, instance) {
     ['Registered', relativeTime(instance.registered)],
     ['Came up', upSince && relativeTime(upSince)],
     ['Generation', instance.generation],
-    [
-      'Tags',
-      tags.length > 0 &&
-        series(
-          tags.map((it) => name(it)),
-          Infinity,
-        ),
-    ],
+    ['Tags', tagList(instance)],
     ['Ports', pairs(instance.ports)],
     ['Metadata', pairs(instance.meta)],
   ]);

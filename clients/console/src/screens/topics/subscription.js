@@ -1,0 +1,152 @@
+// The screen of one subscription: how far behind it is, and whether it is catching up.
+
+import { steadyNow } from '../../api/clock.js';
+import { path } from '../../api/http.js';
+import { defineScreen } from '../../live/visit.js';
+import { href } from '../../router.js';
+import { activityCharts } from '../../ui/activity/charts.js';
+import { Recording } from '../../ui/activity/recording.js';
+import { count, plural } from '../../ui/format.js';
+import { loadProblems, problemPanel } from '../../ui/problems.js';
+import { perform, resultView } from '../../ui/result.js';
+import {
+  answer,
+  button,
+  facts,
+  heading,
+  hint,
+  name,
+  objectLink,
+  ownerLink,
+  relativeTime,
+  section,
+} from '../../ui/text.js';
+import { maySeek, seek } from './actions.js';
+import { covers } from './patterns.js';
+import { countedLag, lagSentence, stateBadges } from './subscriptions.js';
+
+/** @typedef {import('../../api/http.js').Schemas['Subscription']} Subscription */
+/** @typedef {import('../../ui/dom.js').View} View */
+
+const FIGURES = /** @type {const} */ ({
+  levels: [
+    ['lag', 'Lag', 'incoming'],
+    ['in_flight', 'In flight', 'ok'],
+    ['returned', 'To retry', 'warn'],
+  ],
+  totals: [
+    ['delivered', 'Delivered', 'incoming'],
+    ['acked', 'Acknowledged', 'ok'],
+    ['dead', 'Dead-lettered', 'bad'],
+  ],
+});
+const FORWARDING_FIGURES = /** @type {const} */ ({
+  levels: [['lag', 'Lag', 'incoming']],
+  totals: [['acked', 'Forwarded', 'ok']],
+});
+
+export const subscriptionScreen = defineScreen({
+  /** @type {() => { result: View, recording: Recording }} */
+  local: () => ({ result: null, recording: new Recording() }),
+
+  async load(reader, { path: [topic, , subscriptionName] }, local) {
+    /** @type {[Subscription | null, import('../../ui/problems.js').Problems]} */
+    const [subscription, problems] = await Promise.all([
+      reader.find(path`v1/topics/${topic}/subscriptions/${subscriptionName}`),
+      loadProblems(reader, { family: 'topics', name: topic }),
+    ]);
+
+    if (subscription) reader.objects += countedLag(subscription);
+    if (!reader.stale) local.recording.add(readingOf(subscription));
+    return { topic, subscriptionName, subscription, problems };
+  },
+
+  dependsOn: (family, changed, _, { topic, subscription }) =>
+    family === 'topics'
+      ? changed === null || covers(topic, changed)
+      : family === 'queues' && Boolean(subscription?.held_back) && [null, subscription?.forward_to].includes(changed),
+
+  view({ topic, subscriptionName, subscription, problems }, context) {
+    const { local, freshness, redraw } = context;
+    local.recording.tick(freshness, steadyNow());
+
+    const title = heading(subscriptionName, {
+      parents: [
+        ['Topics', href(['topics'])],
+        [topic, href(['topics', topic])],
+      ],
+      actions:
+        subscription && maySeek(subscription) && button('Seek', () => perform(context, seek(subscription)), 'danger'),
+    });
+    if (!subscription) return [title, answer('This subscription does not exist.')];
+
+    return [
+      title,
+      answer(sentence(subscription)),
+      problemPanel(problems),
+      resultView(local),
+      totals(subscription),
+      activityCharts(local.recording, subscription.forward_to ? FORWARDING_FIGURES : FIGURES, redraw),
+      subscription.lag_is_more && hint('The lag was not counted to its end, so the plot shows a lower bound.'),
+      settings(subscription),
+    ];
+  },
+});
+
+/** @type {(subscription: Subscription | null) => import('../../ui/activity/rates.js').Reading} */
+function readingOf(subscription) {
+  const time = steadyNow();
+  if (!subscription) return { time, levels: {}, totals: {}, isAbsent: true };
+
+  const { lag, in_flight: inFlight, returned, delivered, acked, dead, created } = subscription;
+  return { time, levels: { lag, in_flight: inFlight, returned }, totals: { delivered, acked, dead }, since: created };
+}
+
+/** @type {(subscription: Subscription) => View} */
+function sentence(subscription) {
+  const unfinished = subscription.in_flight + subscription.returned;
+  return [
+    subscription.lag > 0 || subscription.lag_is_more
+      ? lagSentence(subscription, false)
+      : [name(subscription.name), ' is not behind.'],
+    unfinished > 0 && ` ${plural(unfinished, 'delivered message is', 'delivered messages are')} not yet acknowledged.`,
+  ];
+}
+
+/** @type {(subscription: Subscription) => View} */
+function totals(subscription) {
+  const { forward_to: queue, delivered, acked, dead, gaps, last_read: lastRead, consumer } = subscription;
+  return facts([
+    ['State', stateBadges(subscription)],
+    ['Forwards to', queue && objectLink('queues', queue)],
+    [queue ? 'Forwarded' : 'Delivered', count(delivered)],
+    ['Acknowledged', !queue && count(acked)],
+    ['Dead letters', dead > 0 && objectLink('topics', subscription.dead_letter, count(dead))],
+    ['Gaps', gaps > 0 && count(gaps)],
+    ['Last read', !queue && (lastRead ? relativeTime(lastRead) : 'never')],
+    ['Consumer', ownerLink({ session: consumer })],
+  ]);
+}
+
+/** @type {(subscription: Subscription) => View} */
+function settings({
+  forward_to: queue,
+  filter,
+  mode,
+  visibility,
+  max_deliveries: most,
+  dead_letter: deadName,
+  created,
+}) {
+  return section(
+    'Settings',
+    facts([
+      ['Key filter', filter ? name(filter) : 'none'],
+      ['Mode', !queue && mode],
+      ['Visibility timeout', !queue && visibility],
+      ['Maximum deliveries', !queue && (most || 'unlimited')],
+      ['Dead-letter topic', !queue && objectLink('topics', deadName)],
+      ['Created', relativeTime(created)],
+    ]),
+  );
+}
