@@ -61,6 +61,13 @@ for (const [cause, sent, since] of [
   });
 }
 
+test('a bucket that has only just begun has no rate', () => {
+  const recording = record(at(0, 0));
+  recording.tick('current', 2000);
+  recording.add(at(2.01, 1));
+  assert.equal(plotted(recording, 4), '0 -');
+});
+
 test('an absent object has no rate, and then counts from zero', () => {
   const absent = { totals: {}, since: undefined, isAbsent: true };
   assert.equal(plotted(record(at(0, 9), at(2, 0, absent), at(4, 0, absent), at(6, 8, { since: 'b' })), 6), '- - 4');

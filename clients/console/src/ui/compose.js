@@ -23,7 +23,7 @@ export function messageFields(options) {
     {
       name: 'headers',
       label: 'Headers (optional, one per line)',
-      placeholder: 'trace-id: 4711',
+      example: 'trace-id: 4711',
       rows: 2,
       isOptional: true,
       error: headerError,

@@ -8,7 +8,7 @@ import { h } from './dom.js';
  * @property {string} name
  * @property {string} label
  * @property {string} [initial]
- * @property {string} [placeholder]
+ * @property {string} [example]
  * @property {number} [maxLength]
  * @property {boolean} [isOptional]
  * @property {number} [rows] Makes it a text area, whose value is not trimmed.
@@ -29,10 +29,11 @@ export function shownFields(fields, values) {
 
 /** @type {(field: Field, state: { value: string, isLocked: boolean, hasFocus: boolean }, onchange: (value: string) => void) => import('./dom.js').View} */
 export function fieldView(field, { value, isLocked, hasFocus }, onchange) {
-  const { name, label, rows, choices, placeholder, isOptional } = field;
+  const { name, label, rows, choices, example, isOptional } = field;
   /** @type {(event: { currentTarget: HTMLInputElement }) => void} */
   const oninput = ({ currentTarget }) => onchange(rows ? currentTarget.value : currentTarget.value.trim());
   const control = { value, oninput, autofocus: hasFocus, required: !isOptional };
+  const placeholder = example && `e.g. ${example}`;
   const text = { ...control, placeholder, maxlength: field.maxLength, readonly: isLocked, autocapitalize: 'none' };
 
   if (choices) {

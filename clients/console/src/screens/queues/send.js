@@ -45,7 +45,7 @@ function optionsOf(queue) {
   return [
     { name: 'priority', label: 'Priority', isShown: () => queue?.config.kind === 'priority' },
     { name: 'group', label: 'Group' },
-    { name: 'delay', label: 'Delay', placeholder: '30s' },
+    { name: 'delay', label: 'Delay', example: '30s' },
     { name: 'dedup_id', label: 'Deduplication ID' },
   ];
 }

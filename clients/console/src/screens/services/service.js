@@ -222,7 +222,7 @@ function instanceTable(pool, instances, context) {
     { label: 'Picks', kind: 'wide', cell: picking },
     { label: 'Address', cell: (it) => name(addressOf(it)) },
     instances.some((it) => it.zone) && { label: 'Zone', cell: (it) => it.zone && name(it.zone, 30) },
-    instances.some((it) => it.tags?.length) && { label: 'Tags', cell: tagList },
+    instances.some((it) => it.tags?.length) && { label: 'Tags', kind: 'wide', cell: tagList },
     instances.some((it) => it.load !== undefined) && {
       label: 'Load',
       kind: 'number',

@@ -38,7 +38,7 @@ export async function publish(topic) {
     label: 'Publish',
     fields: messageFields([
       { name: 'key', label: 'Key' },
-      { name: 'ttl', label: 'Expires after', placeholder: '1h' },
+      { name: 'ttl', label: 'Expires after', example: '1h' },
     ]),
     requests: (values) => [messageRequest(path`v1/topics/${topic}/messages`, values)],
   });
@@ -72,7 +72,7 @@ export async function seek({ topic, name: subscriptionName, forward_to: queue })
       {
         name: 'time',
         label: 'Local time',
-        placeholder: '14:30 or 2026-11-22 14:30:05',
+        example: '14:30 or 2026-11-22 14:30:05',
         isShown: ({ to }) => to === 'time',
         // The server would take a bare number as a sequence number.
         error: ({ time }) => !time.includes(':') && 'Write the time as 14:30 or 2026-11-22 14:30:05.',

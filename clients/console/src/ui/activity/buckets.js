@@ -15,6 +15,8 @@ import { increase } from './rates.js';
 
 export const MAX_BUCKETS = 160;
 const FIRST_STEP_MS = 2000;
+/** Over a shorter time, a single message would look like a burst. */
+const SHORTEST_MS = 1000;
 
 /** @type {(start: number) => Buckets} */
 export function noBuckets(start) {
@@ -55,7 +57,8 @@ export function extendedTo({ start, step, items }, time) {
 
 /** @type {(bucket: Bucket, total: string) => number | undefined} */
 export function rateIn({ growth }, total) {
-  return growth[total] && (growth[total].amount * 1000) / growth[total].ms;
+  const { amount, ms } = growth[total] ?? { amount: 0, ms: 0 };
+  return ms < SHORTEST_MS ? undefined : (amount * 1000) / ms;
 }
 
 /** @type {(parts: Bucket[]) => Bucket} */

@@ -43,7 +43,7 @@ export function addReading(readings, reading) {
  * @type {(readings: Reading[], total: string, now: number) => { perSecond: number, span: number } | null}
  */
 export function rate(readings, total, now) {
-  const first = readings.slice(baseline(readings, now)).find((it) => it.isAbsent || total in it.totals);
+  const first = readings.at(baseline(readings, now));
   const last = readings.at(-1);
   if (!first || !last || now - first.time < SHORTEST_MS) return null;
 
