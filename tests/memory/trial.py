@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import json
 import os
+import signal
 from pathlib import Path
 
 from runner.nodes import Ports
@@ -59,6 +60,9 @@ async def run(kind: str, limit: Limit, rounds: int, directory: Path, ports: Port
 
         await learner.start()
         peaks["join"] = learner.take_peak()
+
+        await _catch_up(leader, learner)
+        peaks["catch up"] = learner.take_peak()
 
         await _rejoin(leader, learner)
         peaks["rejoin"] = learner.take_peak()
@@ -130,6 +134,17 @@ async def _repeat(connection: Connection, target: str, body: bytes) -> None:
 async def _write_log(server: Server) -> None:
     for _ in range(50):
         await server.call("PUT /v1/kv/medium", MEDIUM)
+
+
+async def _catch_up(leader: Server, learner: Server) -> None:
+    """Makes the learner fetch a log of large values."""
+    assert learner.node.process
+    learner.node.process.send_signal(signal.SIGSTOP)
+    for _ in range(120):
+        await leader.call("PUT /v1/kv/large", LARGE)
+
+    learner.node.process.send_signal(signal.SIGCONT)
+    await learner.call("GET /v1/locks?limit=1")
 
 
 async def _rejoin(leader: Server, learner: Server) -> None:

@@ -34,10 +34,11 @@ pub struct Options {
     pub initial_directories: Vec<Fingerprint>,
     /// The cluster settings given by this node's flags. A setting takes effect when all voters have the same value.
     pub settings_flags: PartialSettings,
-    /// The quota, in bytes, that this node sets as the leader of a new cluster if the members' flags do not set one.
-    pub bootstrap_quota: u64,
+    /// The settings that this node applies as the leader of a new cluster, unless the members' flags set them.
+    pub bootstrap_settings: PartialSettings,
     /// Limits the bytes of writes that wait to be committed. Small writes, claims and commands that free resources may
-    /// exceed it by up to three quarters. Twice as much history may wait for the disk, up to 16 MiB.
+    /// exceed it by up to four fifths. As much may wait for each follower's disk, and twice as much history for this node's,
+    /// both up to 16 MiB.
     pub max_pending_bytes: u64,
     /// A state up to this size in bytes keeps serving stale reads while a snapshot is loaded beside it. A larger one is
     /// dropped first, and the node pauses until the snapshot is loaded.
@@ -78,7 +79,7 @@ impl Options {
             may_join: false,
             initial_directories: Vec::new(),
             settings_flags: PartialSettings::default(),
-            bootstrap_quota: Settings::default().quota_bytes,
+            bootstrap_settings: PartialSettings::default(),
             max_pending_bytes: 64 << 20,
             max_state_beside_snapshot: u64::MAX,
             checkpoint_bytes: 64 << 20,

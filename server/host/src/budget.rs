@@ -27,6 +27,8 @@ const RENEWAL_BYTES: u64 = 50;
 pub struct MemoryBudget {
     /// The quota of a new cluster.
     pub quota: u64,
+    /// The history that a new cluster keeps in memory, if the default is too much. A checkpoint copies it several times.
+    pub history_memory: Option<u64>,
     /// Writes that are proposed and not yet applied. They take about three times this much memory.
     pub pending_writes: u64,
     /// The largest state that keeps serving while a snapshot is loaded beside it.
@@ -59,6 +61,7 @@ impl MemoryBudget {
 
         Self {
             quota: (max_quota(memory) / MIB * MIB).clamp(MIB, Settings::default().quota_bytes),
+            history_memory: Some(memory / 256).filter(|bytes| *bytes < Settings::HISTORY_MEMORY),
             pending_writes: (memory / 64).clamp(2 * MIB, 64 * MIB),
             state_beside_snapshot: memory / 32,
             bodies: (divisible / 12).min(memory / 16).clamp(4 * MIB, 256 * MIB),
@@ -76,7 +79,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Sets the limits that the operator has not given. The quota is the cluster's setting, and not set here.
+    /// Sets the limits that the operator has not given. The cluster's settings are not set here.
     #[must_use]
     pub fn apply_to(self, mut config: Config) -> Config {
         if !config.is_given("max_connections") {

@@ -452,7 +452,8 @@ fn options(config: &Config, member: Member) -> Options {
 
     options.is_advertised = config.advertise_peer.is_some();
     options.may_join = config.joins();
-    options.bootstrap_quota = config.budget.quota;
+    options.bootstrap_settings.quota_bytes = Some(config.budget.quota);
+    options.bootstrap_settings.history_memory = config.budget.history_memory;
     options.max_pending_bytes = config.budget.pending_writes;
     options.max_state_beside_snapshot = config.budget.state_beside_snapshot;
     options.log_cache_bytes = Some(config.budget.log_cache);

@@ -94,7 +94,7 @@ pub async fn on_elected(node: &NodeInner) {
 }
 
 /// Applies the values that all voters set by flag. A new cluster uses the flags of the voters that respond, and
-/// the memory-based bootstrap quota if they set none.
+/// the memory-based bootstrap settings for the rest.
 async fn apply_flags(node: &NodeInner, max_wait: Duration, is_new_cluster: bool) -> Result<(), Unavailable> {
     let collected = collect_flags(node, max_wait).await;
     if is_new_cluster && collected.responses <= collected.voters / 2 {
@@ -102,9 +102,10 @@ async fn apply_flags(node: &NodeInner, max_wait: Duration, is_new_cluster: bool)
     }
 
     let wanted = || {
-        let mut settings = node.shared.read().store.settings().clone();
+        let store = &node.shared.read().store;
+        let mut settings = store.settings().clone();
         if is_new_cluster {
-            settings.quota_bytes = node.bootstrap_quota;
+            settings = node.bootstrap_settings.at(store.level()).apply_to(&settings);
         }
         collected.common.apply_to(&settings)
     };
@@ -290,7 +291,7 @@ fn log_inherited(node: &NodeInner) {
         let applied = node.shared.read();
         (applied.store.settings().clone(), applied.store.level())
     };
-    let defaults = Settings { quota_bytes: node.bootstrap_quota, ..Settings::default_at(level) };
+    let defaults = node.bootstrap_settings.at(level).apply_to(&Settings::default_at(level));
     // A setting that has a flag is equal on both sides.
     let flags = node.effective_flags();
     for (flag, in_force, default) in compare(&flags.apply_to(&settings), &flags.apply_to(&defaults)) {

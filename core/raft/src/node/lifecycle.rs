@@ -60,7 +60,8 @@ impl NodeInner {
         let peers = peer_client(&identity, &options, peer_tracker.clone());
 
         let state_machine = StateMachine::new(shared.clone(), disk.clone(), identity.node, &options);
-        let network = RaftClientFactory::<RaftSnapshotData>::new(peers.clone());
+        let network =
+            RaftClientFactory::<RaftSnapshotData>::new(peers.clone()).with_window(options.max_pending_bytes);
         let raft =
             Raft::new(identity.node, Arc::new(config), network, wal.clone(), state_machine).await.map_err(
                 |error| StartError::Data(format!("cannot start from {}: {error}", options.data.display())),
@@ -94,7 +95,7 @@ impl NodeInner {
             history_budget: SharedHistoryBudget::default(),
             history_source: HistorySource::default(),
             settings_flags: options.settings_flags.clone(),
-            bootstrap_quota: options.bootstrap_quota,
+            bootstrap_settings: options.bootstrap_settings.clone(),
             holds_feature_level: options.holds_feature_level,
             settings_lock: Arc::default(),
             checkpoint_bytes: options.checkpoint_bytes,

@@ -75,7 +75,7 @@ pub struct NodeInner {
     /// How far the wall clocks of the voters are ahead of log time, in milliseconds, while this node leads.
     pub clocks: Mutex<BTreeMap<NodeId, i64>>,
     pub settings_flags: PartialSettings,
-    pub bootstrap_quota: u64,
+    pub bootstrap_settings: PartialSettings,
     pub holds_feature_level: bool,
     /// Held on the leader for the duration of a change to the cluster settings.
     pub settings_lock: Arc<tokio::sync::Mutex<()>>,

@@ -13,6 +13,7 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
+use crate::codec;
 use crate::options::Options;
 use crate::runtime::{self, priority};
 use crate::state::shared::{AppliedState, NodeShared};
@@ -22,6 +23,9 @@ use crate::storage::state_storage::{RaftSnapshotData, StateStorage};
 use crate::types::{
     CommittedLeaderId, Entry, LogId, Membership, NodeId, RaftTypes, SnapshotMeta, StoredMembership,
 };
+
+/// Entries are applied in batches of about this size. A node that catches up is given any number of them at once.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// The snapshot type that openraft passes around.
 pub type Snapshot = openraft::Snapshot<CommittedLeaderId, Membership, RaftSnapshotData>;
@@ -79,50 +83,9 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Records a new feature level, epoch or incarnation in the identity file. This happens before any response that
-    /// depends on it, so that older builds can no longer open the directory by then.
-    fn update_identity_file(&mut self) {
-        let (level, epoch, incarnation) = {
-            let store = &self.shared.read().store;
-            self.shared.set_epoch_pending(store.pending_epoch().is_some());
-            (store.level(), store.restored_epoch(), store.incarnation())
-        };
-        if (level, epoch, incarnation) != self.marked {
-            match identity::record_applied(&self.data, level, epoch, incarnation) {
-                Ok(()) => self.marked = (level, epoch, incarnation),
-                // Retried with the next entry.
-                Err(error) => {
-                    tracing::warn!(%error, "cannot record the feature level, epoch and incarnation in the data directory; retrying with the next entry");
-                }
-            }
-        }
-    }
-}
-
-impl RaftStateMachine<RaftTypes> for StateMachine {
-    type SnapshotData = RaftSnapshotData;
-    type SnapshotBuilder = CheckpointAsSnapshot;
-
-    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let applied = self.shared.read();
-        Ok((applied.position, applied.membership.clone()))
-    }
-
     /// Applies the whole batch under one lock, then wakes the watchers, then sends the replies. A task that is woken or
     /// gets a reply therefore sees the state that caused it.
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
-    where
-        S: Stream<Item = io::Result<EntryResponder<RaftTypes>>> + Unpin + OptionalSend,
-    {
-        // On a leader, every renewal in the cluster would wait too.
-        self.shared.archive.wait_for_writer(|| self.shared.leader() != Some(self.id)).await;
-        self.shared.begin_applying();
-
-        let mut batch = Vec::new();
-        while let Some(item) = entries.next().await {
-            batch.push(item?);
-        }
-
+    fn apply_batch(&mut self, batch: Vec<EntryResponder<RaftTypes>>) -> io::Result<()> {
         let (replies, changes) = {
             let mut applied = self.shared.write();
             let before = applied.store.revision();
@@ -154,6 +117,61 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
             responder.send(reply);
         }
         Ok(())
+    }
+
+    /// Records a new feature level, epoch or incarnation in the identity file. This happens before any response that
+    /// depends on it, so that older builds can no longer open the directory by then.
+    fn update_identity_file(&mut self) {
+        let (level, epoch, incarnation) = {
+            let store = &self.shared.read().store;
+            self.shared.set_epoch_pending(store.pending_epoch().is_some());
+            (store.level(), store.restored_epoch(), store.incarnation())
+        };
+        if (level, epoch, incarnation) != self.marked {
+            match identity::record_applied(&self.data, level, epoch, incarnation) {
+                Ok(()) => self.marked = (level, epoch, incarnation),
+                // Retried with the next entry.
+                Err(error) => {
+                    tracing::warn!(%error, "cannot record the feature level, epoch and incarnation in the data directory; retrying with the next entry");
+                }
+            }
+        }
+    }
+}
+
+impl RaftStateMachine<RaftTypes> for StateMachine {
+    type SnapshotData = RaftSnapshotData;
+    type SnapshotBuilder = CheckpointAsSnapshot;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let applied = self.shared.read();
+        Ok((applied.position, applied.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<RaftTypes>>> + Unpin + OptionalSend,
+    {
+        loop {
+            // On a leader, every renewal in the cluster would wait too.
+            self.shared.archive.wait_for_writer(|| self.shared.leader() != Some(self.id)).await;
+            self.shared.begin_applying();
+
+            let mut batch = Vec::new();
+            let mut bytes = 0;
+            while bytes < BATCH_BYTES
+                && let Some(item) = entries.next().await
+            {
+                let (entry, responder) = item?;
+                bytes += codec::entry_length(&entry);
+                batch.push((entry, responder));
+            }
+
+            self.apply_batch(batch)?;
+            if bytes < BATCH_BYTES {
+                return Ok(());
+            }
+        }
     }
 
     async fn get_snapshot_builder(&mut self) -> CheckpointAsSnapshot {

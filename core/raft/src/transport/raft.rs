@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::client::{CallError, PeerClient};
 use super::handshake::hello::ConnectionClass;
 use super::raft::messages::{self as m, AppendResponse};
-use super::raft::pipeline::pipelined;
+use super::raft::pipeline::{MAX_WINDOW_BYTES, pipelined};
 use super::raft::snapshot::{SnapshotSource, SnapshotTransfer};
 use super::wire::FrameKind;
 use crate::codec::Malformed;
@@ -42,13 +42,14 @@ const VOTE_DEADLINE: Duration = Duration::from_mins(1);
 pub struct RaftClientFactory<S> {
     peers: PeerClient,
     rate: Option<u64>,
+    window_bytes: usize,
     snapshot: PhantomData<fn() -> S>,
 }
 
 impl<S: SnapshotSource> RaftClientFactory<S> {
     #[must_use]
     pub fn new(peers: PeerClient) -> Self {
-        Self { peers, rate: None, snapshot: PhantomData }
+        Self { peers, rate: None, window_bytes: MAX_WINDOW_BYTES, snapshot: PhantomData }
     }
 
     /// Limits the rate at which each snapshot is sent.
@@ -57,9 +58,22 @@ impl<S: SnapshotSource> RaftClientFactory<S> {
         Self { rate: Some(bytes_per_second), ..self }
     }
 
+    /// Lowers the limit on the bytes that a follower has been sent and has not yet synced.
+    #[must_use]
+    pub fn with_window(self, bytes: u64) -> Self {
+        Self { window_bytes: usize::try_from(bytes).unwrap_or(usize::MAX).clamp(1, MAX_WINDOW_BYTES), ..self }
+    }
+
     fn connection(&self, target: NodeId, member: &Member, class: ConnectionClass) -> RaftClient<S> {
         self.peers.set_member(target, member);
-        RaftClient { peers: self.peers.clone(), target, class, rate: self.rate, snapshot: PhantomData }
+        RaftClient {
+            peers: self.peers.clone(),
+            target,
+            class,
+            rate: self.rate,
+            window_bytes: self.window_bytes,
+            snapshot: PhantomData,
+        }
     }
 }
 
@@ -85,6 +99,7 @@ pub struct RaftClient<S> {
     target: NodeId,
     class: ConnectionClass,
     rate: Option<u64>,
+    window_bytes: usize,
     snapshot: PhantomData<fn() -> S>,
 }
 
@@ -243,7 +258,7 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
         let this = &*self;
         let mut first = true;
         let round_trip = || this.peers.round_trip(this.target).unwrap_or_default();
-        let answers = pipelined(input, round_trip, move |request| {
+        let answers = pipelined(input, this.window_bytes, round_trip, move |request| {
             let span = append_range(&request);
             // An empty append asserts only a log position that this stream has already sent, and those responses
             // come first. A lost commit index is sent again with the next append or heartbeat.

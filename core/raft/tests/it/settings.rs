@@ -16,7 +16,10 @@ async fn started(data: &TempDir, founding_quota: u64, flag_values: PartialSettin
     let start = StartMode::Bootstrap { members: vec![member.clone()], token: "test".into() };
     let listen = "127.0.0.1:0".parse().unwrap();
     let options = Options {
-        bootstrap_quota: founding_quota,
+        bootstrap_settings: PartialSettings {
+            quota_bytes: Some(founding_quota),
+            ..PartialSettings::default()
+        },
         settings_flags: flag_values,
         segment_bytes: Some(4 << 20),
         ..Options::new(data.path().to_owned(), member, listen, start)

@@ -24,12 +24,13 @@ const DISTANT_INTERVAL: Duration = Duration::from_millis(1);
 const STALLED_INTERVAL: Duration = Duration::from_millis(100);
 /// Below the number of open requests at which a listener stops reading from a connection.
 const STALLED_APPENDS: usize = 100;
-/// Bounds what a stalled follower holds in memory.
-const STALLED_BYTES: usize = 16 << 20;
+/// Bounds what a stalled follower holds in memory, if that is ample.
+pub const MAX_WINDOW_BYTES: usize = 16 << 20;
 
 /// Sends each request as soon as the window allows, and yields the results in the same order.
 pub fn pipelined<F: Future>(
     requests: impl Stream<Item = AppendEntriesRequest<RaftTypes>> + Unpin,
+    window_bytes: usize,
     round_trip: impl Fn() -> Duration,
     mut send: impl FnMut(AppendEntriesRequest<RaftTypes>) -> F,
 ) -> impl Stream<Item = F::Output> {
@@ -43,10 +44,10 @@ pub fn pipelined<F: Future>(
     };
 
     stream::poll_fn(move |context| {
-        while in_flight.len() < WINDOW
-            || (in_flight.len() < STALLED_APPENDS
-                && bytes < STALLED_BYTES
-                && (fits_round_trip(in_flight.len()) || stalled.poll_unpin(context).is_ready()))
+        while bytes < window_bytes
+            && (in_flight.len() < WINDOW
+                || (in_flight.len() < STALLED_APPENDS
+                    && (fits_round_trip(in_flight.len()) || stalled.poll_unpin(context).is_ready())))
         {
             let Poll::Ready(Some(request)) = requests.poll_next_unpin(context) else { break };
             let size: usize = request.entries.iter().map(codec::entry_length).sum();
