@@ -1,6 +1,7 @@
 //! Runs one node as a process: opens its ports and data directory, bootstraps or joins a cluster, serves, drains and
 //! stops.
 
+mod allocator;
 mod auth;
 pub mod backup;
 mod bootstrap;
@@ -16,6 +17,7 @@ mod tls;
 mod token_file;
 mod trace_export;
 
+pub use allocator::configure_allocator;
 pub use auth::{is_admin_token_pending, request_admin_token};
 pub use bootstrap::restore::{
     Replacement, RestoreParameters, RestoreReport, RestoreSummary, recover, restore,

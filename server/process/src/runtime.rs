@@ -1,4 +1,4 @@
-//! Sets up the Tokio runtime and the allocator of a server.
+//! Sets up the Tokio runtime of a server.
 //!
 //! This is not in the command line's crate, which is built without optimization: a future's code is generated in the
 //! crate that polls it.
@@ -6,9 +6,6 @@
 use std::time::Duration;
 
 use crate::{Config, RunError};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// [`run`](crate::run) a server on a runtime of its own, until a signal stops it.
 ///

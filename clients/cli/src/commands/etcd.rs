@@ -50,6 +50,8 @@ fn run(mut flags: Vec<OsString>) -> Result<(), Failure> {
         let own = Args::definition().render_version();
         return Ok(write!(std::io::stdout(), "etcd Version: {ETCD_VERSION}\n{own}")?);
     }
+
+    serve::configure_allocator();
     let print_config = take(&["--print-config"]);
     let config = Config::from_etcd(&flags, std::env::vars_os().collect()).map_err(|error| {
         logging::log_fatal(LogFormat::Pretty, &error.to_string());

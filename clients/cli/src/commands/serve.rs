@@ -148,6 +148,8 @@ fn value_of(flag: &str, words: &[OsString]) -> Option<String> {
 }
 
 pub fn run(serve: &ServeArgs) -> Result<(), Failure> {
+    configure_allocator();
+
     let file = serve.config.as_deref();
     let config = Config::load(serve.flags.iter().cloned(), std::env::vars_os(), file).map_err(|error| {
         let flag = serve.flags.iter().find(|(name, _)| name == "log_format").map(|(_, text)| text.clone());
@@ -155,6 +157,15 @@ pub fn run(serve: &ServeArgs) -> Result<(), Failure> {
         Failure::Exit(USAGE)
     })?;
     start(config, serve.print_config)
+}
+
+/// This may start the program over, so it precedes reading the configuration.
+pub fn configure_allocator() {
+    if let Err(error) = coracle_server::configure_allocator() {
+        report!(
+            "coracle: cannot configure the allocator for a small memory limit; set MIMALLOC_PURGE_DELAY=0: {error}"
+        );
+    }
 }
 
 /// Runs a node, or only prints its settings.
