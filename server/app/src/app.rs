@@ -42,6 +42,11 @@ pub fn without_waiting<F: Future>(request: F) -> impl Future<Output = F::Output>
     MUST_NOT_WAIT.scope((), request)
 }
 
+/// Whether the current request runs within [`without_waiting`].
+pub(crate) fn must_not_wait() -> bool {
+    MUST_NOT_WAIT.try_with(|()| ()).is_ok()
+}
+
 /// A handle to the node, through which protocols call this crate. Clones are cheap.
 #[derive(Clone)]
 pub struct App(Arc<AppState>);
@@ -230,7 +235,7 @@ impl App {
         kind: SlotKind,
         code: ErrorCode,
     ) -> Result<AdmissionSlot, ApiError> {
-        if MUST_NOT_WAIT.try_with(|()| ()).is_ok() {
+        if must_not_wait() {
             return Err(self.too_many_connections());
         }
         if bound.try_add() {

@@ -12,7 +12,7 @@ mod name_resolution;
 pub mod objects;
 mod parts;
 pub mod read;
-pub(crate) mod report;
+pub(crate) mod renewal_update;
 pub mod scan;
 pub mod text_filter;
 pub(crate) mod undo;

@@ -36,10 +36,12 @@ fn keeps_too_much_memory() -> bool {
     env::var_os(PURGE_DELAY).is_none() && memory::available().is_some_and(|bytes| bytes < AMPLE_BYTES)
 }
 
-/// Prefers the link through which the program was started, such as `etcd`, because the process is named after it.
+/// Returns the path by which the program was started, because the process is named after a link such as `etcd`. There is
+/// none if the dynamic loader was started instead.
 fn own_path(name: &OsStr) -> io::Result<PathBuf> {
     let program = env::current_exe()?;
     let search_path = env::var_os("PATH").unwrap_or_default();
     let mut paths = env::split_paths(&search_path).chain([".".into()]).map(|folder| folder.join(name));
-    Ok(paths.find(|path| path.canonicalize().is_ok_and(|target| target == program)).unwrap_or(program))
+    let path = paths.find(|path| path.canonicalize().is_ok_and(|target| target == program));
+    path.ok_or_else(|| io::Error::other("the program was not started by its own name"))
 }

@@ -17,7 +17,7 @@ use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller, UndoGuard};
 
 pub use crate::cache::service_lists::ListEncoder;
-pub use heartbeat::{RenewedInstance, renew, report};
+pub use heartbeat::{renew, report};
 pub use read::{
     MatchingInstances, all, instance, instance_selection, instances, is_large, not_found, pick, read, wait,
 };

@@ -19,7 +19,7 @@ use coracle_store::{
 
 use crate::auth::ReadFilter;
 use crate::error::rejection::{rejection_to_error, session_expired, session_not_found};
-use crate::request::report;
+use crate::request::renewal_update;
 use crate::request::write::AppReply;
 use crate::stream::hold::{self, HoldSession, HoldStream};
 use crate::{AdmissionSlot, ApiError, App, Caller, generate_session_id};
@@ -161,8 +161,8 @@ pub async fn renew(
     }))
 }
 
-/// Writes what has changed in a renewal's update. Returns false if the progress may not have been stored. New metadata
-/// is stored or fails the request, because a client sends it only once.
+/// Writes a renewal's update. Returns false if it may not have been stored. It is written even if it equals the stored
+/// one, because an earlier update may still be pending.
 async fn record_update(
     app: &App,
     caller: Caller,
@@ -172,8 +172,6 @@ async fn record_update(
     let stored = app.node.read(|store| store.session(update.id).cloned());
     let stored = stored.ok_or_else(|| app.session_gone_error(update.id))?;
     let has_new_meta = update.meta.as_ref().is_some_and(|meta| *meta != stored.meta);
-    let has_new_percent = update.progress.is_some() && update.progress != stored.progress;
-    let has_new_note = update.note.is_some() && update.note != stored.note;
 
     let deadline = caller.deadline;
     let write = async {
@@ -182,11 +180,10 @@ async fn record_update(
     };
 
     if has_new_meta {
-        write.await?;
-    } else if has_new_percent || has_new_note {
-        return Ok(report::try_write(valid_for, write).await?.is_some());
+        renewal_update::required(write).await.map(|()| true)
+    } else {
+        renewal_update::optional(valid_for, write).await
     }
-    Ok(true)
 }
 
 /// Keeps a session alive as long as the client stays connected, and reports what it has lost since the revision

@@ -54,11 +54,7 @@ fn routes() -> Routes {
             .problems(&[InstanceNotFound, InstanceReplaced]),
         Endpoint::post("/v1/services/{name}/instances/{id}/renew", renew, Object(Verb::Write))
             .summary("Renew an instance, and optionally update its status, weight or load.")
-            .description(
-                "Only values that have changed are written to the log. 202 means that the instance is \
-                 renewed, but `load` may not have been stored.",
-            )
-            .statuses(&[200, 202])
+            .description("Only values that have changed are written to the log.")
             .limit_exempt()
             .problems(&[InstanceNotFound, InstanceReplaced, SessionExpired]),
         Endpoint::post("/v1/services/{name}/instances/{id}/drain", drain, Object(Verb::Write))
@@ -188,7 +184,7 @@ async fn renew(
     }
     let news = InstanceUpdate { status, weight, load: load.map(api::Ratio::thousandths), note };
     let done = app::renew(&call.state, caller, &instance.at(generation), news).await?;
-    Ok(Reply::written(&done, &body::renewed(&done.outcome.snapshot)).accepted_if(!done.outcome.is_recorded))
+    Ok(Reply::written(&done, &body::renewed(&done.outcome)))
 }
 
 params! { struct DeregisterParams {

@@ -134,7 +134,7 @@ async fn renew(client: &Client, named: InstanceRef, lease: &mut Lease<'_>) -> Ve
     let request = async move |app, caller| {
         let update = InstanceUpdate { status, note: note.map(Into::into), ..InstanceUpdate::default() };
         let done = service::renew(&app, caller, &named, update).await?;
-        Ok(done.outcome.snapshot.valid_for.unwrap_or(Span::ZERO).as_duration())
+        Ok(done.outcome.valid_for.unwrap_or(Span::ZERO).as_duration())
     };
     let call = client.call(NAME, what, random_timeout(&client.rng), request).await;
     if call.success().is_some() {

@@ -3,12 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_app::resources::{service, session};
-use coracle_app::{App, Caller};
+use coracle_app::resources::session;
+use coracle_app::{App, Caller, without_waiting};
 use coracle_raft::transport::ConnectionClass;
 use coracle_raft::{Node, RenewError, Timing, Unavailable};
-use coracle_recipes::service::{InstanceDescription, InstanceRef, InstanceUpdate, Register, Status};
-use coracle_store::command::{Attach, DeleteRange, OpenSession, UpdateSession};
+use coracle_store::command::{DeleteRange, OpenSession, UpdateSession};
 use coracle_store::etcd::{EtcdCommand, EtcdOp, EtcdPut, EtcdTxn};
 use coracle_store::{Action, Command, Key, Millis, Operation, Principal, ResourceType, SessionId};
 use futures::future::{join, join_all};
@@ -155,58 +154,35 @@ fn large_writes_leave_room_for_medium_ones_which_are_paced_too() {
     });
 }
 
-fn caller(app: &App) -> Caller {
-    Caller::new(Principal("ann".into()), Instant::now(), app.deadline())
-}
-
-fn instance() -> InstanceRef {
-    InstanceRef { service: "api".into(), id: "a".into(), generation: None }
-}
-
-/// Renews with this progress and load. Returns whether each of them was recorded.
-async fn report(machine: &Machine, id: SessionId, number: u8) -> [bool; 2] {
-    let renewals = machine.run(async move |app: App| {
-        let update = UpdateSession { id, progress: Some(number), note: None, meta: None };
-        let session = session::renew(&app, caller(&app), update, app.revision()).await.unwrap();
-
-        let update = InstanceUpdate { load: Some(number.into()), ..InstanceUpdate::default() };
-        let instance = service::renew(&app, caller(&app), &instance(), update).await.unwrap();
-        [session.is_recorded, instance.outcome.is_recorded]
-    });
-    timeout(Duration::from_secs(3), renewals).await.expect("a report does not wait long").unwrap()
+/// Renews with this progress. Returns whether it was recorded.
+async fn report(app: App, id: SessionId, percent: u8) -> bool {
+    let caller = Caller::new(Principal("ann".into()), Instant::now(), app.deadline());
+    let update = UpdateSession { id, progress: Some(percent), note: None, meta: None };
+    session::renew(&app, caller, update, app.revision()).await.unwrap().is_recorded
 }
 
 #[test]
-fn renewals_that_report_progress_or_load_succeed_on_stalled_disks() {
+fn renewals_that_report_progress_succeed_on_stalled_disks() {
     on_one_and_three_nodes(async |cluster| {
         let leader = ready(&cluster).await;
         let id = SessionId(2);
         propose(&leader, open(id, Millis(10_000))).await.unwrap();
-        let register = Register {
-            named: instance(),
-            description: InstanceDescription { address: "10.0.0.1".into(), ..InstanceDescription::default() },
-            status: Status::Passing,
-            attach: Attach::Session(id),
-            note: None,
-            unverified: None,
-        };
-        let registration = leader.run(async |app: App| {
-            service::register(&app, caller(&app), register).await.unwrap().1.disarm();
-        });
-        registration.await.unwrap();
-        assert_eq!(report(&leader, id, 1).await, [true; 2]);
+        assert_eq!(leader.run(async move |app| report(app, id, 1).await).await, Ok(true));
 
         let end = Instant::now() + Duration::from_secs(45);
         stall_disks(&cluster, Duration::from_secs(55));
         while Instant::now() < end {
             for machine in cluster.machines() {
-                assert_eq!(report(&machine, id, 1).await, [true; 2], "nothing has changed");
-                assert_eq!(report(&machine, id, 2).await, [false; 2]);
+                let regular = machine.run(async move |app| report(app, id, 2).await);
+                assert_eq!(timeout(Duration::from_secs(2), regular).await, Ok(Ok(false)));
+
+                let reserved = machine.run(async move |app| without_waiting(report(app, id, 1)).await);
+                assert_eq!(timeout(2 * PROMPT, reserved).await, Ok(Ok(false)));
             }
             sleep(PROMPT).await;
         }
 
-        while report(&leader, id, 3).await != [true; 2] {
+        while !leader.run(async move |app| report(app, id, 3).await).await.unwrap() {
             sleep(PROMPT).await;
         }
     });

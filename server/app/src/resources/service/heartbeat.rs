@@ -9,16 +9,9 @@ use tokio::time::Instant;
 use super::InstanceSnapshot;
 use crate::error::rejection::session_expired;
 use crate::error::service::rejection_error;
-use crate::request::report::try_write;
+use crate::request::renewal_update;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
-
-/// The result of [`renew`].
-pub struct RenewedInstance {
-    pub snapshot: InstanceSnapshot,
-    /// False if the reported load may not have been stored.
-    pub is_recorded: bool,
-}
 
 /// Renews an instance's session, and records changes to its status, weight or load.
 ///
@@ -29,7 +22,7 @@ pub async fn renew(
     caller: Caller,
     named: &InstanceRef,
     mut news: InstanceUpdate,
-) -> Result<AppReply<RenewedInstance>, ApiError> {
+) -> Result<AppReply<InstanceSnapshot>, ApiError> {
     let received = caller.received;
     let deadline = caller.deadline;
     // A client repeats its note until a renewal succeeds, so rejecting it would let a working instance expire.
@@ -53,20 +46,11 @@ pub async fn renew(
         return Err(ApiError::new(coracle_api::ErrorCode::PermissionDenied, detail));
     }
 
-    let must_write = !caller.guards.is_empty() || changes_status_or_weight(&instance, &news);
-    let mut is_recorded = true;
-    if must_write || (news.load.is_some() && news.load != instance.load) {
-        let write = change(app, caller, Operation::Renew(named.clone(), news));
-        let done = match early {
-            Some((_, valid_for)) if !must_write => Box::pin(try_write(valid_for, write)).await?,
-            _ => Some(write.await?),
-        };
-
-        is_recorded = done.is_some();
-        if let Some(done) = done {
-            instance = done.outcome;
-            revision = done.revision;
-        }
+    if !caller.guards.is_empty() || has_changes(&instance, &news) {
+        let write = Box::pin(change(app, caller, Operation::Renew(named.clone(), news)));
+        let done = if early.is_some() { renewal_update::required(write).await? } else { write.await? };
+        instance = done.outcome;
+        revision = done.revision;
     }
 
     let valid_for = match instance.session() {
@@ -79,14 +63,14 @@ pub async fn renew(
             None => Some(renew_session(app, named, session, received, deadline).await?),
         },
     };
-    let snapshot = InstanceSnapshot { instance, valid_for };
-    Ok(AppReply { revision, replayed: false, outcome: RenewedInstance { snapshot, is_recorded } })
+    Ok(AppReply { revision, replayed: false, outcome: InstanceSnapshot { instance, valid_for } })
 }
 
-/// A different note alone is no change.
-fn changes_status_or_weight(instance: &Instance, news: &InstanceUpdate) -> bool {
+/// Whether the heartbeat differs from the stored instance. A different note alone is no change.
+fn has_changes(instance: &Instance, news: &InstanceUpdate) -> bool {
     news.status.is_some_and(|status| status != instance.reported_status)
         || news.weight.is_some_and(|weight| weight != instance.description.weight)
+        || (news.load.is_some() && news.load != instance.load)
 }
 
 /// Renews an instance's session. If that has ended, the instance may have a new session by now, or be gone.
