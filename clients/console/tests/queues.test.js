@@ -184,5 +184,5 @@ withAuth('offers a team a command that works, and only the actions that it may p
   await runShownCommand(page, { token });
   await page.getByRole('table').getByRole('link', { name: 'q-team.mail' }).click();
   await sees(page.getByRole('table', { name: 'Messages' }), 'hello');
-  assert.deepEqual(await page.locator('main').getByRole('button').allInnerTexts(), []);
+  assert.deepEqual(await page.locator('main').getByRole('button').allInnerTexts(), ['Send message']);
 });
