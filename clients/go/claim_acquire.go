@@ -103,7 +103,7 @@ func (b *bid) waitThroughFaults(ctx context.Context, request *wire.Request, s *s
 			return response, granted, nil
 		}
 		hasStarted = hasStarted || attempt.session != nil
-		mayPass := isAny(err, ErrSessionLost) || isTemporary(err) && !isAny(err, ErrLimitReached)
+		mayPass := isAny(err, ErrSessionLost, ErrSessionExpired) || isTemporary(err) && !isAny(err, ErrLimitReached)
 		left, _ := steps.next()
 		if !mayPass || !hasStarted || s.session != nil || left == 0 || ctx.Err() != nil {
 			return nil, nil, err

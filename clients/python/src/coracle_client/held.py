@@ -13,9 +13,9 @@ from .block_scope import Scopes, find_block, scopes_of
 from .claim import BRIEF_WAIT, Claim, ClaimTarget
 from .clock import now
 from .duration import Duration, milliseconds, wait_seconds
-from .errors import CoracleError, InvalidError, SessionLostError
+from .errors import CoracleError, InvalidError, SessionLostError, has_code
 from .fence import FencingToken
-from .keepalive import DEFAULT_TTL
+from .keepalive import DEFAULT_TTL, SESSION_GONE
 from .lease import AsyncLossEvent, CancelOnLoss, LossEvent
 from .runtime.background import log
 from .runtime.blocking import blocking, run
@@ -77,7 +77,7 @@ class ClaimOptions:
 def _may_pass(error: CoracleError) -> bool:
     if isinstance(error, SessionLostError):
         return error.reason not in ("closed", "forked", "exiting")
-    return is_temporary(error)
+    return is_temporary(error) or has_code(error, *SESSION_GONE)
 
 
 async def leave_block(claim: Claim, error: BaseException | None) -> None:

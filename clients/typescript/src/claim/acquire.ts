@@ -65,7 +65,8 @@ export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, opti
         return await attempt(wait);
       } catch (error) {
         // A waiter holds nothing, so it can start over with another session.
-        const mayPass = error instanceof SessionLostError ? error.reason !== 'closed' : isTemporary(error);
+        const isLost = error instanceof SessionLostError && error.reason !== 'closed';
+        const mayPass = isLost || isProblem(error, 'session_expired') || isTemporary(error);
         if (!mayPass || !hasStarted || options.session !== undefined || now() >= end) throw error;
         warn(`the wait for ${target.family}/${target.names.join(', ')} starts over: ${messageOf(error)}`);
       }

@@ -101,7 +101,8 @@ final class Acquisition {
     /** A waiter holds nothing, so after a temporary fault it can continue with another session. */
     private CompletableFuture<Optional<Claim>> startOver(RuntimeException error, Cancellation cancellation) {
         Context.Deadline deadline = end;
-        boolean mayPass = error instanceof SessionLostException || Failures.isTemporary(error);
+        boolean isLost = error instanceof SessionLostException || Failures.isSessionGone(error);
+        boolean mayPass = isLost || Failures.isTemporary(error);
         if (!mayPass || settings.session() != null || deadline == null || deadline.hasPassed()) {
             return CompletableFuture.failedFuture(error);
         }
