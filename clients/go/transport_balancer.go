@@ -42,6 +42,8 @@ type balancer struct {
 	searched    time.Time
 	// patience is how long a check may take.
 	patience time.Duration
+	// passedQuickly is when a check last needed less than the greatest patience.
+	passedQuickly time.Time
 }
 
 // lane is a pool that one attempt uses at a time, so that its request gets the connection that its probe has left idle.
@@ -64,7 +66,7 @@ func (b *balancer) verdict() (context.Context, context.CancelCauseFunc) {
 func (b *balancer) checks() (patience time.Duration, isChecking bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return max(b.patience, minPatience), time.Now().Before(b.checksUntil) && time.Since(b.paused) >= checkPause
+	return b.patience, time.Now().Before(b.checksUntil) && time.Since(b.paused) >= checkPause
 }
 
 func (b *balancer) isChecking() bool {
@@ -76,13 +78,24 @@ func (b *balancer) isChecking() bool {
 func (b *balancer) notePassed(took time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.patience = min(max(3*took, b.patience*9/10), maxPatience)
+	b.patience = min(max(3*took, b.patience*9/10, minPatience), maxPatience)
+	if 3*took < maxPatience {
+		b.passedQuickly = time.Now()
+	}
 }
 
-func (b *balancer) pause() {
+// noteTimeout returns the limit for an attempt's next check. Unless another check has passed quickly since the attempt
+// began, the whole URL may be slow, which all attempts learn together.
+func (b *balancer) noteTimeout(limit time.Duration, began time.Time) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.paused = time.Now()
+	if b.passedQuickly.Before(began) {
+		b.patience = min(b.patience*4/3, maxPatience)
+		if limit > maxPatience {
+			b.paused = time.Now()
+		}
+	}
+	return max(limit*4/3, b.patience)
 }
 
 // startSearch returns how many connections a search for a node that responds may open.
@@ -104,6 +117,9 @@ func (b *balancer) restart(since time.Time) context.CancelCauseFunc {
 	defer b.mu.Unlock()
 	now := time.Now()
 	isKnown := now.Before(b.checksUntil) && b.restarted.After(since)
+	if !now.Before(b.checksUntil) {
+		b.patience = minPatience
+	}
 	b.checksUntil = now.Add(checkPeriod)
 	if isKnown {
 		return nil
@@ -154,7 +170,7 @@ func (t *transport) laneFor(ctx context.Context, request *wire.Request) *lane {
 	}
 }
 
-// checkedLane returns a lane that has just responded, or nil if a probe fails or is too slow for the greatest patience.
+// checkedLane returns a lane that has just responded, or nil if a probe fails or all are too slow.
 func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
 	balancer := &t.routes.balancer
 	patience, isChecking := balancer.checks()
@@ -162,6 +178,7 @@ func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
 		return nil
 	}
 
+	began := time.Now()
 	for lane := route.takeLane(); lane != nil; lane = route.newLane(lane.address + 1) {
 		started := time.Now()
 		limited, cancel := context.WithTimeout(ctx, patience)
@@ -177,11 +194,10 @@ func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
 		if ctx.Err() != nil || time.Since(started) < patience {
 			break
 		}
-		if patience > maxPatience {
-			balancer.pause()
+		patience = balancer.noteTimeout(patience, began)
+		if !balancer.isChecking() {
 			break
 		}
-		patience = patience * 4 / 3
 	}
 	return nil
 }

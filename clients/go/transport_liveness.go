@@ -17,6 +17,9 @@ const (
 	probeInterval = time.Second
 	// verdictDelay lets responses that arrive together count together, as after a pause of this process.
 	verdictDelay = 200 * time.Millisecond
+	// Slow responses vary widely, so a single URL gets this multiple of the time that the other probe took.
+	verdictFactor   = 6
+	maxVerdictDelay = 2 * time.Second
 	// avoidSilent is how long failovers skip the endpoint of a silent node.
 	avoidSilent = 5 * time.Second
 )
@@ -179,22 +182,30 @@ func (t *transport) judge(suspect *route) (next *route) {
 			if !sleep(ctx, time.Duration(step)*interval) {
 				return
 			}
-			// A proxy or web server can respond too, but not with a revision.
+			sent := time.Now()
 			head := t.probe(ctx, other)
+			// A proxy or web server can respond too, but not with a revision.
 			if head != nil && head.StatusCode == http.StatusOK && head.Header.Get("Coracle-Revision") != "" &&
-				!t.routes.affinity.hasLeft(clusterOf(head.Header)) {
+				!t.routes.affinity.hasLeft(clusterOf(head.Header)) && sleep(ctx, t.verdictDelayAfter(time.Since(sent))) {
 				responsive <- other
 			}
 		}()
 	}
 	select {
 	case other := <-responsive:
-		if sleep(ctx, verdictDelay) && !suspect.liveness.wasHeardSince(started) {
+		if ctx.Err() == nil && !suspect.liveness.wasHeardSince(started) {
 			return other
 		}
 	case <-ctx.Done():
 	}
 	return nil
+}
+
+func (t *transport) verdictDelayAfter(took time.Duration) time.Duration {
+	if !t.routes.isSingleURL() {
+		return verdictDelay
+	}
+	return min(max(verdictFactor*took, verdictDelay), maxVerdictDelay)
 }
 
 // probe returns the head of any response to a request that needs neither credentials nor a leader, or nil.

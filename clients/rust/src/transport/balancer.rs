@@ -50,6 +50,8 @@ pub(super) struct Balancer {
     searched: Option<Instant>,
     /// How long a check may take.
     patience: Duration,
+    /// When a check last needed less than the greatest patience.
+    passed_quickly: Option<Instant>,
 }
 
 impl Default for Balancer {
@@ -62,6 +64,7 @@ impl Default for Balancer {
             reported: None,
             searched: None,
             patience: MIN_PATIENCE,
+            passed_quickly: None,
         }
     }
 }
@@ -75,6 +78,21 @@ impl Balancer {
     /// Lowers the patience only gradually, because a busy node responds to some checks at once.
     fn note_passed(&mut self, took: Duration) {
         self.patience = (3 * took).max(self.patience * 9 / 10).clamp(MIN_PATIENCE, MAX_PATIENCE);
+        if 3 * took < MAX_PATIENCE {
+            self.passed_quickly = Some(Instant::now());
+        }
+    }
+
+    /// Returns the limit for the next check of an attempt that `began` at that time.
+    fn note_timeout(&mut self, limit: Duration, began: Instant) -> Duration {
+        if self.passed_quickly < Some(began) {
+            // The whole URL may be slow, which all attempts learn together.
+            self.patience = (self.patience * 4 / 3).min(MAX_PATIENCE);
+            if limit > MAX_PATIENCE {
+                self.paused = Some(Instant::now());
+            }
+        }
+        (limit * 4 / 3).max(self.patience)
     }
 
     /// Starts a search for a node that responds, and returns how many connections it may open.
@@ -112,6 +130,9 @@ impl Routes {
         let now = Instant::now();
         let mut balancer = self.balancer();
         let is_known = balancer.checks_until > Some(now) && balancer.restarted.is_some_and(|at| at > since);
+        if balancer.checks_until <= Some(now) {
+            balancer.patience = MIN_PATIENCE;
+        }
         balancer.checks_until = Some(now + CHECK_PERIOD);
         if is_known {
             return;
@@ -150,7 +171,7 @@ impl Routes {
         Ok(response)
     }
 
-    /// Returns a lane that has just responded. Gives up if a probe fails, or is too slow for the greatest patience.
+    /// Returns a lane that has just responded. Gives up if a probe fails, or all are too slow.
     pub(super) async fn checked_lane(&self, route: Route) -> Option<Lane> {
         if !self.balancer().is_checking() {
             return None;
@@ -158,6 +179,7 @@ impl Routes {
 
         let mut lane = self.take_lane()?;
         let mut patience = self.balancer().patience;
+        let began = Instant::now();
         loop {
             let started = Instant::now();
             if let Ok(response) = timeout(patience, probe(&lane.pool, self.endpoint(route))).await {
@@ -166,12 +188,11 @@ impl Routes {
                 self.prefer_address(route, lane.address);
                 return Some(lane);
             }
-            if patience > MAX_PATIENCE {
-                self.balancer().paused = Some(Instant::now());
+
+            patience = self.balancer().note_timeout(patience, began);
+            if !self.balancer().is_checking() {
                 return None;
             }
-
-            patience = patience * 4 / 3;
             lane = self.new_lane(lane.address + 1)?;
         }
     }

@@ -22,6 +22,9 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Lets responses that arrive together count together, as after a pause of this process.
 const VERDICT_DELAY: Duration = Duration::from_millis(200);
+/// Slow responses vary widely, so a single URL gets this multiple of the time that the other probe took.
+const VERDICT_FACTOR: u32 = 6;
+const MAX_VERDICT_DELAY: Duration = Duration::from_secs(2);
 /// The time between the probes on new connections to a single URL.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -230,7 +233,6 @@ impl Monitor {
                 return None;
             }
             let found = self.find_responsive_endpoint().await;
-            sleep(VERDICT_DELAY).await;
             (!is_heard()).then_some(found)
         };
 
@@ -245,8 +247,15 @@ impl Monitor {
         }
     }
 
-    /// Probes all other endpoints, and never resolves if none responds. A single URL may be a load balancer, where a new
-    /// connection can reach another node.
+    fn verdict_delay(&self, took: Duration) -> Duration {
+        if !self.node.is_single_url {
+            return VERDICT_DELAY;
+        }
+        (VERDICT_FACTOR * took).clamp(VERDICT_DELAY, MAX_VERDICT_DELAY)
+    }
+
+    /// Probes all other endpoints, and resolves a verdict's delay after one has responded. A single URL may be a load
+    /// balancer, where a new connection can reach another node.
     async fn find_responsive_endpoint(&self) -> (usize, reqwest::Client) {
         let endpoints = &self.routes.endpoints;
         let own = self.node.route;
@@ -264,6 +273,7 @@ impl Monitor {
         let try_endpoint = |(index, address, delay): (usize, usize, Duration)| async move {
             sleep(delay).await;
             let pool = self.routes.new_pool(address).ok()?;
+            let sent = Instant::now();
             let (status, headers) = probe(&pool, &endpoints[index]).await?;
             self.routes.record_report(&headers);
             self.routes.act_on_report();
@@ -272,8 +282,12 @@ impl Monitor {
             let is_foreign =
                 self.affinity.chosen().zip(cluster).is_some_and(|(chosen, it)| chosen.conflicts_with(&it));
             // A proxy or web server can respond too, but not with a revision.
-            (status.is_success() && headers.contains_key("coracle-revision") && !is_foreign)
-                .then_some((index, pool))
+            if !status.is_success() || !headers.contains_key("coracle-revision") || is_foreign {
+                return None;
+            }
+
+            sleep(self.verdict_delay(sent.elapsed())).await;
+            Some((index, pool))
         };
 
         let mut probes: FuturesUnordered<_> = others.into_iter().map(try_endpoint).collect();

@@ -69,6 +69,7 @@ export class Balancer {
   #pausedUntil = -Infinity;
   #searched = -Infinity;
   #patience = MIN_PATIENCE;
+  #passedQuickly = -Infinity;
 
   constructor(current: () => Route, reconnect: () => void) {
     this.#current = current;
@@ -88,6 +89,7 @@ export class Balancer {
   /** Starts or prolongs the checks. Repeats all open attempts, unless they were checked after the silence began. */
   noteSilence(since: number): void {
     const isKnown = now() < this.#checksUntil && this.#restarted > since;
+    if (now() >= this.#checksUntil) this.#patience = MIN_PATIENCE;
     this.#checksUntil = now() + CHECK_PERIOD;
     if (isKnown) return;
 
@@ -144,8 +146,9 @@ export class Balancer {
     }
   }
 
-  /** Returns a lane that has just responded. Gives up if a probe fails, or is too slow for the greatest patience. */
+  /** Returns a lane that has just responded. Gives up if a probe fails, or all are too slow. */
   async checkedLane(route: Route, signal: AbortSignal): Promise<Lane | undefined> {
+    const began = now();
     let patience = this.#patience;
     for (let lane = route.takeLane(); ; lane = route.newLane(lane.address + 1)) {
       const started = now();
@@ -154,6 +157,7 @@ export class Balancer {
       if (response) {
         // It falls only gradually, because a busy node responds to some checks at once.
         this.#patience = Math.min(Math.max(3 * took, 0.9 * this.#patience, MIN_PATIENCE), MAX_PATIENCE);
+        if (3 * took < MAX_PATIENCE) this.#passedQuickly = now();
         route.preferAddress(lane.address);
         this.noteReport(response);
         return lane;
@@ -162,11 +166,18 @@ export class Balancer {
       lane.pool.retire();
       // A timer can fire somewhat early.
       if (signal.aborted || took < patience / 2) return undefined;
-      if (patience > MAX_PATIENCE) {
-        this.#pausedUntil = now() + CHECK_PAUSE;
-        return undefined;
-      }
-      patience *= 4 / 3;
+      patience = this.#noteTimeout(patience, began);
+      if (!this.isChecking) return undefined;
     }
+  }
+
+  /** Returns the limit for the next check of an attempt that `began` at that time. */
+  #noteTimeout(limit: number, began: number): number {
+    if (this.#passedQuickly < began) {
+      // The whole URL may be slow, which all attempts learn together.
+      this.#patience = Math.min((this.#patience * 4) / 3, MAX_PATIENCE);
+      if (limit > MAX_PATIENCE) this.#pausedUntil = now() + CHECK_PAUSE;
+    }
+    return Math.max((limit * 4) / 3, this.#patience);
   }
 }

@@ -13,6 +13,9 @@ import type { Route } from './endpoints.js';
 export const PROBE_INTERVAL = 1000;
 /** Responses that arrive together must count together, as they do after a pause of this process. */
 const VERDICT_DELAY = 200;
+/** Slow responses vary widely, so a single URL gets this multiple of the time that the other probe took. */
+const VERDICT_FACTOR = 6;
+const MAX_VERDICT_DELAY = 2000;
 /** How long the probes of one round may take. */
 const ROUND = 6000;
 /** The time between the probes on new connections to a single URL. */
@@ -118,6 +121,7 @@ export class Liveness {
     const probes: Exchange[] = [];
     let candidates: Route[] = [];
     let responsive: Route | undefined;
+    let took = Infinity;
     let next: Route | undefined;
     const found = new AbortController();
     // A probe that fails proves nothing, and the request that it stands for has its own time limit.
@@ -144,10 +148,12 @@ export class Liveness {
     if (!isCleared()) {
       candidates = this.#alternatives.candidates(this.#route);
       for (const [step, candidate] of candidates.entries()) {
+        const due = now() + step * SEARCH_INTERVAL;
         probe(candidate, step).then(
           (response) => {
             if (!this.#isFromCluster(response)) return;
             responsive ??= candidate;
+            took = Math.min(took, now() - due);
             found.abort();
           },
           () => undefined,
@@ -156,7 +162,7 @@ export class Liveness {
       await pause(ROUND - PROBE_INTERVAL, found.signal);
     }
     if (responsive) {
-      await pause(VERDICT_DELAY);
+      await pause(this.#verdictDelay(took));
       // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.
       await platform.nextTurn();
       if (!isCleared()) next = responsive;
@@ -165,6 +171,11 @@ export class Liveness {
     for (const candidate of candidates) if (candidate !== next) candidate.retire();
     if (this.#route.network.closed.aborted) this.#pending.clear();
     return next;
+  }
+
+  #verdictDelay(took: number): number {
+    if (!this.#route.balancer) return VERDICT_DELAY;
+    return Math.min(Math.max(VERDICT_FACTOR * took, VERDICT_DELAY), MAX_VERDICT_DELAY);
   }
 
   /** A proxy or web server can respond too, but not with a revision. */

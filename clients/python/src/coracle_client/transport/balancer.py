@@ -48,6 +48,7 @@ class Balancer:
         self._paused_until = -math.inf
         self._searched = -math.inf
         self._patience = _MIN_PATIENCE
+        self._passed_quickly = -math.inf
         self._slots: dict[Wire, RenewalSlots] = {}
         """The checks on each event loop. Blocking calls are limited by their threads."""
 
@@ -61,6 +62,8 @@ class Balancer:
             return
         with self._mutex:
             is_known = now() < self._checks_until and self._restarted > since
+            if now() >= self._checks_until:
+                self._patience = _MIN_PATIENCE
             self._checks_until = now() + _CHECK_PERIOD
             if is_known:
                 return
@@ -112,12 +115,11 @@ class Balancer:
         self, wire: Wire, route: Route, end: float, aborts: Sequence[Signal]
     ) -> Route | None:
         """Returns a lane that has just responded, unless a probe fails or all are too slow."""
-        if not self.is_checking:
-            return None
-
-        lane = route.take_lane()
+        lane: Route | None = None
         patience = self._patience
-        while True:
+        began = now()
+        while self.is_checking:
+            lane = route.new_lane(lane.address + 1) if lane else route.take_lane()
             started = now()
             response = None
             try:
@@ -130,17 +132,25 @@ class Balancer:
                 # It falls only gradually, because a busy node responds to some checks at once.
                 needed = max(3 * took, 0.9 * self._patience, _MIN_PATIENCE)
                 self._patience = min(needed, _MAX_PATIENCE)
+                if 3 * took < _MAX_PATIENCE:
+                    self._passed_quickly = now()
                 route.address = lane.address
                 return lane
             # A wire may end a connection attempt somewhat before the timeout.
             if took < 0.8 * patience or now() >= end:
                 return None
-            if patience > _MAX_PATIENCE:
-                self._paused_until = now() + _CHECK_PAUSE
-                return None
 
-            patience *= 4 / 3
-            lane = route.new_lane(lane.address + 1)
+            patience = self._note_timeout(patience, began)
+        return None
+
+    def _note_timeout(self, limit: float, began: float) -> float:
+        """Returns the limit for the next check of an attempt that `began` at that time."""
+        if self._passed_quickly < began:
+            # The whole URL may be slow, which all attempts learn together.
+            self._patience = min(self._patience * 4 / 3, _MAX_PATIENCE)
+            if limit > _MAX_PATIENCE:
+                self._paused_until = now() + _CHECK_PAUSE
+        return max(limit * 4 / 3, self._patience)
 
     async def probe(
         self, wire: Wire, route: Route, timeout: float, aborts: Sequence[Signal] = ()

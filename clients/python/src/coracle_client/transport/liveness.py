@@ -26,6 +26,9 @@ _SEARCH_INTERVAL = 0.2
 """The time between the probes on new connections to a single URL."""
 _VERDICT_DELAY = 0.2
 """Lets responses that arrive together count together, as after a pause of this process."""
+_VERDICT_FACTOR = 6
+"""Slow responses vary widely, so a single URL gets this multiple of the other probe's time."""
+_MAX_VERDICT_DELAY = 2.0
 
 
 class Liveness:
@@ -100,7 +103,9 @@ class Liveness:
         async def probe_other(step: int, other: Route) -> None:
             if self._routes.is_single_url:
                 await asyncio.sleep(step * _SEARCH_INTERVAL)
+            sent = now()
             if (response := await self._probe(others_wire, other)) and self._is_peer(response):
+                await asyncio.sleep(self._verdict_delay(now() - sent))
                 responsive.append(other)
                 found.set()
 
@@ -114,12 +119,16 @@ class Liveness:
                 others = self._routes.alternatives(suspect, self._routes.balancer.start_search())
                 probes += [asyncio.create_task(probe_other(*it)) for it in enumerate(others)]
                 await wait_async((found, *ends), started + _PROBE_TIMEOUT - now())
-                await wait_async(ends, _VERDICT_DELAY)
             return responsive[0] if responsive and is_silent() else None
         finally:
             if unfinished := [it for it in probes if it.cancel()]:
                 await asyncio.wait(unfinished)
             await others_wire.close()
+
+    def _verdict_delay(self, took: float) -> float:
+        if not self._routes.is_single_url:
+            return _VERDICT_DELAY
+        return min(max(_VERDICT_FACTOR * took, _VERDICT_DELAY), _MAX_VERDICT_DELAY)
 
     def _is_peer(self, response: Response) -> bool:
         """A proxy or web server can respond too, but not with a revision."""

@@ -2,6 +2,7 @@ package coracle.client.internal.transport;
 
 import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.concurrent.CancellationException;
@@ -24,6 +25,8 @@ final class Balancer {
     /** A search this soon after another means that the URL is slow or down as a whole. */
     private static final Duration SEARCH_PAUSE = Duration.ofSeconds(10);
 
+    private static final Duration MIN_PATIENCE = Duration.ofMillis(100);
+    private static final Duration MAX_PATIENCE = Duration.ofSeconds(1);
     private static final int SEARCH_WIDTH = 8;
     private static final Pattern AGE = Pattern.compile(";\\s*ms=(\\d{1,10})\\s*(;|$)");
 
@@ -31,6 +34,8 @@ final class Balancer {
     private volatile Cancellation restart = new Cancellation();
     private volatile long checksUntilNanos = System.nanoTime();
     private volatile long pausedUntilNanos = System.nanoTime();
+    private Duration patience = MIN_PATIENCE;
+    private long passedQuicklyNanos = System.nanoTime();
     private long restartedNanos;
     private long searchedNanos = System.nanoTime() - SEARCH_PAUSE.toNanos();
 
@@ -42,8 +47,30 @@ final class Balancer {
         return System.nanoTime() - checksUntilNanos < 0 && System.nanoTime() - pausedUntilNanos >= 0;
     }
 
-    void pause() {
-        pausedUntilNanos = System.nanoTime() + CHECK_PAUSE.toNanos();
+    /** Returns how long a check may take. */
+    synchronized Duration patience() {
+        return patience;
+    }
+
+    /** Lowers the patience only gradually, because a busy node responds to some checks at once. */
+    synchronized void notePassed(long tookNanos) {
+        long needed = Math.max(3 * tookNanos, patience.toNanos() * 9 / 10);
+        patience = Durations.min(Durations.max(Duration.ofNanos(needed), MIN_PATIENCE), MAX_PATIENCE);
+        if (3 * tookNanos < MAX_PATIENCE.toNanos()) {
+            passedQuicklyNanos = System.nanoTime();
+        }
+    }
+
+    /** Returns the limit for the next check of an attempt that began at {@code beganNanos}. */
+    synchronized Duration noteTimeout(Duration limit, long beganNanos) {
+        if (passedQuicklyNanos - beganNanos < 0) {
+            // The whole URL may be slow, which all attempts learn together.
+            patience = Durations.min(patience.multipliedBy(4).dividedBy(3), MAX_PATIENCE);
+            if (limit.compareTo(MAX_PATIENCE) > 0) {
+                pausedUntilNanos = System.nanoTime() + CHECK_PAUSE.toNanos();
+            }
+        }
+        return Durations.max(limit.multipliedBy(4).dividedBy(3), patience);
     }
 
     /** Returns a signal that is cancelled when the attempts that start now must be repeated. */
@@ -67,6 +94,9 @@ final class Balancer {
         Cancellation open;
         synchronized (this) {
             boolean isKnown = System.nanoTime() - checksUntilNanos < 0 && restartedNanos - sinceNanos > 0;
+            if (System.nanoTime() - checksUntilNanos >= 0) {
+                patience = MIN_PATIENCE;
+            }
             checksUntilNanos = System.nanoTime() + CHECK_PERIOD.toNanos();
             if (isKnown) {
                 return;

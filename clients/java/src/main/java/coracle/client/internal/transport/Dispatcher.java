@@ -3,7 +3,6 @@ package coracle.client.internal.transport;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import coracle.client.internal.concurrent.Cancellation;
-import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
@@ -12,9 +11,6 @@ import java.util.concurrent.CompletableFuture;
 
 /** Chooses the address and the connections for each exchange, and sends the probes that this takes. */
 final class Dispatcher {
-    private static final Duration MIN_PATIENCE = Duration.ofMillis(100);
-    private static final Duration MAX_PATIENCE = Duration.ofSeconds(1);
-
     /** More checks at once would delay each other, time out, and open ever more connections. */
     private static final int MAX_CHECKS = 16;
 
@@ -36,8 +32,6 @@ final class Dispatcher {
     private final RenewalSlots callChecks;
     /** Renewals have their own slots, so that the caller cannot occupy them. */
     private final RenewalSlots renewalChecks;
-    /** How long a check may take. */
-    private volatile Duration patience = MIN_PATIENCE;
 
     Dispatcher(
             Scheduler scheduler,
@@ -66,12 +60,13 @@ final class Dispatcher {
         var admitted = cancellation.bind(new CompletableFuture<Void>());
         var checked = new Cancellation();
         (isRenewal ? renewalChecks : callChecks).acquire(scheduler.now(), checked, () -> admitted.complete(null));
-        return admitted.thenCompose(ignored -> check(lease, routes.address(), patience, cancellation))
+        return admitted.thenCompose(
+                        ignored -> check(lease, routes.address(), balancer.patience(), System.nanoTime(), cancellation))
                 .whenComplete((target, error) -> checked.cancel(new CancellationException("the check has ended")));
     }
 
     private CompletableFuture<Target> check(
-            Routes.Lease lease, long address, Duration limit, Cancellation cancellation) {
+            Routes.Lease lease, long address, Duration limit, long beganNanos, Cancellation cancellation) {
         if (!balancer.isChecking()) {
             return locate(lease, false);
         }
@@ -83,9 +78,7 @@ final class Dispatcher {
         return Futures.then(
                 probe(lane, limit, cancellation),
                 response -> {
-                    // It falls only gradually, because a busy node responds to some checks at once.
-                    long needed = Math.max(3 * (System.nanoTime() - started), patience.toNanos() * 9 / 10);
-                    patience = Durations.min(Durations.max(Duration.ofNanos(needed), MIN_PATIENCE), MAX_PATIENCE);
+                    balancer.notePassed(System.nanoTime() - started);
                     routes.preferAddress(lane);
                     return locate(lane, true);
                 },
@@ -95,13 +88,9 @@ final class Dispatcher {
                     if (System.nanoTime() - started < limit.toNanos()) {
                         return locate(lease, false);
                     }
-                    if (limit.compareTo(MAX_PATIENCE) > 0) {
-                        balancer.pause();
-                        return locate(lease, false);
-                    }
 
-                    Duration longer = limit.multipliedBy(4).dividedBy(3);
-                    return check(lease, address + 1, longer, cancellation);
+                    Duration longer = balancer.noteTimeout(limit, beganNanos);
+                    return check(lease, address + 1, longer, beganNanos, cancellation);
                 });
     }
 

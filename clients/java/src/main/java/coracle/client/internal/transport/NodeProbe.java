@@ -2,6 +2,7 @@ package coracle.client.internal.transport;
 
 import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Scheduler;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
@@ -16,6 +17,11 @@ import java.util.concurrent.CompletableFuture;
 final class NodeProbe {
     /** Lets responses that arrive together count together, as after a pause of this process. */
     private static final Duration VERDICT_DELAY = Duration.ofMillis(200);
+
+    /** Slow responses vary widely, so a single URL gets this multiple of the time that the other probe took. */
+    private static final int VERDICT_FACTOR = 6;
+
+    private static final Duration MAX_VERDICT_DELAY = Duration.ofSeconds(2);
 
     /** The time between the probes on new connections to a single URL. */
     private static final Duration SEARCH_INTERVAL = Duration.ofMillis(200);
@@ -82,11 +88,20 @@ final class NodeProbe {
 
     private void probeOther(int steps) {
         Routes.Lease other = routes.leaseAlternative(suspect, steps);
+        long sentNanos = System.nanoTime();
         send(other).thenAccept(response -> {
             if (dispatcher.isFromCluster(response)) {
-                scheduler.sleep(VERDICT_DELAY, ended).thenRun(() -> decide(other.route()));
+                scheduler.sleep(verdictDelay(sentNanos), ended).thenRun(() -> decide(other.route()));
             }
         });
+    }
+
+    private Duration verdictDelay(long sentNanos) {
+        if (routes.size() > 1) {
+            return VERDICT_DELAY;
+        }
+        Duration scaled = Duration.ofNanos(VERDICT_FACTOR * (System.nanoTime() - sentNanos));
+        return Durations.min(Durations.max(scaled, VERDICT_DELAY), MAX_VERDICT_DELAY);
     }
 
     private CompletableFuture<Response> send(Routes.Lease lease) {
