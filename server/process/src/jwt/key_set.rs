@@ -4,7 +4,7 @@ use coracle_app::auth::jwt::JwtClaims;
 use coracle_store::{Principal, Timestamp};
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, Validation, dangerous, signature};
 use ring::signature::{
     ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey,
@@ -51,7 +51,7 @@ impl KeySet {
         let keys = keys.iter().filter_map(|key| Jwk::deserialize(key).ok());
         let keys: Vec<_> = keys.filter(|key| decoding_key(key).is_some()).collect();
         if keys.is_empty() {
-            Err("the JWKS has no key for RS256 or ES256".to_owned())
+            Err("the JWKS has no key for RS256 or ES256 whose use and key_ops allow verifying".to_owned())
         } else {
             Ok(Self(keys))
         }
@@ -133,7 +133,8 @@ fn decoding_key(key: &Jwk) -> Option<(Algorithm, DecodingKey)> {
         _ => return None,
     };
     let is_meant = key.common.key_algorithm.is_none_or(|it| it == algorithm.into())
-        && matches!(key.common.public_key_use, None | Some(PublicKeyUse::Signature));
+        && matches!(key.common.public_key_use, None | Some(PublicKeyUse::Signature))
+        && key.common.key_operations.as_ref().is_none_or(|it| it.contains(&KeyOperations::Verify));
     is_meant.then_some(algorithm).zip(DecodingKey::from_jwk(key).ok())
 }
 

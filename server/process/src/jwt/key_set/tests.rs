@@ -54,3 +54,18 @@ fn each_check_rejects_an_otherwise_valid_token() {
         assert!(why.contains(reason), "{name}: {why}");
     }
 }
+
+#[test]
+fn a_key_with_key_ops_is_used_only_if_they_include_verify() {
+    let key = |id: &str, operations: Value| json!({"kty": "RSA", "kid": id, "n": "AQAB", "e": "AQAB", "key_ops": operations});
+    let document = json!({"keys": [
+        key("unrestricted", Value::Null),
+        key("both", json!(["sign", "verify"])),
+        key("sign", json!(["sign"])),
+        key("encrypt", json!(["encrypt"])),
+        key("none", json!([])),
+    ]});
+
+    let keys = KeySet::parse(document.to_string().as_bytes()).unwrap();
+    assert_eq!(keys.ids(), ["unrestricted", "both"]);
+}
