@@ -1,7 +1,8 @@
-//! Searches the manual for sections that contain all of the given words, ranked by their number of matches.
+//! Searches the manual for sections that contain all of the given words. Whole words rank above parts of words.
 
 use std::cmp::Reverse;
 use std::fmt::Write as _;
+use std::ops::Range;
 
 use super::html::{anchor, escaped};
 use super::{PAGES, title, url_path, with_sidebar};
@@ -11,6 +12,19 @@ const MAX_RESULTS: usize = 40;
 const MAX_WORDS: usize = 16;
 /// Length of a result's excerpt, in characters.
 const EXCERPT_CHARS: usize = 240;
+/// How many matches in a section's text count as much as one in its heading.
+const HEADING_WEIGHT: usize = 5;
+
+/// How well a section matches a query. The fields are compared in order.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// The number of the query's words that occur as whole words.
+    whole_words: usize,
+    /// The number of those that are in capitals in both the query and the text, which tells "CAS" from "CAs".
+    acronyms: usize,
+    whole_matches: usize,
+    matches: usize,
+}
 
 struct Section {
     page: &'static str,
@@ -43,28 +57,53 @@ pub fn page(words: &str) -> String {
 }
 
 fn search(words: &str) -> Vec<Section> {
-    let words: Vec<String> = words.split_whitespace().take(MAX_WORDS).map(str::to_lowercase).collect();
+    let words: Vec<_> = words.split_whitespace().take(MAX_WORDS).map(|it| (it, it.to_lowercase())).collect();
     if words.is_empty() {
         return Vec::new();
     }
 
-    let mut found: Vec<(usize, Section)> = PAGES
+    let mut found: Vec<(Rank, Section)> = PAGES
         .iter()
         .flat_map(|(page, text)| sections(page, text))
-        .filter_map(|section| {
-            let heading = section.heading.to_lowercase();
-            let text = section.text.to_lowercase();
-            // Preparing a search costs the length of the word, which can be that of the whole URL.
-            let within =
-                |text: &str, word: &str| if word.len() > text.len() { 0 } else { text.matches(word).count() };
-            let count = |word: &String| 5 * within(&heading, word) + within(&text, word);
-            let counts: Vec<usize> = words.iter().map(count).collect();
-            counts.iter().all(|count| *count > 0).then(|| (counts.iter().sum(), section))
-        })
+        .filter_map(|section| Some((rank(&section, &words)?, section)))
         .collect();
 
-    found.sort_by_key(|(count, _)| Reverse(*count));
+    found.sort_by_key(|(rank, _)| Reverse(*rank));
     found.into_iter().take(MAX_RESULTS).map(|(_, section)| section).collect()
+}
+
+/// Returns `None` if the section lacks one of the words. Each is given as typed and in lower case.
+fn rank(section: &Section, words: &[(&str, String)]) -> Option<Rank> {
+    let parts = [(section.heading.to_lowercase(), HEADING_WEIGHT), (section.text.to_lowercase(), 1)];
+    let mut rank = Rank::default();
+
+    for (typed, word) in words {
+        let before = rank;
+        // Preparing a search costs the length of the word, which can be that of the whole URL.
+        for (text, weight) in parts.iter().filter(|(text, _)| word.len() <= text.len()) {
+            for (at, _) in text.match_indices(word.as_str()) {
+                rank.matches += weight;
+                rank.whole_matches += weight * usize::from(is_whole_word(text, at..at + word.len()));
+            }
+        }
+
+        if rank.matches == before.matches {
+            return None;
+        }
+        if rank.whole_matches > before.whole_matches {
+            let is_as_typed = section.heading.contains(typed) || section.text.contains(typed);
+            rank.whole_words += 1;
+            rank.acronyms += usize::from(is_as_typed && typed.chars().all(char::is_uppercase));
+        }
+    }
+    Some(rank)
+}
+
+/// Whether a match is a whole word. A plural counts too, so that "lock" finds the heading "Locks".
+fn is_whole_word(text: &str, found: Range<usize>) -> bool {
+    let rest = &text[found.end..];
+    let rest = rest.strip_prefix('s').unwrap_or(rest);
+    !text[..found.start].ends_with(char::is_alphanumeric) && !rest.starts_with(char::is_alphanumeric)
 }
 
 /// Splits a page at its headings. A line that starts with `#` inside a code block is not a heading.
@@ -136,6 +175,13 @@ mod tests {
         ] {
             assert!(search(words).iter().any(|section| section.page.contains("recipes")), "{words}");
         }
+    }
+
+    #[test]
+    fn whole_words_rank_above_parts_of_words() {
+        assert!(search("CAS")[0].text.contains("CAS"));
+        assert!(search("mutex")[0].page.contains("recipes/locks"));
+        assert!(!search("broadcas").is_empty());
     }
 
     #[test]
