@@ -182,7 +182,7 @@ shared_fields! {
         pub degraded: bool,
         /// The instances that match the filters.
         pub items: Vec<InstanceInfo>,
-        /// A human-readable warning, present if some instances are permanent.
+        /// A human-readable warning, present if some instances are permanent, or if the filters match none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub warning: Option<String>,
         /// The revision at which the request was applied or read.
@@ -201,7 +201,8 @@ shared_fields! {
         pub items: Vec<InstanceInfo>,
         /// True if no or too few instances were healthy, so that these are only the best available.
         pub degraded: bool,
-        /// A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen.
+        /// A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen, or if
+        /// `zone` or `exclude` looks mistaken.
         #[added]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub warning: Option<String>,

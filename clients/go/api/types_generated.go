@@ -2198,7 +2198,8 @@ type Picked struct {
 	Items []Instance `json:"items"`
 	// The revision at which the request was applied or read.
 	Revision int64 `json:"revision"`
-	// A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen.
+	// A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen, or if
+	// zone or exclude looks mistaken.
 	Warning string `json:"warning,omitzero"`
 }
 
@@ -3501,7 +3502,7 @@ type ServiceInstances struct {
 	Revision int64 `json:"revision"`
 	// The service's configuration, if one was set.
 	Config *ServiceConfig `json:"config,omitzero"`
-	// A human-readable warning, present if some instances are permanent.
+	// A human-readable warning, present if some instances are permanent, or if the filters match none.
 	Warning string `json:"warning,omitzero"`
 	// The service's name in DNS, such as web.service.coracle. Absent if the responding node does not serve DNS, or
 	// if DNS cannot serve the name.

@@ -1808,7 +1808,10 @@ export interface Picked {
   items: Instance[];
   /** The revision at which the request was applied or read. */
   revision: number;
-  /** A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen. */
+  /**
+   * A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen, or if
+   * `zone` or `exclude` looks mistaken.
+   */
   warning?: string;
 }
 
@@ -3026,7 +3029,7 @@ export interface ServiceInstances {
   revision: number;
   /** The service's configuration, if one was set. */
   config?: ServiceConfig;
-  /** A human-readable warning, present if some instances are permanent. */
+  /** A human-readable warning, present if some instances are permanent, or if the filters match none. */
   warning?: string;
   /**
    * The service's name in DNS, such as `web.service.coracle`. Absent if the responding node does not serve DNS, or

@@ -2,6 +2,7 @@
 
 mod address;
 mod body;
+mod filter_hints;
 pub mod parse;
 pub mod pick;
 mod prometheus;

@@ -45,7 +45,7 @@ struct ServiceInstances<I> {
     degraded: bool,
     items: I,
     #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<&'static str>,
+    warning: Option<String>,
     revision: u64,
 }
 
@@ -53,10 +53,13 @@ struct ServiceInstances<I> {
 pub struct InstanceListEncoder {
     pub name: String,
     pub dns_name: Option<String>,
+    /// The warning of a list without instances.
+    pub hint_if_empty: Option<String>,
 }
 
 impl ListEncoder for InstanceListEncoder {
     fn encode(self, found: &MatchingInstances, revision: Revision) -> Packed {
+        let hint = self.hint_if_empty.filter(|_| found.items().next().is_none());
         let body = ServiceInstances {
             name: self.name,
             dns_name: self.dns_name,
@@ -65,7 +68,7 @@ impl ListEncoder for InstanceListEncoder {
             healthy: found.healthy as u64,
             degraded: found.degraded,
             items: json::LazyList(|| found.items().map(|(id, it)| instance(&id, &it))),
-            warning: found.has_permanent.then_some(PERMANENT_WARNING),
+            warning: found.has_permanent.then(|| PERMANENT_WARNING.to_owned()).or(hint),
             revision: revision.0,
         };
         let mut out = Packer::with_capacity(256);

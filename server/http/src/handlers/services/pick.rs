@@ -1,10 +1,11 @@
 //! Handler for `GET /v1/services/{name}/pick`, which selects instances to call.
 
 use coracle_app::resources::service::{self as app, SERVICES};
-use coracle_recipes::service::{PickRequest, PickResult, Strategy};
+use coracle_app::wait::deferred::Deferred;
+use coracle_recipes::service::{Filter, PickRequest, PickResult, Strategy};
 
-use super::body;
 use super::parse::InstanceFilter;
+use super::{body, filter_hints};
 use crate::handlers::prelude::*;
 
 pub fn routes() -> Routes {
@@ -60,14 +61,30 @@ async fn pick(
         return Err(bad_query("key", detail));
     }
 
-    let exclude = call.part_names(&name, &exclude).into_iter().map(Into::into).collect();
-    let pick_request = PickRequest { strategy, key: key.unwrap_or_default().into(), zone, count, exclude };
+    let excluded = call.part_names(&name, &exclude).into_iter().map(Into::into).collect();
+    let pick_request = PickRequest {
+        strategy,
+        key: key.unwrap_or_default().into(),
+        zone: zone.clone(),
+        count,
+        exclude: excluded,
+    };
     let filter = filter.in_zone(None);
     let end = wait.map(|wait| call.received + wait.as_duration());
 
     call.await_freshness(&SERVICES.selection(&name)?, freshness).await?;
-    let deferred = app::pick(&call.state, &name, &filter, pick_request, end).await?;
+    let deferred = match app::pick(&call.state, &name, &filter, pick_request, end).await {
+        Ok(Deferred::Pending(picked)) => {
+            Deferred::Pending(Box::pin(
+                async move { picked.await.map_err(|error| with_hint(error, &filter)) },
+            ))
+        }
+        ready => ready.map_err(|error| with_hint(error, &filter))?,
+    };
+
     Ok(Reply::deferred(deferred, move |(picked, revision): (PickResult, Revision)| {
+        let warning = filter_hints::for_pick(&picked, zone.as_deref(), &exclude)
+            .or_else(|| picked.ignores_weights.then(|| WEIGHTS_WARNING.to_owned()));
         let items = picked.candidates.iter().map(|it| body::instance(&it.id, &it.instance));
         let reply = if format.is_raw() {
             respond::text(revision, items.map(|instance| instance.authority() + "\n").collect()).into()
@@ -76,9 +93,16 @@ async fn pick(
             body.items = items.collect();
             body.degraded = picked.degraded;
             body.revision = revision.0;
-            body.warning = picked.ignores_weights.then(|| WEIGHTS_WARNING.to_owned());
+            body.warning.clone_from(&warning);
             Reply::read(revision, &body)
         };
-        reply.header(respond::WARNING, picked.ignores_weights.then_some(WEIGHTS_WARNING))
+        reply.header(respond::WARNING, warning)
     }))
+}
+
+fn with_hint(error: ApiError, filter: &Filter) -> ApiError {
+    match filter_hints::for_failed_pick(filter) {
+        Some(hint) if error.code == ErrorCode::NoHealthyInstance => error.with("hint", hint),
+        _ => error,
+    }
 }

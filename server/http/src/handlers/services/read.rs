@@ -11,7 +11,7 @@ use coracle_recipes::service::{Filter, MAX_INSTANCES};
 use coracle_store::{Event, Selection};
 
 use super::parse::{InstanceFilter, ZONE};
-use super::{InstancePath, body, prometheus};
+use super::{InstancePath, body, filter_hints, prometheus};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::filter::FilterParams;
 use crate::handlers::shared::list::{PageParams, Pagination};
@@ -31,6 +31,7 @@ pub fn routes() -> Routes {
                 "Include only services that cannot be picked, or have an instance that is not healthy or \
                  is ejected.",
             )
+            .warning()
             .watches::<api::ServiceInfo>(),
         Endpoint::get("/v1/services/{name}", show, Object(Verb::Read))
             .summary("Get the instances of a service.")
@@ -38,6 +39,7 @@ pub fn routes() -> Routes {
                 "`format=prometheus` returns them for Prometheus HTTP service discovery. An unknown \
                  service then gives an empty list.",
             )
+            .warning()
             .watches::<api::InstanceInfo>()
             .problems(&[ErrorCode::ServiceNotFound]),
         Endpoint::get("/v1/services/{name}/instances", instances, Object(Verb::Read))
@@ -110,7 +112,10 @@ async fn list(QueryParams(params): QueryParams<ListServicesParams>, mut call: Ca
         return Ok(unchanged.into());
     }
     let (services, revision) = app::all(&call.state, &prefix, &filter).await;
-    Ok(run_blocking(move || prometheus::groups(revision, &services)).await.widen(Listed::Prometheus))
+    let is_empty = services.iter().all(|(_, found)| found.items().next().is_none());
+    let hint = filter_hints::mistake(&filter).filter(|_| is_empty);
+    let reply = run_blocking(move || prometheus::groups(revision, &services)).await;
+    Ok(reply.header(respond::WARNING, hint).widen(Listed::Prometheus))
 }
 
 /// The parameters of a read of one service.
@@ -138,7 +143,9 @@ async fn show(
     let filter = filter.in_zone(zone);
     let selection = SERVICES.selection(&name)?;
     if let Some(watch) = mode.watch {
-        return watch::open(call, watch, service_scope(selection, name, filter)).await.map(Reply::from);
+        let hint = hint_if_unmatched(&call.state, &name, &filter).await;
+        let stream = watch::open(call, watch, service_scope(selection, name, filter)).await?;
+        return Ok(Reply::from(stream).header(respond::WARNING, hint));
     }
 
     let params = ServiceReadParams { name, filter, for_prometheus: format.0 == "prometheus" };
@@ -156,10 +163,11 @@ async fn show(
     let deferred = app::wait(&app, &params.name, &params.filter, min, end).await?;
 
     let answer = move |(found, revision): (Option<()>, Revision)| async move {
-        match found {
-            Some(()) => service_response(&app, params).await,
-            None => Ok(respond::not_modified(revision).into()),
+        if found.is_some() {
+            return service_response(&app, params).await;
         }
+        let hint = hint_if_unmatched(&app, &params.name, &params.filter).await;
+        Ok(Reply::from(respond::not_modified(revision)).header(respond::WARNING, hint))
     };
     match deferred {
         Deferred::Ready(found) => answer(found).await,
@@ -170,16 +178,29 @@ async fn show(
     }
 }
 
+/// Returns the warning for a response that has no field for one. It reads the service only if the filter looks mistaken.
+async fn hint_if_unmatched(app: &App, name: &str, filter: &Filter) -> Option<String> {
+    let hint = filter_hints::mistake(filter)?;
+    let found = Box::pin(app::read(app, name, filter.clone())).await.value;
+    found.is_none_or(|found| found.items().next().is_none()).then_some(hint)
+}
+
 async fn service_response(app: &App, params: ServiceReadParams) -> ApiResult<One> {
     let ServiceReadParams { name, filter, for_prometheus } = params;
     if for_prometheus {
+        let hint = hint_if_unmatched(app, &name, &filter).await;
         let ObjectAtRevision { value, revision, is_large } = app::read(app, &name, filter).await;
         // Return an empty list for an unknown service, because Prometheus keeps its old targets after an error.
         let json = move || prometheus::groups(revision, value.map(|found| (name, found)).as_slice());
-        return Ok(if is_large { run_blocking(json).await } else { json() }.widen(One::Prometheus));
+        let reply = if is_large { run_blocking(json).await } else { json() };
+        return Ok(reply.header(respond::WARNING, hint).widen(One::Prometheus));
     }
     let dns_name = coracle_app::dns::service_name(app, &name);
-    let encoder = body::InstanceListEncoder { name: name.clone(), dns_name };
+    let encoder = body::InstanceListEncoder {
+        name: name.clone(),
+        dns_name,
+        hint_if_empty: filter_hints::for_empty(&filter),
+    };
     let (list, revision) = if app::is_large(app, &name) {
         Box::pin(app.service_lists.get(app, &name, filter, encoder)).await
     } else {

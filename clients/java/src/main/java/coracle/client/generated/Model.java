@@ -2691,7 +2691,8 @@ public final class Model {
         private static final AddedField<@Nullable String> WARNING = new AddedField<>(null);
 
         /**
-         * A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen.
+         * A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen, or
+         * if <code>zone</code> or <code>exclude</code> looks mistaken.
          * It is not a component of this record.
          */
         public @Nullable String warning() { return WARNING.get(this); }
@@ -4350,7 +4351,8 @@ public final class Model {
      * @param name The service's name.
      * @param revision The revision at which the request was applied or read.
      * @param config The service's configuration, if one was set.
-     * @param warning A human-readable warning, present if some instances are permanent.
+     * @param warning A human-readable warning, present if some instances are permanent, or if the filters
+     * match none.
      */
     public record ServiceInstances(boolean degraded, long healthy, List<Instance> items, String name,
             long revision, @Nullable ServiceConfig config, @Nullable String warning) implements JsonResponse {
