@@ -106,7 +106,7 @@ func (m *Membership) join(ctx context.Context) error {
 			m.end(claimLost(m.label(), fmt.Errorf("it was %s at revision %d", lost.Reason, lost.Revision)))
 		}
 	}
-	session, err := m.group.client.openSession(ctx, m.ttl, nil, func(lost api.Lost) {
+	session, err := m.group.client.openSession(ctx, m.group.label(), m.ttl, nil, func(lost api.Lost) {
 		removal.Store(&lost)
 		endIfRemoved()
 	})

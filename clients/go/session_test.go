@@ -3,6 +3,8 @@ package coracle_test
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -38,4 +40,17 @@ func TestALossBeforeTheChannelOpensIsReported(t *testing.T) {
 	claim := must(client.Lock("broken-early").Acquire(ctx, coracle.TTL(time.Hour)))
 	must(node.Client.API().LocksDelete(ctx, "broken-early", nil))
 	eventually(t, "the loss is reported", func() bool { return claim.Context().Err() != nil })
+}
+
+func TestASessionIsNamedAfterProgramHostAndPurpose(t *testing.T) {
+	ctx, client := connect(t)
+	claim := must(client.Lock(strings.Repeat("é", 256)).Acquire(ctx))
+	own := must(client.Session(ctx, 0, coracle.SessionName("own")))
+
+	generated := fmt.Sprintf(".test@%s/%d locks/éé", must(os.Hostname()), os.Getpid())
+	for id, want := range map[string]string{claim.Session().ID(): generated, own.ID(): "own"} {
+		if name := must(client.API().SessionsGet(ctx, id, nil)).Name; !strings.Contains(name, want) {
+			t.Errorf("the name %q lacks %q", name, want)
+		}
+	}
 }

@@ -27,6 +27,7 @@ from .schedule import AsyncSchedule
 from .semaphore import AsyncSemaphore, semaphore_target
 from .service.handle import AsyncService
 from .session import AsyncSession, BaseSession
+from .session_name import default_session_name
 from .topic import AsyncTopic
 from .txn import AsyncTxn
 
@@ -63,7 +64,7 @@ class AsyncCoracle(AsyncActivity):
         """Opens a session, which is renewed until it is closed or lost."""
         settings = {
             "ttl": milliseconds(ttl, "ttl"),
-            "name": name,
+            "name": default_session_name() if name is None else name,
             "meta": meta,
             "lock_delay": milliseconds(lock_delay, "lock_delay"),
             "stall_after": milliseconds(stall_after, "stall_after"),

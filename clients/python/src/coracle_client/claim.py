@@ -30,6 +30,7 @@ from .nesting import Nesting
 from .runtime.background import Task, log
 from .runtime.engine import Engine
 from .runtime.signal import Signal
+from .session_name import default_session_name
 from .transport.request import Request, read, segment, write
 from .transport.response import Response
 from .transport.retry import WAIT_STEP, Transport, is_unsupported, wait_steps
@@ -113,7 +114,8 @@ class Claim(Lease):
         if isinstance(session, KeepAlive):
             claim = cls(engine, target, session, owns_session=False)
         else:
-            opened = await KeepAlive.open(engine, transport, {"ttl": session}, aborts)
+            settings = {"ttl": session, "name": default_session_name(str(target))}
+            opened = await KeepAlive.open(engine, transport, settings, aborts)
             claim = cls(engine, target, opened, owns_session=True)
         try:
             claim.nesting = nesting or claim.nesting

@@ -13,6 +13,7 @@ import { InvalidError, ProblemError, SessionLostError, UnreachableError, isProbl
 import type { Loss } from '../errors.js';
 import { warn } from '../log.js';
 import { EXPIRED, Lease, SESSION_GONE } from '../session/lease.js';
+import { defaultSessionName } from '../session/name.js';
 import { leaseOf } from '../session/session.js';
 import type { Session } from '../session/session.js';
 import { Backoff } from '../transport/backoff.js';
@@ -58,7 +59,12 @@ export class ClaimRequest {
   #isAccepted = false;
 
   /** Waits for earlier releases at `releasePaths`, and opens the claim's session unless it is given one. */
-  static async open(core: Core, releasePaths: readonly string[], options: ClaimOptions): Promise<ClaimRequest> {
+  static async open(
+    core: Core,
+    releasePaths: readonly string[],
+    options: ClaimOptions,
+    objectPath = releasePaths[0],
+  ): Promise<ClaimRequest> {
     if (options.session !== undefined && options.ttl !== undefined) {
       throw new InvalidError('set either ttl or session: a claim lives as long as its session');
     }
@@ -73,7 +79,9 @@ export class ClaimRequest {
       }
       await ended;
     }
-    const lease = given ?? (await Lease.open(core, { ttl: options.ttl ?? DEFAULT_TTL }, options));
+    const lease =
+      given ??
+      (await Lease.open(core, { ttl: options.ttl ?? DEFAULT_TTL, name: defaultSessionName(objectPath) }, options));
     return new ClaimRequest(core, lease, !given, releasePaths);
   }
 

@@ -3,7 +3,8 @@
 import { Buffer } from 'node:buffer';
 import cluster from 'node:cluster';
 import { closeSync, existsSync, fstatSync, openSync, readSync } from 'node:fs';
-import { uptime } from 'node:os';
+import { hostname, uptime } from 'node:os';
+import { basename } from 'node:path';
 import process from 'node:process';
 import { setImmediate } from 'node:timers/promises';
 import { getSystemErrorMap } from 'node:util';
@@ -32,6 +33,22 @@ function readFile(path: string, limit: number): FileContents {
   }
 }
 
+function processName(): string {
+  // Without a script, `argv[1]` is the first argument.
+  const isInline = process.execArgv.some((option) => /^(-e|-p|-pe|--eval|--print)(=|$)/.test(option));
+  const program = basename((isInline ? undefined : process.argv[1]) ?? 'node');
+  return `${program.slice(0, 32)}@${hostName().slice(0, 64)}/${String(process.pid)}`;
+}
+
+function hostName(): string {
+  try {
+    return hostname();
+  } catch {
+    // A sandbox can deny it.
+    return 'unknown';
+  }
+}
+
 export const platform: Platform = {
   env: process.env,
   pageUrl: () => undefined,
@@ -52,6 +69,7 @@ export const platform: Platform = {
 
   nextTurn: () => setImmediate(),
   portSharer: () => (cluster.isWorker ? String(process.pid) : undefined),
+  processName,
   readFile,
 
   toBase64: (bytes) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64'),

@@ -67,6 +67,8 @@ export interface Platform {
   nextTurn(): Promise<void>;
   /** Returns an ID of this process if others can listen on the same port. */
   portSharer(): string | undefined;
+  /** Names this program and its host for other clients, without arguments or URL paths, which may be secret. */
+  processName(): string;
   /** Reads at most about `limit` bytes. */
   readFile(path: string, limit: number): FileContents;
   toBase64(bytes: Uint8Array): string;

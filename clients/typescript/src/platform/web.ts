@@ -11,6 +11,11 @@ function pageUrl(): string | undefined {
   return (globalThis as { location?: { href: string } }).location?.href;
 }
 
+function processName(): string {
+  const host = (globalThis as { location?: { host?: string } }).location?.host;
+  return host ? `browser@${host.slice(0, 64)}` : 'javascript';
+}
+
 /** Adds the parts of the body to `parts` as they arrive. */
 async function receive(
   url: string,
@@ -74,6 +79,7 @@ export const platform: Platform = {
 
   nextTurn: () => new Promise((resolve) => setTimeout(resolve)),
   portSharer: () => undefined,
+  processName,
   readFile: () => ({ problem: 'files are supported only in Node', exists: false }),
 
   toBase64: (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')),

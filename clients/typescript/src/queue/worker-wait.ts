@@ -7,6 +7,7 @@
 import { now, settlesWithin } from '../clock.js';
 import { isProblem } from '../errors.js';
 import { Lease } from '../session/lease.js';
+import { defaultSessionName } from '../session/name.js';
 import type { Delivery, Message } from './delivery.js';
 import { RECEIVE_STEP } from './inbox.js';
 import type { Inbox, InboxOptions, Receive } from './inbox.js';
@@ -87,10 +88,11 @@ export class WorkerWait<M extends Message> {
       this.#lease = undefined;
     }
     if (this.#lease) return this.#lease;
-    const { core } = this.#inbox;
+    const { core, path } = this.#inbox;
+    const name = defaultSessionName(path);
     try {
       // The session is renewed while a closing client waits for the handlers.
-      this.#lease = await Lease.open(core, { ttl: TTL }, this.#options, core.transport.closed);
+      this.#lease = await Lease.open(core, { ttl: TTL, name }, this.#options, core.transport.closed);
     } catch (error) {
       if (this.#isSessionRequired || !isProblem(error, 'quota_exceeded', 'disk_full', 'limit_reached')) throw error;
       // A full cluster needs its workers most.

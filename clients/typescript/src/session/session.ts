@@ -9,6 +9,7 @@ import type { Duration } from '../duration.js';
 import type { SessionLostError } from '../errors.js';
 import { warn } from '../log.js';
 import { Lease } from './lease.js';
+import { defaultSessionName } from './name.js';
 
 export interface SessionOptions extends CallOptions {
   /** A label for operators. */
@@ -49,7 +50,7 @@ export function liveId(session: Session | undefined): string | undefined {
 
 export async function openSession(core: Core, ttl: Duration, options: SessionOptions): Promise<Session> {
   checkOptions(options, [...CALL, 'name', 'meta', 'lockDelay', 'onExpire', 'stallAfter']);
-  const { name, meta, lockDelay, onExpire, stallAfter } = options;
+  const { name = defaultSessionName(), meta, lockDelay, onExpire, stallAfter } = options;
   const settings = { ttl, name, meta, lock_delay: lockDelay, on_expire: onExpire, stall_after: stallAfter };
   return new Session(await Lease.open(core, settings, options));
 }

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from functools import partial
+from urllib.parse import unquote
 
 from ..clock import now
 from ..duration import milliseconds
@@ -16,6 +17,7 @@ from ..errors import ClosedError, CoracleError, ProblemError, SessionLostError, 
 from ..generated import codes
 from ..keepalive import DEFAULT_TTL, SESSION_GONE, KeepAlive
 from ..runtime.signal import Signal, any_set, wait_async
+from ..session_name import default_session_name
 from ..transport.retry import is_unsupported
 from ..watch import Gap
 from .inbox import RECEIVE_STEP, Delivery, Inbox
@@ -101,7 +103,9 @@ class Receiver:
         if self._own and self._own.loss():
             self._own = None
         if self._own is None:
-            engine, settings = inbox.engine, {"ttl": milliseconds(DEFAULT_TTL)}
+            engine = inbox.engine
+            name = default_session_name(unquote(inbox.source.path.removeprefix("/v1/")))
+            settings = {"ttl": milliseconds(DEFAULT_TTL), "name": name}
             try:
                 aborts = (stop, engine.closed)
                 self._own = await KeepAlive.open(engine, engine.keepalive, settings, aborts)

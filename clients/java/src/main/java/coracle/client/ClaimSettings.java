@@ -55,7 +55,8 @@ record ClaimSettings(@Nullable Session session, Duration ttl, @Nullable String o
                 session.markShared();
                 return completedFuture(new Release(context, session, false, objects));
             }
-            return Session.open(context, new Requests.SessionCreate().ttl(ttl).name(owner), cancellation)
+            String name = owner != null ? owner : SessionNames.of(String.join(", ", objects));
+            return Session.open(context, new Requests.SessionCreate().ttl(ttl).name(name), cancellation)
                     .thenApply(own -> new Release(context, own, true, objects));
         });
     }

@@ -15,6 +15,7 @@ import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.json.RequestBody;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
@@ -74,13 +75,14 @@ public final class Session implements AutoCloseable {
 
     private static CompletableFuture<Session> create(
             Context context, Requests.SessionCreate settings, Cancellation cancellation) {
-        return context.send(Call.post("/v1/sessions").json(settings), cancellation)
-                .thenApply(response -> {
-                    var session =
-                            new Session(context, response.decode(Model.SessionCreated::fromJson), response.sent());
-                    session.keepAlive.start(response.isReplayed());
-                    return session;
-                });
+        var body = RequestBody.copyFields(Arguments.required("the settings", settings));
+        body.computeIfAbsent("name", field -> SessionNames.of(""));
+
+        return context.send(Call.post("/v1/sessions").json(body), cancellation).thenApply(response -> {
+            var session = new Session(context, response.decode(Model.SessionCreated::fromJson), response.sent());
+            session.keepAlive.start(response.isReplayed());
+            return session;
+        });
     }
 
     private Session until(Cancellation signal, Consumer<RuntimeException> ending) {

@@ -143,7 +143,12 @@ final class WorkerWait<M> {
             return completedFuture(null);
         }
         return Futures.recover(
-                Session.openForWorker(context, new Requests.SessionCreate().ttl(Session.DEFAULT_TTL), stopping)
+                Session.openForWorker(
+                                context,
+                                new Requests.SessionCreate()
+                                        .ttl(Session.DEFAULT_TTL)
+                                        .name(SessionNames.of(source.path())),
+                                stopping)
                         .thenAccept(opened -> {
                             ownSession = opened;
                         }),

@@ -1,0 +1,23 @@
+"""Builds the default names of sessions."""
+
+import os
+import re
+import socket
+import sys
+from pathlib import PurePath
+
+_MAX_CHARACTERS = 128
+"""A character has up to four bytes, and servers accept 512."""
+_INVALID = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
+
+
+def default_session_name(purpose: str = "") -> str:
+    """Returns `PROGRAM@HOST/PID PURPOSE`. Others can read it, so it has no program arguments."""
+    name = f"{_program():.32}@{socket.gethostname():.64}/{os.getpid()} {purpose}"
+    return _INVALID.sub("?", name.rstrip()[:_MAX_CHARACTERS])
+
+
+def _program() -> str:
+    script = PurePath(sys.argv[0] if sys.argv else "")
+    name = script.parent.name if script.name == "__main__.py" else script.name
+    return name if name and not name.startswith("-") else "python"
