@@ -49,6 +49,7 @@ mod list_query;
 mod recipes;
 mod resumable_stream;
 mod session;
+mod session_name;
 mod session_status;
 pub mod testing;
 mod transport;
@@ -92,12 +93,15 @@ pub use recipes::registration::{
 };
 pub use recipes::schedule::Schedule;
 pub use recipes::semaphore::Semaphores;
-pub use recipes::service::{InstanceCache, Pick, ResolvedInstance, Resolver, Service, Services};
+pub use recipes::service::{
+    InstanceCache, InstanceFilter, Pick, ResolvedInstance, Resolver, Service, Services,
+};
 pub use recipes::topic::{
     Consume, Delivery, MessageUpdate, Messages, Publish, Subscribe, Subscription, Topic,
 };
 pub use recipes::worker::Worker;
 pub use session::{OpenSession, Sessions};
+pub use session_name::default_session_name;
 pub use session_status::SessionState;
 pub use transport::ROTATION_GRACE;
 pub use transport::tls::TlsOptions;

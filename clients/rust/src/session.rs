@@ -34,7 +34,7 @@ impl OpenSession {
         self
     }
 
-    /// Sets a human-readable name.
+    /// Sets a human-readable name in place of the [default](crate::default_session_name).
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.create.name = Some(name.into());
         self
@@ -67,7 +67,9 @@ impl OpenSession {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn open(self) -> Result<Session, Error> {
+    pub async fn open(mut self) -> Result<Session, Error> {
+        self.create.name.get_or_insert_with(|| crate::default_session_name(""));
+
         let response = match open(&self.client, &self.create).await {
             // The first response was lost, and the session expired before the retry. Nothing was attached to it.
             Err(error)

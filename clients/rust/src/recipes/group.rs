@@ -156,7 +156,8 @@ impl Join {
     }
 
     async fn enter(&self, data: &MemberData) -> Result<(JoinedMember, api::Joined), Error> {
-        let mut open = self.group.client.session().name(format!("member {}", self.id));
+        let purpose = format!("groups/{}", self.group.name);
+        let mut open = self.group.client.session().name(crate::default_session_name(&purpose));
         if let Some(ttl) = self.ttl {
             open = open.ttl(ttl);
         }

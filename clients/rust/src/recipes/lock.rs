@@ -54,6 +54,7 @@ pub struct Acquire {
     client: Coracle,
     claim: ClaimTarget,
     session: Option<Session>,
+    session_name: Option<String>,
     ttl: Option<Duration>,
     /// Additional query parameters, such as the mode, permits or priority.
     parameters: Vec<(&'static str, String)>,
@@ -71,6 +72,7 @@ impl Acquire {
             client,
             claim,
             session: None,
+            session_name: None,
             ttl: None,
             parameters: Vec::new(),
             value: None,
@@ -92,6 +94,12 @@ impl Acquire {
     /// Sets the TTL of the dedicated session that is opened if none is given. The server's default is 15 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
+        self
+    }
+
+    /// Sets the name of the dedicated session. The default is the owner, or else [`crate::default_session_name`].
+    pub fn session_name(mut self, name: impl Into<String>) -> Self {
+        self.session_name = Some(name.into());
         self
     }
 
@@ -257,7 +265,8 @@ impl Acquire {
         if let Some(ttl) = self.ttl {
             open = open.ttl(ttl);
         }
-        let name = self.owner.clone().unwrap_or_else(|| self.claim.to_string());
+        let name = self.session_name.clone().or_else(|| self.owner.clone());
+        let name = name.unwrap_or_else(|| crate::default_session_name(&self.claim.to_string()));
         open.name(name).open().await
     }
 

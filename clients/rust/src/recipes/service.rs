@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 mod feed;
+mod filter;
 mod picker;
 mod resolver;
 
@@ -18,6 +19,7 @@ use crate::recipes::registration::{RegisterRequest, Registration};
 use crate::{Coracle, Error, ListQuery, WatchBuilder};
 
 pub use cache::InstanceCache;
+pub use filter::InstanceFilter;
 pub use resolver::{ResolvedInstance, Resolver};
 
 /// A handle to one service. All requests can fail with an [`Error`].
@@ -83,6 +85,11 @@ impl Service {
         self.client.request_json(ApiCall::get(service_path(&self.name)).flag("healthy", true)).await
     }
 
+    /// Returns the instances that match `filter`. If there are none, the list's `warning` may explain why.
+    pub async fn instances_matching(&self, filter: &InstanceFilter) -> Result<InstanceList, Error> {
+        self.client.request_json(filter.add_to(ApiCall::get(service_path(&self.name)))).await
+    }
+
     /// Waits until at least `min` instances are healthy. Returns false on timeout.
     pub async fn wait_healthy(&self, min: u64, wait: Duration) -> Result<bool, Error> {
         let call = ApiCall::get(service_path(&self.name)).query("min", min.to_string()).waiting(wait);
@@ -127,7 +134,12 @@ impl Service {
 
     /// Watches the instances. Use [`InstanceCache`] to maintain the current set from the updates.
     pub fn watch_instances(&self) -> WatchBuilder<InstanceInfo> {
-        WatchBuilder::new(self.client.clone(), ApiCall::get(service_path(&self.name)))
+        self.watch_matching(&InstanceFilter::default())
+    }
+
+    /// Like [`Self::watch_instances`], for the instances that match `filter`.
+    pub fn watch_matching(&self, filter: &InstanceFilter) -> WatchBuilder<InstanceInfo> {
+        WatchBuilder::new(self.client.clone(), filter.add_to(ApiCall::get(service_path(&self.name))))
     }
 }
 
@@ -196,6 +208,12 @@ impl Pick {
     /// Considers only instances with this tag.
     pub fn tag(self, tag: &str) -> Self {
         self.with("tag", tag)
+    }
+
+    /// Considers only instances that match `filter`.
+    pub fn matching(mut self, filter: &InstanceFilter) -> Self {
+        self.call = filter.add_to(self.call);
+        self
     }
 
     /// Excludes an instance, such as one that has just failed.

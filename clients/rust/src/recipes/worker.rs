@@ -270,7 +270,7 @@ impl<M> Worker<M> {
         };
 
         let renewer = Renewer::start(self.source.clone(), settings.visibility);
-        let position = WorkerPosition::new(self.source.client.clone());
+        let position = WorkerPosition::new(&self.source);
         let mut running = FuturesUnordered::new();
         let mut receiving = pin!(Fuse::terminated());
 
