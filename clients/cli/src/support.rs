@@ -12,6 +12,7 @@ pub(crate) mod dash_values;
 pub(crate) mod exit;
 pub(crate) mod input;
 pub(crate) mod interrupt;
+pub(crate) mod lines;
 pub(crate) mod list_args;
 pub(crate) mod name_args;
 pub(crate) mod output;

@@ -4,6 +4,12 @@
 mod commit;
 #[path = "program/fixture.rs"]
 mod fixture;
+#[path = "program/messaging.rs"]
+mod messaging;
+#[path = "program/services.rs"]
+mod services;
+#[path = "program/shell.rs"]
+mod shell;
 
 use std::process::{Command, Output};
 use std::sync::LazyLock;

@@ -123,7 +123,7 @@ pub async fn run(connection: &Connection, bench: BenchArgs) -> Result<(), Failur
         let first = usize::from(number) % urls.len();
         let urls = [&urls[first..], &urls[..first]].concat();
         let client = Connection { url: urls.join(","), ..connection.clone() }.client()?;
-        let session = client.session().name("coracle bench").open().await?;
+        let session = client.session().name(coracle_client::default_session_name("bench")).open().await?;
         let value = vec![b'.'; bench.value_size as usize];
         callers.push(BenchClient { client, session, run: run.clone(), number, value });
     }

@@ -56,7 +56,7 @@ pub struct SessionNewArgs {
     /// How long the session lasts after its last renewal [default: the server's default]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Span>,
-    /// Free-form name of the session, visible to clients that inspect it
+    /// Free-form name of the session, visible to clients that inspect it [default: coracle@HOST/PID]
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
     /// What happens to attached keys when the session ends [default: the server's default]
@@ -232,7 +232,7 @@ async fn open(connection: &Connection, new: SessionNewArgs) -> Result<(), Failur
     let client = connection.client()?;
     let create = SessionCreate {
         ttl: new.ttl,
-        name: new.name,
+        name: new.name.or_else(|| (!connection.curl).then(|| coracle_client::default_session_name(""))),
         on_expire: new.on_expire.map(Into::into),
         stall_after: new.stall_after,
         lock_delay: new.lock_delay,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 
+use super::error_relay::ErrorRelay;
 use super::exec_gate::ExecGate;
 use super::process_marker::ProcessMarker;
 use super::running::StopPolicy;
@@ -59,6 +60,13 @@ impl<'a> SupervisedCommand<'a> {
     pub fn log(mut self, file: File) -> io::Result<Self> {
         self.process.stdout(file.try_clone()?).stderr(file);
         Ok(self)
+    }
+
+    /// Passes the command's standard error through a relay, which keeps its last line.
+    pub fn relay_errors(&mut self) -> io::Result<ErrorRelay> {
+        let (relay, pipe) = ErrorRelay::start()?;
+        self.process.stderr(pipe);
+        Ok(relay)
     }
 
     /// Lets the command run only for as long as `lease` is valid.

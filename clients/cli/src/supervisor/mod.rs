@@ -12,14 +12,17 @@
 //! | `witness` | A third helper process, which is a shell |
 //! | `process_marker` | Finds descendants that have left the process group |
 //! | `children`, `signal_thread`, `signals` | Process-wide state: child processes with job control, and signal handling |
+//! | `error_relay`, `last_line` | Pass on a command's standard error, and keep its last line |
 //! | `terminal` | Lends the terminal to a command |
 //!
 //! `children` reaps every child that exits, so no other code in a client command may start a process and wait for it.
 
 mod children;
 mod command;
+mod error_relay;
 mod exec_gate;
 pub mod executable;
+mod last_line;
 mod lease;
 mod process_marker;
 mod running;

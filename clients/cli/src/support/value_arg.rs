@@ -1,5 +1,6 @@
 //! Defines the arguments that supply a value: literally, from a file, or from standard input.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -24,8 +25,8 @@ pub struct ValueArg {
 
 impl ValueArg {
     /// Reads the whole value into memory.
-    pub fn read(self) -> Result<Value, Failure> {
-        let bytes = match (self.value, self.file) {
+    pub fn read(mut self) -> Result<Value, Failure> {
+        let bytes = match (self.value.take(), &self.file) {
             (Some(value), _) => into_bytes(value),
             (None, Some(file)) => input::read(file)?,
             (None, None) => {
@@ -38,10 +39,15 @@ impl ValueArg {
                 bytes
             }
         };
-        Ok(match self.content_type {
+        Ok(self.typed(bytes))
+    }
+
+    /// Returns `bytes` as a value of the requested content type.
+    pub fn typed(&self, bytes: Vec<u8>) -> Value {
+        match self.content_type.clone() {
             Some(content_type) => Value::new(bytes, content_type),
             None => Value::from(bytes),
-        })
+        }
     }
 }
 
@@ -49,4 +55,10 @@ impl ValueArg {
 pub fn parse_header(text: &str) -> Result<(&str, &str), Failure> {
     text.split_once('=')
         .ok_or_else(|| Failure::Usage(format!("--header must have the form NAME=VALUE actual={text:?}")))
+}
+
+/// Parses `--header` arguments for a batch. The names become lowercase, as they do for a single message.
+pub fn parse_headers(texts: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+    let pairs = texts.iter().map(|text| parse_header(text));
+    pairs.map(|pair| pair.map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()))).collect()
 }

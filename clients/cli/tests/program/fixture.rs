@@ -9,7 +9,7 @@ use coracle_test_support::wait;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Starts a fixture with its data in `temporary`. Returns it with its address, once it has served a write.
-fn start(temporary: &Path) -> (Child, String) {
+pub fn start(temporary: &Path) -> (Child, String) {
     let mut child = Command::new(env!("CARGO_BIN_EXE_coracle"))
         .args(["dev", "--fixture"])
         .env("TMPDIR", temporary)

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use coracle_client::api::Span;
-use coracle_client::{Acquire, ClaimGuard, Error, LossReason, Session};
+use coracle_client::{Acquire, ClaimGuard, Error, LossReason, Session, default_session_name};
 use serde::Serialize;
 
 use crate::args::guesses;
@@ -116,8 +116,11 @@ async fn hold_once(
 ) -> Result<HoldEnd, Failure> {
     let grace = grace_period(args.grace, args.ttl)?;
     let wait = args.wait.map_or(Duration::MAX, Duration::from);
-    let acquire =
-        acquire.ttl(args.ttl.into()).owner(args.owner.clone().unwrap_or_else(default_owner)).wait(wait);
+    let acquire = match &args.owner {
+        Some(owner) => acquire.owner(owner.clone()),
+        None => acquire.owner(default_owner()).session_name(default_session_name(&args.object)),
+    };
+    let acquire = acquire.ttl(args.ttl.into()).wait(wait);
     let Some(guard) = wait_for_grant(acquire, &args.object, wait, signals).await? else {
         return Err(Failure::Exit(INTERRUPTED));
     };

@@ -8,20 +8,22 @@ mod receive;
 pub(super) mod worker;
 
 use clap::Subcommand;
-use coracle_client::api::queue::{OnBreak, SkipReason};
-use coracle_client::api::{ReceiptResults, Span};
+use coracle_client::api::queue::{OnBreak, Send, SkipReason};
+use coracle_client::api::{ReceiptResults, Span, Value};
 use coracle_client::{Fence, Nack, SendMessage};
 
 use crate::support::connection::Connection;
 use crate::support::exit::{CONDITION_FAILED, Failure, NOT_FOUND};
+use crate::support::lines;
 use crate::support::list_args::AttentionListArgs;
-use crate::support::value_arg::{ValueArg, parse_header};
+use crate::support::value_arg::{ValueArg, parse_header, parse_headers};
 
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
-    /// Send a message
+    /// Send a message, or one per line of input
     #[command(
         after_help = "Examples:\n  coracle queue send mail hello\n  coracle queue send mail < letter.txt\n  \
+                            coracle queue send mail --lines < addresses.txt\n  \
                             coracle queue send mail hello --group ann --delay 5m --dedup-id 7\n  \
                             coracle queue send gather part --id part-7 --generation 1 --wait 10m      send to a barrier queue, wait for its release"
     )]
@@ -192,6 +194,9 @@ pub struct QueueSendArgs {
     queue: String,
     #[command(flatten)]
     pub value: ValueArg,
+    /// Send each line of standard input or --file as a message, in batches; blank lines are skipped
+    #[arg(long, conflicts_with_all = ["content", "dedup_id", "replace", "id", "generation", "wait"])]
+    lines: bool,
     /// Message group; by default, one message of a group is in flight at a time
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
@@ -264,6 +269,7 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
     let output = connection.output();
 
     match queue {
+        QueueCommand::Send(args) if args.lines => send_lines(connection, &args).await,
         QueueCommand::Send(args) => send(connection, args).await,
         QueueCommand::Receive(args) => receive::run(connection, args).await,
         QueueCommand::Ack { queue, receipts } => {
@@ -347,6 +353,23 @@ async fn send(connection: &Connection, args: QueueSendArgs) -> Result<(), Failur
     fields.extend(numbers.into_iter().filter_map(|(name, number)| Some((name, number?.to_string()))));
     fields.extend(sent.receipt.clone().map(|receipt| ("receipt", receipt)));
     connection.output().item(&sent, &fields)
+}
+
+async fn send_lines(connection: &Connection, args: &QueueSendArgs) -> Result<(), Failure> {
+    let queue = connection.client()?.queue(&args.queue);
+    let headers = parse_headers(&args.headers)?;
+    let message = |value: Value| Send {
+        group: args.group.clone(),
+        priority: args.priority,
+        delay: args.delay,
+        ttl: args.ttl,
+        headers: headers.clone(),
+        ..Send::from(value)
+    };
+
+    let send_batch =
+        async |values: Vec<Value>| queue.send_all(values.into_iter().map(message).collect()).await.map(drop);
+    lines::send(connection, &args.value, send_batch).await
 }
 
 /// Applies an optional argument to a request builder, if it was given.

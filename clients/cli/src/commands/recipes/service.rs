@@ -4,6 +4,7 @@ mod check;
 mod config;
 mod dns;
 mod exec;
+mod filter;
 
 use std::ffi::OsString;
 
@@ -12,10 +13,11 @@ use coracle_client::api::{self, InstanceInfo, Span};
 use coracle_client::{Coracle, Pick};
 
 use self::check::{CheckedInstance, HealthCheckArgs};
+use self::filter::{InstanceFilterArgs, report_no_match};
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
-use crate::support::exit::Failure;
+use crate::support::exit::{Failure, exit_code};
 use crate::support::list_args::AttentionListArgs;
 use crate::support::output::OutputFormat;
 
@@ -37,10 +39,14 @@ pub enum ServiceCommand {
                             coracle service ls --attention      only services with an unhealthy instance, or with none")]
     Ls(AttentionListArgs),
     /// Show the instances of a service
-    #[command(after_help = "Example:\n  coracle service show web")]
+    #[command(
+        after_help = "Examples:\n  coracle service show web\n  coracle service show web --tag blue --healthy"
+    )]
     Show {
         /// Name of the service
         name: String,
+        #[command(flatten)]
+        filter: InstanceFilterArgs,
     },
     /// Pick an instance to call, and print its host:port
     #[command(after_help = PICK)]
@@ -162,15 +168,11 @@ pub struct PickArgs {
     /// Key for --strategy sticky; the same key picks the same instance
     #[arg(long = "for", value_name = "KEY")]
     pub key: Option<String>,
-    /// Zone to prefer, if it has an instance
-    #[arg(long)]
-    pub zone: Option<String>,
     /// Maximum number of distinct instances to pick
     #[arg(short, value_name = "N", default_value_t = 1)]
     pub n: u64,
-    /// Tag that the instances must have
-    #[arg(long)]
-    pub tag: Option<String>,
+    #[command(flatten)]
+    pub filter: InstanceFilterArgs,
     /// ID of an instance to exclude; can be repeated
     #[arg(long, value_name = "ID")]
     pub exclude: Vec<String>,
@@ -198,8 +200,10 @@ pub enum PickStrategyArg {
 pub struct ServiceWatchArgs {
     /// Name of the service
     pub name: String,
-    /// Include all instances, not only the healthy ones that callers should use
-    #[arg(long)]
+    #[command(flatten)]
+    pub filter: InstanceFilterArgs,
+    /// Include all instances, not only the healthy ones that callers should use; implied by --status
+    #[arg(long, conflicts_with = "healthy")]
     pub all: bool,
     /// Time without changes to wait for before each update; continuous changes delay it by at most four times this
     #[arg(long, value_name = "DURATION", default_value = "0s")]
@@ -228,8 +232,12 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
             connection.output().item(&done, &[("deregistered", done.deleted.to_string())])
         }
         ServiceCommand::Ls(args) => list(connection, &args).await,
-        ServiceCommand::Show { name } => {
-            let service_info = connection.client()?.service(name).instances().await?;
+        ServiceCommand::Show { name, filter } => {
+            let service_info =
+                connection.client()?.service(name).instances_matching(&filter.to_filter()).await?;
+            if service_info.items.is_empty() && filter.is_set() {
+                report_no_match(service_info.warning.as_deref());
+            }
             if service_info.degraded {
                 report!(
                     "coracle: too few instances are healthy, so callers also get unhealthy ones healthy={}",
@@ -354,7 +362,7 @@ async fn pick(connection: &Connection, args: PickArgs) -> Result<(), Failure> {
     if (args.strategy == Some(PickStrategyArg::Sticky)) != args.key.is_some() {
         return Err(Failure::Usage("--for and --strategy sticky must be used together".to_owned()));
     }
-    let picked = build_pick(&connection.client()?, &args).up_to(args.n).await?;
+    let picked = build_pick(&connection.client()?, &args).up_to(args.n).await.map_err(with_hint)?;
     if let Some(warning) = &picked.warning {
         report!("coracle: {warning}");
     }
@@ -368,6 +376,14 @@ async fn pick(connection: &Connection, args: PickArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Adds the server's hint, if any, to the message of a failed pick.
+fn with_hint(error: coracle_client::Error) -> Failure {
+    match error.problem().and_then(|problem| problem.extra.get("hint")?.as_str()) {
+        Some(hint) => Failure::Coded(exit_code(&error), format!("{error}\ncoracle: {hint}")),
+        None => error.into(),
+    }
+}
+
 fn build_pick(client: &Coracle, args: &PickArgs) -> Pick {
     let pick = client.service(args.name.clone()).pick();
     let pick = match args.strategy {
@@ -378,8 +394,7 @@ fn build_pick(client: &Coracle, args: &PickArgs) -> Pick {
         Some(PickStrategyArg::Least) => pick.least(),
         Some(PickStrategyArg::Sticky) => pick.sticky(args.key.as_deref().unwrap_or_default()),
     };
-    let pick = args.zone.iter().fold(pick, |pick, zone| pick.zone(zone));
-    let pick = args.tag.iter().fold(pick, |pick, tag| pick.tag(tag));
+    let pick = pick.matching(&args.filter.to_filter());
     let pick = args.exclude.iter().fold(pick, |pick, id| pick.exclude(id));
     args.wait.iter().fold(pick, |pick, wait| pick.wait((*wait).into()))
 }

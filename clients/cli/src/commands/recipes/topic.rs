@@ -1,12 +1,15 @@
 //! The `topic` command, which publishes and streams messages, and manages topics. Durable subscriptions are in the
 //! `subscription` submodule.
 
+mod patterns;
 mod subscription;
 
 use std::io::Write;
 
 use clap::Subcommand;
-use coracle_client::api::{ByteSize, Instant, Overflow, Span, Topic as TopicInfo, TopicConfig, TopicMessage};
+use coracle_client::api::{
+    ByteSize, Instant, Overflow, PublishItem, Span, Topic as TopicInfo, TopicConfig, TopicMessage, Value,
+};
 use coracle_client::{MessageUpdate, Messages, Subscribe};
 use futures::StreamExt;
 
@@ -15,14 +18,16 @@ use crate::commands::recipes::topic::subscription::SubscriptionCommand;
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
+use crate::support::lines;
 use crate::support::list_args::AttentionListArgs;
 use crate::support::output::{self, OutputFormat};
-use crate::support::value_arg::{ValueArg, parse_header};
+use crate::support::value_arg::{ValueArg, parse_header, parse_headers};
 
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
-    /// Publish a message
+    /// Publish a message, or one per line of input
     #[command(after_help = "Examples:\n  coracle topic pub orders.paid 4711\n  \
+                            coracle topic pub orders.paid --lines < orders.ndjson\n  \
                             coracle topic pub settings red --about color      publish with the message key color\n  \
                             coracle topic pub orders.paid < order.json --content-type application/json")]
     Pub(TopicPubArgs),
@@ -65,6 +70,9 @@ pub struct TopicPubArgs {
     topic: String,
     #[command(flatten)]
     pub value: ValueArg,
+    /// Publish each line of standard input or --file as a message, in batches; blank lines are skipped
+    #[arg(long, conflicts_with_all = ["content", "expect_last_seq"])]
+    lines: bool,
     /// Message key, used by --max-per-key retention and by subscription filters
     #[arg(long, value_name = "KEY")]
     about: Option<String>,
@@ -148,6 +156,7 @@ pub async fn run(connection: &Connection, topic: TopicCommand) -> Result<(), Fai
     let output = connection.output();
 
     match topic {
+        TopicCommand::Pub(args) if args.lines => publish_lines(connection, &args).await,
         TopicCommand::Pub(args) => publish(connection, args).await,
         TopicCommand::Sub(args) => {
             let subscribe = named(&args.topic)?.subscribe();
@@ -217,6 +226,22 @@ async fn publish(connection: &Connection, args: TopicPubArgs) -> Result<(), Fail
     }
     let done = message.await?;
     connection.output().item(&done, &[("seq", done.seq.to_string()), ("revision", done.revision.to_string())])
+}
+
+async fn publish_lines(connection: &Connection, args: &TopicPubArgs) -> Result<(), Failure> {
+    let topic = connection.client()?.topic(&args.topic);
+    let headers = parse_headers(&args.headers)?;
+    let message = |value: Value| PublishItem {
+        key: args.about.clone(),
+        ttl: args.ttl,
+        headers: headers.clone(),
+        value,
+    };
+
+    let send_batch = async |values: Vec<Value>| {
+        topic.publish_all(values.into_iter().map(message).collect()).await.map(drop)
+    };
+    lines::send(connection, &args.value, send_batch).await
 }
 
 fn start_stream(subscribe: Subscribe, args: &TopicSubArgs) -> Messages {

@@ -13,7 +13,7 @@ use coracle_client::api::{Entered, SessionId, Span};
 use coracle_client::{Barrier, Coracle, Error, Session};
 use futures::StreamExt as _;
 
-use crate::commands::recipes::claim::{default_owner, grace_period, report_rejected_renewal};
+use crate::commands::recipes::claim::{grace_period, report_rejected_renewal};
 use crate::supervisor::{CommandExit, RunLease, Signals, SupervisedCommand};
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
@@ -137,7 +137,8 @@ async fn arrive(
         return Ok((entered, None));
     };
     if !args.command.is_empty() {
-        let session = client.session().name(default_owner()).ttl(ttl.into()).open().await?;
+        let name = coracle_client::default_session_name(&format!("barriers/{}", args.name));
+        let session = client.session().name(name).ttl(ttl.into()).open().await?;
         let entered = barrier.enter(&args.id).session(&session).wait_for_all().await?;
         return Ok((entered, Some(session)));
     }

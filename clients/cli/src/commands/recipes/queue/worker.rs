@@ -57,7 +57,8 @@ The command's exit code determines what happens to the message:
   126, 127   could not be started: requeued without counting a failure, and the worker exits with that code
   75         retried after --retry-delay
   others     retried according to the queue's `retry` setting, or else after 1 s, 2 s, 4 s, up to a minute
-The last two cases count towards the queue's max_deliveries.
+The last two cases count towards the queue's max_deliveries. A dead letter keeps the exit code and the last line \
+of the command's standard error.
 
 On Ctrl-C, the worker waits for running commands. SIGTERM is forwarded to them, followed by SIGKILL after \
 --grace. A second signal kills them immediately. If a stopped command does not exit with 0, its message is \

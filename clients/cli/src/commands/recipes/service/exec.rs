@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use coracle_client::api::{InstanceInfo, InstanceList};
 use coracle_client::{
-    Error, Health, InstanceCache, LossReason, Registration, RegistrationEnd, RegistrationState, Service,
-    WatchUpdate,
+    Error, Health, InstanceCache, InstanceFilter, LossReason, Registration, RegistrationEnd,
+    RegistrationState, Service, WatchUpdate,
 };
 use futures::StreamExt;
 
 use super::ServiceWatchArgs;
+use super::filter::report_no_match;
 use crate::supervisor::signals::TERMINATING;
 use crate::supervisor::{RunningCommand, Signal, Signals, SupervisedCommand};
 use crate::support::connection::retry_while_unavailable;
@@ -207,7 +208,14 @@ fn report_state(state: RegistrationState, rejection: Option<LossReason>) {
 
 /// Prints the instances, or runs a command with them, at startup and on each change.
 pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Failure> {
-    let mut watch = service.watch_instances().start_with_snapshot();
+    let mut filter = args.filter.to_filter();
+    let is_healthy_only = filter.healthy || (!args.all && filter.status.is_none());
+    // Unhealthy instances are watched too, because they count towards the protection threshold.
+    filter.healthy = false;
+    let mut watch = service.watch_matching(&filter).start_with_snapshot();
+    filter.healthy = is_healthy_only;
+
+    let mut was_empty = false;
     let mut seen = InstanceCache::default();
     let mut minimum = MinimumItems::new("instances", args.min);
     let mut reloads = Reloads::new(!args.no_retry);
@@ -215,8 +223,17 @@ pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Fail
     while next_settled(&mut watch, args.settle, reloads.retry_at(), |update| apply(&mut seen, &update?))
         .await?
     {
-        let items =
-            if args.all { seen.instances().cloned().collect() } else { healthy_instances(&service).await? };
+        let items = if is_healthy_only {
+            fetch(&service, &filter).await?.items
+        } else {
+            seen.instances().cloned().collect()
+        };
+        if items.is_empty() && !was_empty && args.filter.is_set() {
+            let list = fetch(&service, &filter).await?;
+            report_no_match(list.warning.as_deref().filter(|_| list.items.is_empty()));
+        }
+        was_empty = items.is_empty();
+
         let comparable: Vec<InstanceInfo> = items.iter().map(without_volatile_fields).collect();
 
         let is_due = reloads.is_due(&comparable);
@@ -258,13 +275,13 @@ fn without_volatile_fields(instance: &InstanceInfo) -> InstanceInfo {
     stable
 }
 
-/// Fetches the instances that callers should use; empty if the service does not exist. This is a request because the
+/// Fetches the matching instances; empty if the service does not exist. This is a request because the
 /// server applies the protection threshold.
-async fn healthy_instances(service: &Service) -> Result<Vec<InstanceInfo>, Failure> {
-    match retry_while_unavailable(|| service.healthy_instances()).await {
-        Ok(InstanceList { items, .. }) => Ok(items),
+async fn fetch(service: &Service, filter: &InstanceFilter) -> Result<InstanceList, Failure> {
+    match retry_while_unavailable(|| service.instances_matching(filter)).await {
+        Ok(list) => Ok(list),
         Err(error) if error.error_code() == Some(coracle_client::api::ErrorCode::ServiceNotFound) => {
-            Ok(Vec::new())
+            Ok(InstanceList::default())
         }
         Err(error) => Err(error.into()),
     }

@@ -22,11 +22,14 @@ pub enum SubscriptionCommand {
                             coracle topic subscription set 'orders.*' ship --exclusive --visibility 1m"
     )]
     Set(SubscriptionSetArgs),
-    /// List the subscriptions of a topic or pattern
+    /// List the subscriptions of a topic and of the patterns that match it, or those of one pattern
     #[command(after_help = "Example:\n  coracle topic subscription ls orders.paid")]
     Ls {
         /// Name of the topic, or a pattern
         topic: String,
+        /// Leave out the subscriptions of matching patterns; implied by -o raw, which prints only names
+        #[arg(long)]
+        exact: bool,
     },
     /// Show a subscription's status and lag
     #[command(after_help = "Example:\n  coracle topic subscription show orders.paid mailer")]
@@ -160,7 +163,7 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
 
     match subscription {
         SubscriptionCommand::Set(args) => set(connection, args).await,
-        SubscriptionCommand::Ls { topic } => list(connection, topic).await,
+        SubscriptionCommand::Ls { topic, exact } => list(connection, &topic, exact).await,
         SubscriptionCommand::Show { topic, name } => {
             print_subscription(connection, &named(&topic, &name)?.info().await?)
         }
@@ -182,10 +185,18 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
     }
 }
 
-async fn list(connection: &Connection, topic: String) -> Result<(), Failure> {
-    let subscriptions = connection.client()?.topic(topic).list_subscriptions().await?;
+async fn list(connection: &Connection, topic: &str, is_exact: bool) -> Result<(), Failure> {
+    let client = connection.client()?;
+    let mut subscriptions = client.topic(topic).list_subscriptions().await?;
+    // Scripts use a bare name together with `topic`, which does not address a pattern's subscription.
+    if !is_exact && connection.output().format() != OutputFormat::Raw {
+        subscriptions.extend(super::patterns::subscriptions(&client, topic).await?);
+    }
+
+    let has_patterns = subscriptions.iter().any(|it| it.topic != topic);
     let has_forwarding = subscriptions.iter().any(|it| it.forward_to.is_some());
     let mut header = vec!["NAME", "MODE", "LAG", "IN FLIGHT", "RETURNED", "DEAD"];
+    header.extend(has_patterns.then_some("TOPIC"));
     if has_forwarding {
         header.extend(["FORWARD TO", "HELD BACK"]);
     }
@@ -199,6 +210,7 @@ async fn list(connection: &Connection, topic: String) -> Result<(), Failure> {
             it.returned.to_string(),
             it.dead.to_string(),
         ];
+        row.extend(has_patterns.then(|| readable(it.topic.as_bytes())));
         row.extend(it.forward_to.as_ref().map(|queue| readable(queue.as_bytes())));
         row.extend(it.held_back.map(json_name));
         row

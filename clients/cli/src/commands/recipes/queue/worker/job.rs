@@ -43,6 +43,14 @@ pub struct Delivery<'a> {
     pub acks: &'a Acks,
 }
 
+/// How a message's command ended.
+struct JobExit {
+    end: CommandExit,
+    is_over_time: bool,
+    /// The last line of its standard error.
+    last_error: Option<String>,
+}
+
 /// Processes one message, which arrived in the stage `received_in`. Fails only if the worker cannot usefully continue or,
 /// with `--once`, if the command fails.
 pub async fn process(
@@ -63,14 +71,15 @@ pub async fn process(
         return Ok(());
     }
 
-    let (end, is_over_time) = match Box::pin(run(queue, job, session.as_ref(), work, &mut stages)).await {
-        Ok(Some(ended)) => ended,
-        Ok(None) => return report_lost(job, work, "the message was deleted"),
-        Err(failure) => {
-            settle(&delivery, Some(&uncounted(NOT_STARTED)), &mut stages).await;
-            return Err(failure);
-        }
-    };
+    let JobExit { end, is_over_time, last_error } =
+        match Box::pin(run(queue, job, session.as_ref(), work, &mut stages)).await {
+            Ok(Some(ended)) => ended,
+            Ok(None) => return report_lost(job, work, "the message was deleted"),
+            Err(failure) => {
+                settle(&delivery, Some(&uncounted(NOT_STARTED)), &mut stages).await;
+                return Err(failure);
+            }
+        };
 
     let nack = match end.code() {
         0 if !is_over_time => None,
@@ -91,6 +100,7 @@ pub async fn process(
         }
         _ => Some(nack_for_failure(queue, job, end, work, &mut stages).await),
     };
+    let nack = nack.map(|nack| with_last_error(nack, last_error));
 
     if matches!(
         settle(&delivery, nack.as_ref(), &mut stages).await,
@@ -99,6 +109,16 @@ pub async fn process(
         end.kill_leftovers();
     }
     if work.options.once && nack.is_some() { Err(Failure::Exit(end.code().max(1))) } else { Ok(()) }
+}
+
+/// Adds the command's last line of error output to the reason of a failure, which a dead letter keeps.
+fn with_last_error(nack: Nack, last_error: Option<String>) -> Nack {
+    match (&nack.reason, last_error) {
+        (Some(reason), Some(line)) if !nack.uncounted => {
+            Nack { reason: Some(format!("{reason}: {line}")), ..nack }
+        }
+        _ => nack,
+    }
 }
 
 /// Describes why the delivery was lost while its command ran.
@@ -115,26 +135,39 @@ fn report_lost(job: &Job, work: &Work, reason: &str) -> Result<(), Failure> {
     if work.options.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) }
 }
 
-/// Runs the command to its end, and also returns whether it exceeded the time limit. Returns `None` if it was killed
-/// because its message was deleted.
+/// Runs the command to its end. Returns `None` if it was killed because its message was deleted.
 async fn run(
     queue: &Queue,
     job: &Job,
     session: Option<&Session>,
     work: &Work,
     stages: &mut watch::Receiver<WorkerStage>,
-) -> Result<Option<(CommandExit, bool)>, Failure> {
-    let command = command_for(queue, job, work);
-    let Some(files) = BatchFiles::write(job.message()).await? else {
-        return supervise(command.input(job.bytes().to_vec()), job, session, work, stages).await;
-    };
+) -> Result<Option<JobExit>, Failure> {
+    let mut command = command_for(queue, job, work);
+    let relay = command.relay_errors()?;
 
-    let ended = supervise(files.pass_to(command, job.message()), job, session, work, stages).await;
-    files.remove().await;
-    ended
+    let ended = if let Some(files) = BatchFiles::write(job.message()).await? {
+        let ended = supervise(files.pass_to(command, job.message()), job, session, work, stages).await;
+        files.remove().await;
+        ended
+    } else {
+        supervise(command.input(job.bytes().to_vec()), job, session, work, stages).await
+    }?;
+
+    // A blocked standard error must not keep a stopped worker from settling the message.
+    let given_up = async {
+        stopped(stages).await;
+        tokio::time::sleep(FINAL_SETTLE_TIMEOUT).await;
+    };
+    let last_error = tokio::select! {
+        line = relay.finish() => line,
+        () = given_up => None,
+    };
+    Ok(ended.map(|(end, is_over_time)| JobExit { end, is_over_time, last_error }))
 }
 
-/// Starts the command, and stops it if the delivery, the time limit or the worker ends.
+/// Starts the command, and stops it if the delivery, the time limit or the worker ends. Also returns whether it exceeded
+/// the time limit.
 async fn supervise(
     command: SupervisedCommand<'_>,
     job: &Job,

@@ -130,15 +130,11 @@ impl<'a> Position<'a> {
             return Ok(session);
         }
         self.give_up();
-        let session = self.client.session().name(session_name(queue)).ttl(TTL).open().await?;
+        let name = coracle_client::default_session_name(&format!("queues/{}", queue.name()));
+        let session = self.client.session().name(name).ttl(TTL).open().await?;
         self.session.replace(Some(session.clone()));
         Ok(session)
     }
-}
-
-/// Shortens the queue's name, which can be as long as a session's.
-fn session_name(queue: &Queue) -> String {
-    format!("queue work {:.100}", queue.name())
 }
 
 /// Resolves when the session is no longer valid, without the stream that [`Session::lost`] opens.
