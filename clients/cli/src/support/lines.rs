@@ -127,7 +127,7 @@ impl<F: AsyncFn(Vec<Value>) -> Result<(), Error>> LineSender<'_, F> {
             match self.request(batch).await {
                 Ok(()) => lines = rest,
                 Err(Failure::Client(error)) if batch.len() > 1 && may_fit_in_parts(&error) => {
-                    size = batch.len() / 2
+                    size = batch.len() / 2;
                 }
                 Err(failure) => return Err(failure),
             }
