@@ -126,9 +126,12 @@ async fn fill_disks(cluster: &Cluster, roles: &Roles) -> Verdict {
     let is_full = roles.leader.status().is_some_and(|status| status.full || status.state_full);
     ensure!(is_full, "C18", "", "{} does not report its full disk", roles.leader.name);
 
-    for machine in cluster.machines() {
+    // The followers notice the free space first, and the leader must not act on its older measurement.
+    for machine in cluster.machines().iter().filter(|it| !Rc::ptr_eq(it, &roles.leader)) {
         machine.disk().set_capacity(None);
     }
+    sleep(Duration::from_millis(800)).await;
+    roles.leader.disk().set_capacity(None);
     Ok(())
 }
 
