@@ -4,6 +4,7 @@
 mod disconnect;
 mod drills;
 mod endurance;
+mod new_member;
 mod slow;
 mod timing;
 

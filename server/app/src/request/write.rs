@@ -103,6 +103,12 @@ impl App {
         }
 
         let mut is_legacy = legacy.is_some() && !self.tracks_claims();
+        if is_legacy {
+            // A node that has just joined or restarted may not know the cluster's feature level yet.
+            Box::pin(self.node.read_barrier(deadline)).await?;
+            is_legacy = !self.tracks_claims();
+        }
+
         loop {
             if is_legacy && let Some((key, legacy)) = command.idempotency.as_mut().zip(legacy.take()) {
                 key.fingerprint = legacy;

@@ -3,7 +3,7 @@
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::Control;
 use coracle_recipes::queue::{self, Config, FlowChange, Operation, Outcome, Rejection, Statistics};
-use coracle_store::{FeatureLevel, SessionId, Store};
+use coracle_store::{FeatureLevel, SessionId};
 
 use super::{QUEUES, QueueSnapshot, moved};
 use crate::error::queue::rejection_error;
@@ -149,7 +149,7 @@ pub async fn transfer(
 /// # Errors
 /// There is no such queue.
 pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
-    if !app.node.read(Store::level).queue_delete() {
+    if !app.has_rule(FeatureLevel::queue_delete, caller.deadline).await? {
         return delete_in_parts(app, caller, name).await;
     }
 
