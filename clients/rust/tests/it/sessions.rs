@@ -86,7 +86,10 @@ async fn each_lost_hold_is_reported_once() {
     }))
     .await;
     let session = client(&server.url).session().stall_after(Duration::from_mins(1)).open().await.unwrap();
-    assert_eq!(server.seen()[0].body, br#"{"stall_after":"1m"}"#);
+    let request: serde_json::Value = serde_json::from_slice(&server.seen()[0].body).unwrap();
+    let name = coracle_client::default_session_name("");
+    assert_eq!(request, serde_json::json!({"name": name, "stall_after": "1m"}));
+
     let mut losses = Box::pin(session.losses());
     let mut names = Vec::new();
     for _ in 0..2 {
