@@ -1,6 +1,8 @@
-//! Stores the outcome of a receive for retries without the bodies of its messages, which the state has anyway.
+//! Stores the outcomes of receives and sends for retries in a short form.
 //!
-//! Otherwise a drained queue would keep a copy of every body for an hour. A retry gets the bodies from the state, and
+//! A batch of new messages has consecutive IDs, so its outcome is as short as that of a single send, and is kept as long.
+//!
+//! The outcome of a receive omits the bodies, or a drained queue would keep a copy of each for an hour. A retry gets the bodies from the state, and
 //! omits the messages that are gone. A queue has accounted for those, and the reply of a subscription names them.
 //! Messages that a queue deletes on delivery are stored whole.
 
@@ -12,13 +14,32 @@ use crate::{Outcome, encoded, queue, topic};
 /// Bodies of this total size, in bytes, are not worth omitting.
 const SHORT_BYTES: usize = 64;
 
-/// An outcome without bodies. Its numbers are distinct from those of [`Outcome`].
+/// A short outcome. Its numbers are distinct from those of [`Outcome`].
 #[derive(Encode, Decode)]
 enum StoredOutcome {
     #[n(100)]
     Queue(#[n(0)] Box<str>, #[n(1)] queue::Delivered),
     #[n(101)]
     Topic(#[n(0)] topic::Received),
+    /// The first ID and the number of messages.
+    #[n(102)]
+    Sent(#[n(0)] queue::MessageId, #[n(1)] u64),
+}
+
+/// Shortens the stored outcome of a send of several messages, unless some were duplicates or items of a barrier queue.
+pub(crate) fn shorten_sent(txn: &mut Txn<'_>, sent: &[queue::Sent]) {
+    let [first, _, ..] = sent else { return };
+    let count = sent.len() as u64;
+    if txn.level().shortens_send_replies() && consecutive(first.id, count).eq(sent.iter().copied()) {
+        txn.store_outcome_as(encoded(StoredOutcome::Sent(first.id, count)));
+    }
+}
+
+fn consecutive(first: queue::MessageId, count: u64) -> impl Iterator<Item = queue::Sent> {
+    (first.number..).zip(0..count).map(move |(number, _)| {
+        let id = queue::MessageId { number, ..first };
+        queue::Sent { id, duplicate: false, generation: None, session: None }
+    })
 }
 
 /// Shortens the stored outcome of a receive or collect from the queue `name`.
@@ -56,6 +77,9 @@ pub(crate) fn complete(view: View<'_>, stored: &[u8]) -> Option<Outcome> {
             };
             delivered.messages = delivered.messages.into_iter().filter_map(complete).collect();
             Outcome::Queue(queue::Outcome::Delivered(delivered))
+        }
+        StoredOutcome::Sent(first, count) => {
+            Outcome::Queue(queue::Outcome::Sent(consecutive(first, count).collect()))
         }
         StoredOutcome::Topic(mut received) => {
             for delivery in std::mem::take(&mut received.deliveries) {

@@ -337,6 +337,8 @@ rules! {
         charges_session_indexes,
         /// The space for long stored replies follows the quota. Below, it is always 64 MiB.
         scales_long_replies,
+        /// The stored reply of a batch of new messages has only their first ID and their number. Below, it has all IDs.
+        shortens_send_replies,
 
         // Barriers and queues
 

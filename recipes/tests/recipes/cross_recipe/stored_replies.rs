@@ -1,4 +1,4 @@
-//! Tests that the stored reply of a receive keeps no copy of its messages, and that a retry still returns them.
+//! Tests that the stored replies of receives and sends are short, and that a retry still returns all messages.
 
 use coracle_recipes::queue::{self, Message, QueueReceiveOptions, Receipt, Receipts, Send};
 use coracle_recipes::topic::{self, NewTopicMessage, Publish, Settings, Start, SubscriptionName};
@@ -97,4 +97,21 @@ fn a_retried_receive_gets_the_bodies_from_the_topic() {
     assert!(matches!(&first, Outcome::Topic(topic::Outcome::Received(it)) if it.deliveries.len() == 1));
     assert!(stored_reply_bytes(&driver) < 500);
     assert_eq!(run_once(&mut driver, &receive), first);
+}
+
+#[test]
+fn the_reply_of_a_batch_is_about_as_short_as_that_of_a_single_send() {
+    let stored_bytes = |count: usize| {
+        let mut driver = Driver::new();
+        let messages = vec![message(); count];
+        let send =
+            Send { queue: "q".into(), messages, attach: Attach::None, generation: None, replaces: None };
+        let send = Operation::Queue(queue::Operation::Send(send));
+
+        let first = run_once(&mut driver, &send);
+        driver.restart();
+        assert_eq!(run_once(&mut driver, &send), first);
+        stored_reply_bytes(&driver)
+    };
+    assert!(stored_bytes(100) <= stored_bytes(1) + 8);
 }
