@@ -199,13 +199,32 @@ pub struct AttentionItem {
     /// When the problem began, or the oldest affected work arrived. Absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Instant>,
+    /// The name of the subscription, if it is about a subscription's lost messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subscription: Option<String>,
+    /// The number of messages that were lost since the problem began. Absent if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<u64>,
+    /// True if `POST /v1/attention/dismiss` ends the problem. Otherwise absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dismissible: Option<bool>,
 }
 
 impl AttentionItem {
     /// Creates an item without a resource type or a name.
     #[must_use]
     pub fn new(kind: &str, severity: Severity, message: String) -> Self {
-        Self { kind: kind.to_owned(), severity, message, family: None, name: None, since: None }
+        Self {
+            kind: kind.to_owned(),
+            severity,
+            message,
+            family: None,
+            name: None,
+            since: None,
+            subscription: None,
+            lost: None,
+            dismissible: None,
+        }
     }
 }
 

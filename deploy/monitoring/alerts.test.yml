@@ -467,14 +467,15 @@ tests:
           - exp_labels: {severity: warning, job: coracle}
             exp_annotations: {summary: "Consumers of coracle failed on messages, which are now dead letters"}
 
-  - name: "CoracleQueueDropsMessages: new drops, not old ones"
+  - name: "CoracleQueueDropsMessages: until the loss is dismissed"
     interval: 1m
     input_series:
-      - {series: 'coracle_queue_dropped_messages{job="coracle", instance="a"}', values: 5x20 6x10}
+      - {series: 'coracle_problems{job="coracle", instance="a", family="queues", kind="dropped_messages"}', values: _x21 1x60 stale}
     alert_rule_test:
       - {alertname: CoracleQueueDropsMessages, eval_time: 20m, exp_alerts: []}
+      - {alertname: CoracleQueueDropsMessages, eval_time: 84m, exp_alerts: []}
       - alertname: CoracleQueueDropsMessages
-        eval_time: 22m
+        eval_time: 80m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle}
             exp_annotations: {summary: "A queue of coracle dropped messages that were not consumed"}
@@ -491,24 +492,10 @@ tests:
           - exp_labels: {severity: warning, job: coracle}
             exp_annotations: {summary: "A subscription of coracle is not keeping up"}
 
-  - name: "CoracleSubscriptionLosesMessages: a gap that a consumer has received"
+  - name: "CoracleSubscriptionLosesMessages: also if the list of losses has overflowed"
     interval: 1m
     input_series:
-      - {series: 'coracle_subscription_gaps{job="coracle", instance="a"}', values: 5x20 6x10}
-      - {series: 'coracle_subscriptions_behind_retention{job="coracle", instance="a"}', values: 0x30}
-    alert_rule_test:
-      - {alertname: CoracleSubscriptionLosesMessages, eval_time: 20m, exp_alerts: []}
-      - alertname: CoracleSubscriptionLosesMessages
-        eval_time: 22m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: coracle}
-            exp_annotations: {summary: "Retention removed messages that a subscription of coracle had not consumed"}
-
-  - name: "CoracleSubscriptionLosesMessages: for as long as no consumer returns"
-    interval: 1m
-    input_series:
-      - {series: 'coracle_subscription_gaps{job="coracle", instance="a"}', values: 0x4 1x40}
-      - {series: 'coracle_subscriptions_behind_retention{job="coracle", instance="a"}', values: 0x4 1x40}
+      - {series: 'coracle_problems{job="coracle", instance="a", family="topics", kind="unlisted_losses"}', values: _x5 1x40}
     alert_rule_test:
       - {alertname: CoracleSubscriptionLosesMessages, eval_time: 4m, exp_alerts: []}
       - alertname: CoracleSubscriptionLosesMessages

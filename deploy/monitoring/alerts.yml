@@ -203,7 +203,8 @@ groups:
       - alert: CoracleNeedsAttention
         expr: >-
           max by (namespace, job, family, kind) (
-            coracle_problems{kind=~"full|no_healthy_instance|deadlock|waiters|overdue_hold|stalled|unhealthy_instances|broken_generation"}
+            coracle_problems{kind=~"full|no_healthy_instance|deadlock|waiters|overdue_hold|stalled|unhealthy_instances|late_generation|broken_generation"}
+            or coracle_problems{family="services",kind="unlisted_losses"}
           )
         for: 10m
         labels: {severity: warning}
@@ -228,7 +229,7 @@ groups:
         annotations:
           summary: "Consumers of {{ $labels.job }} failed on messages, which are now dead letters"
       - alert: CoracleQueueDropsMessages
-        expr: max by (namespace, job) (coracle_queue_dropped_messages > coracle_queue_dropped_messages offset 15m)
+        expr: max by (namespace, job) (coracle_problems{family="queues",kind=~"dropped_messages|unlisted_losses"})
         labels: {severity: warning}
         annotations:
           summary: "A queue of {{ $labels.job }} dropped messages that were not consumed"
@@ -239,10 +240,7 @@ groups:
         annotations:
           summary: "A subscription of {{ $labels.job }} is not keeping up"
       - alert: CoracleSubscriptionLosesMessages
-        expr: >-
-          max by (namespace, job) (
-            coracle_subscriptions_behind_retention > 0 or coracle_subscription_gaps > coracle_subscription_gaps offset 15m
-          )
+        expr: max by (namespace, job) (coracle_problems{family="topics",kind=~"dropped_messages|unlisted_losses"})
         labels: {severity: warning}
         annotations:
           summary: "Retention removed messages that a subscription of {{ $labels.job }} had not consumed"

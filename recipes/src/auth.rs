@@ -11,7 +11,7 @@ use crate::shared::names;
 use crate::wait_queue::WaitQueue;
 use crate::{
     Condition, NamePrefix, Operation, Rejection, barrier, counter, election, etcd_v2, fence, group, latch,
-    lock, queue, rate, schedule, semaphore, service, topic,
+    lock, losses, queue, rate, schedule, semaphore, service, topic,
 };
 
 /// The resource type of subscriptions, which exists only in access rules. A subscription is named `SUBJECT/NAME`.
@@ -110,7 +110,29 @@ pub(crate) fn authorize_operation(authorizer: Authorizer<'_>, operation: &Operat
         Operation::Rate(it) => of(rate::RESOURCE_TYPE).rate(it),
         Operation::Schedule(it) => of(schedule::RESOURCE_TYPE).schedule(it),
         Operation::V2(it) => of(etcd_v2::RESOURCE_TYPE).require_with_read(Verb::Write, it.path.as_str()),
+        Operation::Dismiss(losses::Dismiss(scope)) => authorize_dismissal(authorizer, scope),
     }
+}
+
+/// A dismissal hides a problem from everyone, so it takes more than the permissions of a producer or consumer.
+fn authorize_dismissal(authorizer: Authorizer<'_>, scope: &losses::Scope) -> AuthResult {
+    use crate::losses::{Family, Object, Scope};
+
+    let of = |family: Family| TypeAuthorizer { authorizer, resource_type: family.resource_type() };
+    let (family, prefix) = match scope {
+        Scope::One(Object::Subscription(name)) => {
+            return of(Family::Topics).require_on_subscription(Verb::Configure, name);
+        }
+        Scope::One(it @ (Object::Queue(name) | Object::Service(name))) => {
+            return of(it.family()).require_with_read(Verb::Configure, name);
+        }
+        Scope::Prefix(family, prefix) => (*family, &**prefix),
+        Scope::Overflow(family) => (*family, ""),
+    };
+
+    let configured = if family == Family::Topics { SUBSCRIPTIONS } else { family.resource_type() };
+    authorizer.require(Verb::Read.on(with_prefix(family.resource_type(), prefix)))?;
+    authorizer.require(Verb::Configure.on(with_prefix(configured, prefix)))
 }
 
 /// Authorizes operations on the objects of one resource type.
@@ -322,10 +344,12 @@ impl TypeAuthorizer<'_> {
     }
 
     fn service(self, operation: &service::Operation) -> AuthResult {
-        use crate::service::Operation::{Configure, Deregister, Drain, Register, Renew, Report, Reset};
+        use crate::service::Operation::{
+            Configure, Deregister, Drain, Override, Register, Renew, Report, Reset,
+        };
         match operation {
             Register(it) => self.require_acquire(&it.named.service, &it.attach),
-            Renew(it, _) | Deregister(it) | Drain(it, _) | Report { instance: it, .. } => {
+            Renew(it, _) | Deregister(it) | Drain(it, _) | Override(it, _) | Report { instance: it, .. } => {
                 self.require_with_read(Verb::Write, &it.service)
             }
             Configure(name, _) | Reset(name) => self.require_with_read(Verb::Configure, name),

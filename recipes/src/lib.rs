@@ -70,12 +70,16 @@ macro_rules! recipes {
         #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
         pub enum Operation {
             $(#[n($number)] $Recipe(#[n(0)] $module::Operation),)*
+            #[n(64)]
+            Dismiss(#[n(0)] losses::Dismiss),
         }
 
         /// The outcome of an operation of any recipe.
         #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
         pub enum Outcome {
             $(#[n($number)] $Recipe(#[n(0)] $module::Outcome),)*
+            #[n(64)]
+            Dismissed(#[n(0)] losses::Dismissed),
         }
 
         /// A rejection (a deterministic error) of any recipe.
@@ -110,6 +114,7 @@ macro_rules! recipes {
         fn apply(txn: &mut Txn<'_>, who: &Principal, operation: Operation) -> Result<Outcome, StoreRejection> {
             match operation {
                 $(Operation::$Recipe(operation) => $module::apply(txn, who, operation).map(Outcome::$Recipe),)*
+                Operation::Dismiss(operation) => losses::dismiss(txn, &operation).map(Outcome::Dismissed),
             }
         }
 
@@ -120,6 +125,7 @@ macro_rules! recipes {
         fn on_timer(txn: &mut Txn<'_>, resource_type: ResourceType, what: &[u8]) {
             match resource_type {
                 $($module::RESOURCE_TYPE => $module::on_timer(txn, what),)*
+                losses::RESOURCE_TYPE => losses::on_timer(txn),
                 _ => {}
             }
         }
@@ -127,6 +133,7 @@ macro_rules! recipes {
         fn drains(operation: &Operation) -> bool {
             match operation {
                 $(Operation::$Recipe(operation) => $module::drains(operation),)*
+                Operation::Dismiss(_) => true,
             }
         }
 

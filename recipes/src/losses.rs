@@ -1,117 +1,196 @@
-//! Keeps the bounded record of lost messages (ADR 0068).
+//! Keeps the bounded record of losses, which outlasts their evidence (ADR 0071). Requires feature level 11.
 //!
-//! An empty, unconfigured queue remains for its count of dropped messages. The record lists those queues, the oldest
-//! loss first. When they outgrow their space, the oldest are removed and their counts are added to the [`Overflow`], so
-//! a name can be forgotten but a loss cannot. The record never asks for space, so it also works at a full quota.
+//! It lists the queues and subscriptions that have lost messages, and the services whose last instance has expired. A
+//! listed object exists even if nothing else would keep it. An entry stays until it is [dismissed](Dismiss), its object
+//! is deleted, or its service has an instance again.
+//!
+//! When the entries outgrow their space, the oldest are merged into an [`Overflow`], so a name can be forgotten but a
+//! loss cannot. The record never asks for space, so it also works at a full quota.
+//!
+//! | Key | Value | Notes |
+//! |---|---|---|
+//! | `e` object | [`Loss`] | |
+//! | `a` time, object | empty | The entries in the order of their first loss |
+//! | `o` resource type | [`Overflow`] | Until it is dismissed |
+//! | `h` | [`Totals`] | |
+
+mod dismiss;
+mod object;
 
 use coracle_store::limits::KEY_OVERHEAD;
-use coracle_store::{Cause, ContentType, Key, ResourceType, Timestamp, Txn, Value, View};
+use coracle_store::{Cause, ContentType, Key, Millis, ResourceType, Timestamp, Txn, Value, View};
 use minicbor::{Decode, Encode};
 
-use crate::encode_value;
+use crate::shared::timer;
+use crate::{encode_value, queue, service, topic};
+pub(crate) use dismiss::dismiss;
+pub use dismiss::{Dismiss, Dismissed, Scope};
+pub use object::{Family, Object};
 
 pub(crate) const RESOURCE_TYPE: ResourceType = ResourceType(b'x');
-/// The key of the [`Totals`].
-const TOTALS: u8 = b'h';
-/// Precedes the time of a queue's latest loss (8 bytes, big endian) and the queue's name.
 const ENTRY: u8 = b'e';
+const BY_AGE: u8 = b'a';
+const OVERFLOW: u8 = b'o';
+const TOTALS: u8 = b'h';
 
-/// The listed queues take at most this fraction of the quota, within the following bounds.
+/// The entries take at most this fraction of the quota, within the following bounds.
 const QUOTA_DIVISOR: u64 = 32;
 const MIN_BYTES: u64 = 64 * 1024;
 const MAX_BYTES: u64 = 8 * 1024 * 1024;
 
-/// The losses for which the record had no space. The counts never decrease.
+/// What an object has lost since its entry was created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Loss {
+    /// It is 0 for a service, and for messages that were lost before they could be counted.
+    #[n(0)]
+    pub messages: u64,
+    #[n(1)]
+    pub since: Timestamp,
+}
+
+/// The entries of one resource type for which the record had no space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Overflow {
     #[n(0)]
-    pub queues: u64,
+    pub entries: u64,
     #[n(1)]
-    pub messages: u64,
-    /// When the counts last rose.
-    #[n(2)]
-    pub updated: Timestamp,
+    pub loss: Loss,
 }
 
 #[derive(Default, PartialEq, Eq, Encode, Decode)]
 struct Totals {
-    /// The sum of [`Entry::bytes`].
+    /// The sum of [`entry_bytes`].
     #[n(0)]
     bytes: u64,
+    /// See [`dropped_by_evicted_queues`].
     #[n(1)]
-    overflow: Option<Overflow>,
+    dropped_by_evicted_queues: u64,
 }
 
-/// A listed queue.
-pub(crate) struct Entry {
-    pub queue: String,
-    pub latest_loss: Timestamp,
-}
-
-impl Entry {
-    /// Adds the entry, unless the record has it. Returns whether it was added.
-    pub fn insert(&self, txn: &mut Txn<'_>) -> bool {
-        let key = self.key();
-        if txn.get(&key).is_some() {
-            return false;
-        }
-
-        txn.put(key, Value::from(&[][..]), ContentType::Binary, None);
-        update_totals(txn, |totals| totals.bytes += self.bytes());
-        true
-    }
-
-    pub fn remove(&self, txn: &mut Txn<'_>) {
-        if txn.delete(&self.key(), Cause::Command) {
-            update_totals(txn, |totals| totals.bytes -= self.bytes());
-        }
-    }
-
-    fn key(&self) -> Key {
-        Key::new(RESOURCE_TYPE, &[ENTRY])
-            .extended(&[&self.latest_loss.0.to_be_bytes(), self.queue.as_bytes()])
-    }
-
-    /// Estimates the size of this entry, the queue's counts and their timer.
-    fn bytes(&self) -> u64 {
-        3 * (KEY_OVERHEAD + self.queue.len() + 32) as u64
-    }
-}
-
-/// Returns `None` if the record has always had enough space.
+/// Returns `None` if the object is not listed.
 #[must_use]
-pub fn overflow(view: View<'_>) -> Option<Overflow> {
-    totals(view).overflow
+pub fn read(view: View<'_>, object: &Object) -> Option<Loss> {
+    get(view, &entry_key(object))
 }
 
-/// Returns the oldest entry, if the record exceeds its space.
-pub(crate) fn next_to_evict(view: View<'_>) -> Option<Entry> {
+/// Returns `None` if the record has had enough space since the overflow was last dismissed.
+#[must_use]
+pub fn overflow(view: View<'_>, family: Family) -> Option<Overflow> {
+    get(view, &overflow_key(family))
+}
+
+/// Returns the dropped messages of the queues that ceased to exist because their entries overflowed. It never decreases.
+#[must_use]
+pub fn dropped_by_evicted_queues(view: View<'_>) -> u64 {
+    totals(view).dropped_by_evicted_queues
+}
+
+/// Lists an object, or adds to the count of its entry.
+pub(crate) fn add(txn: &mut Txn<'_>, object: &Object, messages: u64) {
+    if !txn.level().lists_losses() {
+        return;
+    }
+    if let Some(loss) = read(txn.view(), object) {
+        return put(txn, entry_key(object), &Loss { messages: loss.messages + messages, ..loss });
+    }
+
+    let loss = Loss { messages, since: txn.now() };
+    put(txn, entry_key(object), &loss);
+    txn.put(age_key(object, loss), Value::from(&[][..]), ContentType::Binary, None);
+    update_totals(txn, |totals| totals.bytes += entry_bytes(object));
+
+    if next_to_evict(txn.view()).is_some() {
+        // A later entry evicts, because this one may be changing the oldest object.
+        schedule_eviction(txn);
+    }
+}
+
+/// Removes an entry. The caller deletes whatever only the entry has kept.
+pub(crate) fn remove(txn: &mut Txn<'_>, object: &Object) -> Option<Loss> {
+    let loss = read(txn.view(), object)?;
+
+    txn.delete(&entry_key(object), Cause::Command);
+    txn.delete(&age_key(object, loss), Cause::Command);
+    update_totals(txn, |totals| totals.bytes -= entry_bytes(object));
+    Some(loss)
+}
+
+/// Merges the oldest entries into the overflow, until the rest fit.
+pub(crate) fn on_timer(txn: &mut Txn<'_>) {
+    while let Some(object) = next_to_evict(txn.view()) {
+        if timer::is_over_budget(txn) {
+            return schedule_eviction(txn);
+        }
+        evict(txn, &object);
+    }
+}
+
+fn evict(txn: &mut Txn<'_>, object: &Object) {
+    let dropped = |view: View<'_>| match object {
+        Object::Queue(name) => queue::backlog(view, name).map_or(0, |backlog| backlog.dropped),
+        Object::Subscription(_) | Object::Service(_) => 0,
+    };
+
+    let dropped_before = dropped(txn.view());
+    let loss = close(txn, object).expect("the index by age matches the entries");
+    let forgotten = dropped_before - dropped(txn.view());
+    update_totals(txn, |totals| totals.dropped_by_evicted_queues += forgotten);
+
+    let empty = Overflow { entries: 0, loss: Loss { messages: 0, ..loss } };
+    let mut merged = overflow(txn.view(), object.family()).unwrap_or(empty);
+    merged.entries += 1;
+    merged.loss.messages += loss.messages;
+    put(txn, overflow_key(object.family()), &merged);
+}
+
+/// Removes an object's entry with all losses so far, and the object too if nothing else keeps it.
+fn close(txn: &mut Txn<'_>, object: &Object) -> Option<Loss> {
+    if let Object::Subscription(name) = object {
+        topic::unconsumed::record_all(txn, name);
+    }
+
+    let loss = remove(txn, object)?;
+    match object {
+        Object::Queue(name) => queue::delete_if_unused(txn, name),
+        Object::Service(name) => service::delete_if_unused(txn, name),
+        Object::Subscription(_) => {}
+    }
+    Some(loss)
+}
+
+/// Returns the object with the oldest entry, if the record exceeds its space.
+fn next_to_evict(view: View<'_>) -> Option<Object> {
     if totals(view).bytes <= (view.quota_bytes() / QUOTA_DIVISOR).clamp(MIN_BYTES, MAX_BYTES) {
         return None;
     }
 
-    let (key, _) = view.forward_from_prefix(Key::new(RESOURCE_TYPE, &[ENTRY])).next()?;
-    let (time, queue) = key.name()[1..].split_first_chunk()?;
-    Some(Entry {
-        queue: String::from_utf8(queue.to_vec()).ok()?,
-        latest_loss: Timestamp(u64::from_be_bytes(*time)),
-    })
+    let (key, _) = view.forward_from_prefix(Key::new(RESOURCE_TYPE, &[BY_AGE])).next()?;
+    Object::from_key(&key.name()[1 + size_of::<u64>()..])
 }
 
-/// Records the dropped messages of a queue that is being removed for lack of space.
-pub(crate) fn add_to_overflow(txn: &mut Txn<'_>, messages: u64) {
-    let now = txn.now();
-    update_totals(txn, |totals| {
-        let overflow = totals.overflow.get_or_insert(Overflow { queues: 0, messages: 0, updated: now });
-        overflow.queues += 1;
-        overflow.messages += messages;
-        overflow.updated = now;
-    });
+fn schedule_eviction(txn: &mut Txn<'_>) {
+    timer::set(txn, txn.now().after(Millis(1)), RESOURCE_TYPE, &[]);
+}
+
+/// Estimates the size of an entry's two keys, and of the key that keeps its object.
+fn entry_bytes(object: &Object) -> u64 {
+    3 * (KEY_OVERHEAD + object.to_key().len() + 32) as u64
+}
+
+fn entry_key(object: &Object) -> Key {
+    Key::new(RESOURCE_TYPE, &[ENTRY]).extended(&[&object.to_key()])
+}
+
+fn age_key(object: &Object, loss: Loss) -> Key {
+    Key::new(RESOURCE_TYPE, &[BY_AGE]).extended(&[&loss.since.0.to_be_bytes(), &object.to_key()])
+}
+
+fn overflow_key(family: Family) -> Key {
+    Key::new(RESOURCE_TYPE, &[OVERFLOW, family.resource_type().0])
 }
 
 fn totals(view: View<'_>) -> Totals {
-    let record = view.get(&Key::new(RESOURCE_TYPE, &[TOTALS]));
-    record.map(|it| minicbor::decode(&it.value).expect("the stored totals must decode")).unwrap_or_default()
+    get(view, &Key::new(RESOURCE_TYPE, &[TOTALS])).unwrap_or_default()
 }
 
 fn update_totals(txn: &mut Txn<'_>, change: impl FnOnce(&mut Totals)) {
@@ -122,6 +201,14 @@ fn update_totals(txn: &mut Txn<'_>, change: impl FnOnce(&mut Totals)) {
     if totals == Totals::default() {
         txn.delete(&key, Cause::Command);
     } else {
-        txn.put(key, encode_value(&totals), ContentType::Binary, None);
+        put(txn, key, &totals);
     }
+}
+
+fn get<T: for<'b> Decode<'b, ()>>(view: View<'_>, key: &Key) -> Option<T> {
+    view.get(key).map(|record| minicbor::decode(&record.value).expect("the record of losses must decode"))
+}
+
+fn put(txn: &mut Txn<'_>, key: Key, value: &impl Encode<()>) {
+    txn.put(key, encode_value(value), ContentType::Binary, None);
 }

@@ -80,6 +80,7 @@ pub use barrier::progress::{
     release_selections, slot_of,
 };
 pub use barrier::{BarrierQueueConfig, Generation};
+pub(crate) use dropped::delete_if_unused;
 pub(crate) use events::{describe, event_owner};
 pub use events::{is_message_event, sent_value, state_transition};
 pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};

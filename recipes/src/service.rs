@@ -1,6 +1,7 @@
 //! Service discovery: registers instances with their addresses and health, and picks instances to call.
 //!
-//! A service consists of its instances and optional settings. It has no keys if it has neither.
+//! A service consists of its instances and optional settings. Without either it has no keys, unless its last instance
+//! expired. The [record of losses](crate::losses) then lists it, and its counts remain.
 //!
 //! | Key after the name | Value | Notes |
 //! |---|---|---|
@@ -24,6 +25,7 @@ pub(crate) mod invariants;
 mod keys;
 mod lifecycle;
 mod operation;
+mod overrides;
 mod pool;
 mod weights;
 
@@ -38,6 +40,7 @@ pub use filter::Filter;
 pub use instance::{Instance, InstanceDescription, Liveness, Status};
 pub use keys::{InstanceCounts, StoredInstance};
 pub use operation::{InstanceRef, InstanceUpdate, Operation, Outcome, Register, Rejection, Settings};
+pub use overrides::{Maintenance, OverrideChange};
 pub use pool::{Candidate, PickContext, PickRequest, PickResult, Pool, Strategy, is_protection_active};
 
 use crate::EventDescription;
@@ -165,6 +168,7 @@ pub(crate) fn apply(
         Operation::Renew(named, update) => lifecycle::renew(txn, &named, &update),
         Operation::Deregister(named) => lifecycle::deregister(txn, &named),
         Operation::Drain(named, deadline) => lifecycle::drain(txn, &named, deadline),
+        Operation::Override(named, change) => overrides::change(txn, &named, change),
         Operation::Report { instance: named, is_success } => lifecycle::report(txn, &named, is_success),
         Operation::Configure(service, settings) => lifecycle::configure(txn, &service, &settings),
         Operation::Reset(service) => lifecycle::reset(txn, &service),
@@ -185,11 +189,21 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, timer: &[u8]) {
     lifecycle::on_timer(txn, timer);
 }
 
-/// An instance can renew, drain and deregister even when the store is full. A renewal can add only a short note.
+/// Deletes a service that only its entry in the record of losses has kept.
+pub(crate) fn delete_if_unused(txn: &mut Txn<'_>, name: &str) {
+    let keys = ServiceKeys::new(name);
+    keys.set_counts(txn, keys.counts(txn.view()));
+}
+
+/// An instance can be renewed, overridden, drained and deregistered at a full quota. That adds at most a short note.
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
         Operation::Register(_) | Operation::Report { .. } | Operation::Configure(..) => false,
-        Operation::Renew(..) | Operation::Deregister(_) | Operation::Drain(..) | Operation::Reset(_) => true,
+        Operation::Renew(..)
+        | Operation::Deregister(_)
+        | Operation::Drain(..)
+        | Operation::Override(..)
+        | Operation::Reset(_) => true,
     }
 }
 

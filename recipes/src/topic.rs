@@ -19,6 +19,7 @@
 //! - `l` and `g`: the loss counters and the tombstones of deleted topics. They ensure that a loss is always reported
 //!   and a seq is never reused. See [`losses`].
 //! - `j`: the newest loss for each pattern and filter. See [`interests`].
+//! - `t`: the counts of the messages that subscriptions lose. See [`unconsumed`].
 //! - `w` to `z`: the state of [`forwarding`].
 //! - `f` and `h`: from feature level 1. `h` is still used for deleted topics that have no tombstone.
 //!
@@ -50,6 +51,7 @@ mod subscription;
 mod subscription_keys;
 mod superseded;
 mod suspects;
+pub(crate) mod unconsumed;
 mod wakeup;
 
 use std::sync::Arc;
@@ -90,6 +92,7 @@ pub use subscription::{
     dead_letter, in_flight_keys, pending, read as subscription, wake_selection,
 };
 use subscription_keys::SubscriptionKeyKind;
+pub use unconsumed::{LostMessages, lost_messages};
 pub use wakeup::{is_cursor_stale, message_pattern, settings_selection};
 
 /// The name of the resource type in API paths.
@@ -363,7 +366,7 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
     if let Some(mut log) = known {
         topic.set_retention(txn, None);
         let slice = if txn.level().small_delete_batches() { DELETE_BATCH } else { legacy::DELETE_BATCH };
-        while messages < slice && topic.drop_oldest(txn, &mut log) {
+        while messages < slice && topic.drop_oldest(txn, &mut log).is_some() {
             messages += 1;
         }
         topic.save(txn, log);

@@ -128,7 +128,7 @@ shared_fields! {
         /// A human-readable warning in the response to a registration that is permanent without having requested it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub warning: Option<String>,
-        /// The reason that the instance gave when it changed to its status. Absent after a drain or an expiry.
+        /// The reason that the instance or an operator gave for its status. Absent after a drain or an expiry.
         #[added]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub note: Option<String>,
@@ -136,6 +136,15 @@ shared_fields! {
         #[added]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub unverified: Option<bool>,
+        /// The status that the instance will have when its maintenance ends. Only present while an operator has taken it
+        /// out of rotation.
+        #[added]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub own_status: Option<Status>,
+        /// The weight that the instance has reported. Only present while an operator has overridden it.
+        #[added]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub own_weight: Option<u16>,
     }
 }
 

@@ -233,7 +233,8 @@ pub struct InstanceRenewed {
     pub valid_for: Option<Span>,
     /// The revision of the registration. It increases when the instance registers again.
     pub generation: u64,
-    /// The status recorded in the cluster. `draining` means that the instance has been asked to shut down.
+    /// The status recorded in the cluster. `draining` means that the instance has been asked to shut down. It does not
+    /// show an operator's maintenance, so that the instance keeps reporting its health.
     pub status: Status,
     /// When the instance will be removed. Absent if no removal is scheduled.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -187,6 +187,7 @@ addEventListener('hashchange', () => void navigate());
 document.addEventListener('visibilitychange', reconnect);
 addEventListener('pagehide', () => follow(null));
 addEventListener('pageshow', reconnect);
+addEventListener('outdated', () => void visit?.load());
 addEventListener('beforeunload', (event) => {
   if (interrupted || hasUnsavedWork()) event.preventDefault();
 });

@@ -163,3 +163,17 @@ withoutAuth('shows the spaces that make two keys differ', async ({ api, open }) 
   for (const key of ['p-space/sp', 'p-space/sp ']) await api.put(path`/v1/kv?key=${key}`, 'x');
   await sees(await open('#/keys?prefix=p-space/'), 'sp␣');
 });
+
+withAuth('offers to dismiss lost messages only to those who may configure the queue', async ({ api, open }) => {
+  await api.post('/v1/queues/leaky/messages?ttl=1s', 'x');
+  const worker = await open('#/queues/leaky', { token: await tokenWith(api, 'leaky-worker', 'read,write queues/leaky') });
+  await sees(problems(worker), 'has lost 1 message');
+  assert.equal(await problems(worker).getByRole('button').count(), 0);
+
+  const page = await open('#/queues/leaky');
+  await click(page, 'Dismiss the problem of leaky');
+  await sees(page.getByRole('dialog'), 'This does not bring back the 1 lost message.');
+  await confirm(page, 'Dismiss problem');
+  await seesNo(page, 'has lost 1 message');
+  assert.equal((await api.get('/v1/attention?family=queues&name=leaky')).total, 0);
+});

@@ -63,6 +63,31 @@ inBothModes('gives the reason why each instance is not picked, and drains one', 
   await assertAgreesWithPicks(page, api, 'shop');
 });
 
+inBothModes('takes an instance out of rotation, puts it back and changes its weight', async ({ api, open }) => {
+  await Promise.all(['a', 'b'].map((id) => register(api, 'rotating', id)));
+  const page = await open('#/services/rotating');
+  const dialog = page.getByRole('dialog');
+
+  await click(page, 'Disable a');
+  await dialog.getByLabel('Reason').fill('<new> disk');
+  await confirm(page, 'Disable instance');
+  await api.post('/v1/services/rotating/instances/a/renew?status=warning&weight=50');
+  await sees(row(page, 'a'), 'not picked: it is in maintenance (<new> disk)');
+  await assertAgreesWithPicks(page, api, 'rotating');
+
+  await click(page, 'Enable a');
+  await confirm(page, 'Enable instance');
+  await click(page, 'Change the weight of a');
+  await dialog.getByLabel('Weight').fill('300');
+  await confirm(page, 'Change weight');
+  await sees(row(page, 'a'), 'warning', '75 %');
+
+  await click(page, 'Change the weight of a');
+  await dialog.getByLabel('Weight').fill('');
+  await confirm(page, 'Change weight');
+  await sees(row(page, 'a'), '33 %');
+});
+
 withoutAuth('explains draining, slow start and both kinds of degraded service', async ({ api, open }) => {
   const report = (id, status) => api.post(`/v1/services/frail/instances/${id}/renew?status=${status}`);
   await api.put('/v1/services/frail', { slow_start: '24h', eject_for: '1h' });

@@ -23,6 +23,21 @@ func (c *Client) Attention(ctx context.Context, params *AttentionParams) (*Atten
 	return call[AttentionList](ctx, c, wire.New("GET", "/v1/attention").Params(params))
 }
 
+// AttentionDismissParams are the query parameters of [Client.AttentionDismiss].
+type AttentionDismissParams struct {
+	Family       string   `query:"family,required"`
+	Name         string   `query:"name"`
+	Subscription string   `query:"subscription"`
+	Prefix       string   `query:"prefix"`
+	Unlisted     *bool    `query:"unlisted"`
+	IfHeld       []string `query:"if_held"`
+}
+
+// AttentionDismiss sends POST /v1/attention/dismiss. Dismiss problems about lost messages or expired services.
+func (c *Client) AttentionDismiss(ctx context.Context, params *AttentionDismissParams) (*Deleted, error) {
+	return call[Deleted](ctx, c, wire.Keyed("POST", "/v1/attention/dismiss").Params(params))
+}
+
 // AuthCheckParams are the query parameters of [Client.AuthCheck].
 type AuthCheckParams struct {
 	Subject     string    `query:"subject,required"`
@@ -1628,6 +1643,18 @@ func (c *Client) ServicesInstancesDelete(ctx context.Context, name string, id st
 	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/services/{name}/instances/{id}", name, id).Params(params))
 }
 
+// ServicesInstancesDisableParams are the query parameters of [Client.ServicesInstancesDisable].
+type ServicesInstancesDisableParams struct {
+	Note   string   `query:"note"`
+	IfHeld []string `query:"if_held"`
+}
+
+// ServicesInstancesDisable sends PUT /v1/services/{name}/instances/{id}/maintenance. Take an instance out of
+// rotation.
+func (c *Client) ServicesInstancesDisable(ctx context.Context, name string, id string, params *ServicesInstancesDisableParams) (*Instance, error) {
+	return call[Instance](ctx, c, wire.Keyed("PUT", "/v1/services/{name}/instances/{id}/maintenance", name, id).Params(params))
+}
+
 // ServicesInstancesDrainParams are the query parameters of [Client.ServicesInstancesDrain].
 type ServicesInstancesDrainParams struct {
 	Generation *int64    `query:"generation"`
@@ -1639,6 +1666,17 @@ type ServicesInstancesDrainParams struct {
 // remove it after a deadline.
 func (c *Client) ServicesInstancesDrain(ctx context.Context, name string, id string, params *ServicesInstancesDrainParams) (*Instance, error) {
 	return call[Instance](ctx, c, wire.Keyed("POST", "/v1/services/{name}/instances/{id}/drain", name, id).Params(params))
+}
+
+// ServicesInstancesEnableParams are the query parameters of [Client.ServicesInstancesEnable].
+type ServicesInstancesEnableParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// ServicesInstancesEnable sends DELETE /v1/services/{name}/instances/{id}/maintenance. Put an instance back into
+// rotation.
+func (c *Client) ServicesInstancesEnable(ctx context.Context, name string, id string, params *ServicesInstancesEnableParams) (*Instance, error) {
+	return call[Instance](ctx, c, wire.Keyed("DELETE", "/v1/services/{name}/instances/{id}/maintenance", name, id).Params(params))
 }
 
 // ServicesInstancesGetParams are the query parameters of [Client.ServicesInstancesGet].
@@ -1711,6 +1749,29 @@ type ServicesInstancesReportParams struct {
 // an instance.
 func (c *Client) ServicesInstancesReport(ctx context.Context, name string, id string, params *ServicesInstancesReportParams) (*Instance, error) {
 	return call[Instance](ctx, c, wire.Keyed("POST", "/v1/services/{name}/instances/{id}/report", name, id).Params(params))
+}
+
+// ServicesInstancesResetWeightParams are the query parameters of [Client.ServicesInstancesResetWeight].
+type ServicesInstancesResetWeightParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// ServicesInstancesResetWeight sends DELETE /v1/services/{name}/instances/{id}/weight. Restore the weight that
+// an instance reports.
+func (c *Client) ServicesInstancesResetWeight(ctx context.Context, name string, id string, params *ServicesInstancesResetWeightParams) (*Instance, error) {
+	return call[Instance](ctx, c, wire.Keyed("DELETE", "/v1/services/{name}/instances/{id}/weight", name, id).Params(params))
+}
+
+// ServicesInstancesSetWeightParams are the query parameters of [Client.ServicesInstancesSetWeight].
+type ServicesInstancesSetWeightParams struct {
+	Weight int64    `query:"weight,required"`
+	IfHeld []string `query:"if_held"`
+}
+
+// ServicesInstancesSetWeight sends PUT /v1/services/{name}/instances/{id}/weight. Override the weight that an
+// instance reports.
+func (c *Client) ServicesInstancesSetWeight(ctx context.Context, name string, id string, params *ServicesInstancesSetWeightParams) (*Instance, error) {
+	return call[Instance](ctx, c, wire.Keyed("PUT", "/v1/services/{name}/instances/{id}/weight", name, id).Params(params))
 }
 
 // ServicesListParams are the query parameters of [Client.ServicesList].

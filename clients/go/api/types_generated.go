@@ -408,8 +408,14 @@ type AttentionItem struct {
 	Family string `json:"family,omitzero"`
 	// The name of the object, member or token, if it is about exactly one. For a session, it is the ID.
 	Name string `json:"name,omitzero"`
+	// True if POST /v1/attention/dismiss ends the problem. Otherwise absent.
+	Dismissible bool `json:"dismissible,omitzero"`
+	// The number of messages that were lost since the problem began. Absent if it is unknown.
+	Lost int64 `json:"lost,omitzero"`
 	// When the problem began, or the oldest affected work arrived. Absent if that is unknown.
 	Since time.Time `json:"since,omitzero"`
+	// The name of the subscription, if it is about a subscription's lost messages.
+	Subscription string `json:"subscription,omitzero"`
 }
 
 // AttentionList: Response of GET /v1/attention: the problems of one object, or of the objects under a prefix.
@@ -1336,8 +1342,13 @@ type Instance struct {
 	Warning string `json:"warning,omitzero"`
 	// The instance's zone, which a pick can prefer.
 	Zone string `json:"zone,omitzero"`
-	// The reason that the instance gave when it changed to its status. Absent after a drain or an expiry.
+	// The reason that the instance or an operator gave for its status. Absent after a drain or an expiry.
 	Note string `json:"note,omitzero"`
+	// The status that the instance will have when its maintenance ends. Only present while an operator has taken it
+	// out of rotation.
+	OwnStatus InstanceStatus `json:"own_status,omitzero"`
+	// The weight that the instance has reported. Only present while an operator has overridden it.
+	OwnWeight int64 `json:"own_weight,omitzero"`
 	// True if the instance registered as unverified and has not reported passing or warning yet. Otherwise absent.
 	Unverified bool `json:"unverified,omitzero"`
 }
@@ -1356,7 +1367,8 @@ type InstancePage struct {
 type InstanceRenewed struct {
 	// The revision of the registration. It increases when the instance registers again.
 	Generation int64 `json:"generation"`
-	// The status recorded in the cluster. draining means that the instance has been asked to shut down.
+	// The status recorded in the cluster. draining means that the instance has been asked to shut down. It does not
+	// show an operator's maintenance, so that the instance keeps reporting its health.
 	Status InstanceStatus `json:"status"`
 	// When the instance will be removed. Absent if no removal is scheduled.
 	Leaves time.Time `json:"leaves,omitzero"`

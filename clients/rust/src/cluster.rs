@@ -1,17 +1,18 @@
 //! Cluster administration: status, health, membership, settings, backups and compaction.
 
+pub(crate) mod dismissal;
 pub(crate) mod snapshot;
 pub(crate) mod summary;
 
 use coracle_api::{
-    ClusterInfo, HistoryCompacted, Member, MemberAdd, MemberAdded, ResultPage, SettingsInfo, SettingsUpdate,
-    StateHash, Summary,
+    ClusterInfo, Deleted, HistoryCompacted, Member, MemberAdd, MemberAdded, ResultPage, SettingsInfo,
+    SettingsUpdate, StateHash, Summary,
 };
 use reqwest::Method;
 
 use crate::call::ApiCall;
 use crate::escape::escape;
-use crate::{Coracle, Error, Snapshot, SummaryWatch};
+use crate::{Coracle, Dismissal, Error, Snapshot, SummaryWatch};
 
 /// The cluster administration API. All methods can fail with an [`Error`].
 #[derive(Debug, Clone)]
@@ -40,6 +41,11 @@ impl ClusterApi {
     #[must_use]
     pub fn watch_summary(&self) -> SummaryWatch {
         SummaryWatch::open(self.client.clone())
+    }
+
+    /// Dismisses problems about lost messages or expired services, and returns their number.
+    pub async fn dismiss(&self, dismissal: &Dismissal) -> Result<Deleted, Error> {
+        self.client.request_json(dismissal.to_call()).await
     }
 
     pub async fn members(&self) -> Result<Vec<Member>, Error> {

@@ -60,6 +60,7 @@ pub use auth::{Auth, Expect, draw_token};
 pub use changes::{Changes, ChangesBuilder, ChangesUpdate};
 pub use client::{Builder, Coracle};
 pub use cluster::ClusterApi;
+pub use cluster::dismissal::Dismissal;
 pub use cluster::snapshot::Snapshot;
 pub use cluster::summary::{SummaryUpdate, SummaryWatch};
 #[doc(hidden)]

@@ -356,8 +356,6 @@ rules! {
         /// A dedup ID names all of its messages for as long as they exist. Below, it names the latest one, until that is
         /// delivered.
         indexes_all_dedup_ids,
-        /// The empty queues that remain for their count of dropped messages take a bounded space. Below, all remain.
-        bounds_loss_records,
 
         // Topics
 
@@ -369,5 +367,13 @@ rules! {
         /// Losses are recorded for each pattern and filter that a subscription has. Below, a topic remembers a limited
         /// number of lost keys, and any other loss may be reported as a gap.
         records_losses_by_interest,
+
+        // Problems and services
+
+        /// One bounded record lists lost messages and expired services until they are dismissed. Below, a dismissal is
+        /// rejected as malformed, and an empty queue remains for 14 days after it has dropped a message.
+        lists_losses,
+        /// An operator can override an instance's status and weight. Below, the operation is rejected as malformed.
+        overrides_instances,
     }
 }

@@ -17,6 +17,7 @@ pub struct Backlog {
     held: u64,
     /// The number of messages that were removed without being acknowledged or dead-lettered.
     pub dropped: u64,
+    /// When the latest of them was dropped, if that was below feature level 11.
     pub last_dropped: Option<Timestamp>,
     /// When the oldest remaining message was sent.
     pub oldest: Option<Timestamp>,

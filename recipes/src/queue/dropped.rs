@@ -7,23 +7,23 @@ use minicbor::{Decode, Encode};
 use super::barrier::ItemOutcome;
 use super::txn::QueueTxn;
 use super::{MessageId, Rejection, timers};
-use crate::shared::timer;
-use crate::{EventCause, losses};
+use crate::EventCause;
+use crate::losses::{self, Object};
 
-/// How long an idle, unconfigured queue is kept only for its count of dropped messages, if [`losses`] has space for it.
+/// How long an idle, unconfigured queue is kept only for its count of dropped messages, below feature level 11.
 const DROPPED_COUNT_RETENTION: Millis = Millis(14 * 24 * 3_600_000);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(super) struct DroppedCount {
     #[n(0)]
     pub count: u64,
-    /// The count is kept at least until this time, for which a timer is set.
+    /// The count is kept at least until this time, for which a timer is set. Feature level 11 does not extend it.
     #[n(1)]
     until: Timestamp,
 }
 
 impl DroppedCount {
-    /// When the latest message was dropped.
+    /// When the latest message was dropped below feature level 11.
     pub fn latest(self) -> Timestamp {
         Timestamp(self.until.0.saturating_sub(DROPPED_COUNT_RETENTION.0))
     }
@@ -42,8 +42,10 @@ impl QueueTxn<'_, '_> {
             return;
         }
         let before = self.head.dropped;
-        let until = self.txn.now().after(DROPPED_COUNT_RETENTION);
-        if before.is_none_or(|before| before.until != until) {
+        let mut until = before.map_or(Timestamp(0), |before| before.until);
+        let extended = self.txn.now().after(DROPPED_COUNT_RETENTION);
+        if !self.txn.level().lists_losses() && until != extended {
+            until = extended;
             self.reset_dropped();
             timers::set_dropped_expiry(self.txn, &self.keys, until);
         }
@@ -51,43 +53,32 @@ impl QueueTxn<'_, '_> {
     }
 
     pub fn reset_dropped(&mut self) {
-        self.unlist_loss();
         if let Some(dropped) = self.head.dropped.take() {
+            losses::remove(self.txn, &self.as_object());
             timers::clear_dropped_expiry(self.txn, &self.keys, dropped.until);
         }
     }
 
-    /// Lists the queue in [`losses`] if only its count keeps it. It stays listed when it is used again, so that a busy
-    /// queue does not rewrite the record whenever it runs empty.
-    pub fn list_loss(&mut self) {
-        if self.is_unused()
-            && let Some(entry) = self.loss_entry()
-            && entry.insert(self.txn)
-            && losses::next_to_evict(self.txn.view()).is_some()
-        {
-            // A later entry evicts, because this one may have the oldest queue open.
-            timers::set_loss_eviction(self.txn);
+    /// Adds the messages that were dropped since the count was `before` to the record of losses.
+    pub fn record_dropped(&mut self, before: Option<DroppedCount>) {
+        let count = |dropped: Option<DroppedCount>| dropped.map_or(0, |dropped| dropped.count);
+        let messages = count(self.head.dropped).saturating_sub(count(before));
+        if messages > 0 {
+            losses::add(self.txn, &self.as_object(), messages);
         }
-    }
-
-    pub fn unlist_loss(&mut self) {
-        if let Some(entry) = self.loss_entry() {
-            entry.remove(self.txn);
-        }
-    }
-
-    fn loss_entry(&self) -> Option<losses::Entry> {
-        let dropped = self.head.dropped.filter(|_| self.txn.level().bounds_loss_records())?;
-        Some(losses::Entry { queue: self.keys.name(), latest_loss: dropped.latest() })
-    }
-
-    fn is_unused(&self) -> bool {
-        self.head.is_idle() && !self.head.configured
     }
 
     /// Returns whether the count must be kept even if the queue is idle.
     pub fn keeps_dropped_count(&self) -> bool {
-        self.head.dropped.is_some_and(|dropped| self.head.configured || dropped.until > self.txn.now())
+        self.head.dropped.is_some_and(|dropped| {
+            self.head.configured
+                || dropped.until > self.txn.now()
+                || losses::read(self.txn.view(), &self.as_object()).is_some()
+        })
+    }
+
+    fn as_object(&self) -> Object {
+        Object::Queue(self.keys.name().into())
     }
 
     /// Rejects a delay that is at least as long as the queue's retention or the message's TTL.
@@ -102,19 +93,7 @@ impl QueueTxn<'_, '_> {
     }
 }
 
-/// Removes the empty queues with the oldest losses, until the rest fit into [`losses`].
-pub(super) fn evict_oldest(txn: &mut Txn<'_>) {
-    while let Some(entry) = losses::next_to_evict(txn.view()) {
-        if timer::is_over_budget(txn) {
-            return timers::set_loss_eviction(txn);
-        }
-
-        entry.remove(txn);
-        let mut queue_txn = QueueTxn::open(txn, &entry.queue);
-        if let Some(dropped) = queue_txn.head.dropped.filter(|_| queue_txn.is_unused()) {
-            losses::add_to_overflow(queue_txn.txn, dropped.count);
-            queue_txn.reset_dropped();
-            queue_txn.save();
-        }
-    }
+/// Deletes a queue that only its entry in the record of losses has kept.
+pub(crate) fn delete_if_unused(txn: &mut Txn<'_>, name: &str) {
+    QueueTxn::open(txn, name).save();
 }

@@ -6,7 +6,7 @@ use super::delivery::DeliveryFailure;
 use super::keys::{MessageId, QueueKeys, Ticket};
 use super::state::{Assignment, MessageBody};
 use super::txn::QueueTxn;
-use super::{MAX_MESSAGES_PER_ENTRY, decoded, dedup, dropped, read, receive};
+use super::{MAX_MESSAGES_PER_ENTRY, decoded, dedup, read, receive};
 use crate::EventCause;
 use crate::shared::{names, timer};
 
@@ -25,8 +25,6 @@ const DROPPED_EXPIRY: u8 = b'g';
 /// This one too, so that waiting receivers are served.
 pub(super) const NEXT_TOKEN: u8 = b'r';
 const GROUP_REVIEW: u8 = b'v';
-/// This timer belongs to no queue, so its name is empty.
-const LOSS_EVICTION: u8 = b'e';
 
 /// Handles a timer. It may be stale, so each handler checks the current state first.
 pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
@@ -34,9 +32,6 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
     let Some((kind, rest)) = rest.split_first() else { return };
     if *kind == DEDUP {
         return dedup::end_window(txn, &name, rest);
-    }
-    if *kind == LOSS_EVICTION {
-        return dropped::evict_oldest(txn);
     }
 
     let mut queue_txn = QueueTxn::open(txn, &name);
@@ -212,11 +207,6 @@ pub(super) fn clear_deadline(txn: &mut Txn<'_>, keys: &QueueKeys, slot: u64, at:
 
 pub(super) fn set_sweep(txn: &mut Txn<'_>, keys: &QueueKeys, slot: u64, at: Timestamp) {
     timer::set_for_object(txn, at, keys.prefix(), SWEEP, &slot.to_be_bytes());
-}
-
-pub(super) fn set_loss_eviction(txn: &mut Txn<'_>) {
-    let at = txn.now().after(Millis(1));
-    timer::set_for_object(txn, at, QueueKeys::new("").prefix(), LOSS_EVICTION, &[]);
 }
 
 pub(super) fn set_continuation(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timestamp) {

@@ -106,18 +106,19 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         }
         self.head.turns.take_if(|_| empty);
         self.update_rate_timer();
+        self.record_dropped(self.before.dropped);
 
-        let remains = self.config.kind == Kind::Barrier
-            || self.head.incarnations_to_clean.is_some()
-            || self.keeps_dropped_count()
-            || (self.head.configured && self.txn.level().queue_totals());
-        if self.head.is_idle() && !remains {
-            self.unlist_loss();
+        let remains = || {
+            self.config.kind == Kind::Barrier
+                || self.head.incarnations_to_clean.is_some()
+                || self.keeps_dropped_count()
+                || (self.head.configured && self.txn.level().queue_totals())
+        };
+        if self.head.is_idle() && !remains() {
             self.txn.delete(&self.keys.head(), Cause::Command);
             return;
         }
 
-        self.list_loss();
         self.start_totals();
         if self.head != self.before {
             self.txn.put(self.keys.head(), encoded(&self.head), ContentType::Binary, None);

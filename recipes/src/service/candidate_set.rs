@@ -50,7 +50,7 @@ impl CandidateSet {
     }
 
     pub fn insert(&mut self, candidate: &Arc<Candidate>) {
-        let weight = u64::from(candidate.instance.description.weight);
+        let weight = u64::from(candidate.instance.weight());
         if weight == 0 {
             self.remove(&candidate.id);
             return;
@@ -59,8 +59,8 @@ impl CandidateSet {
         self.sum_of_squared_weights += weight.pow(2);
         if let Some(index) = self.indexes.get(&candidate.id) {
             let was = std::mem::replace(&mut self.members[*index], candidate.clone());
-            self.sum_of_squared_weights -= u64::from(was.instance.description.weight).pow(2);
-            self.weights.set(*index, was.instance.description.weight.into(), weight);
+            self.sum_of_squared_weights -= u64::from(was.instance.weight()).pow(2);
+            self.weights.set(*index, was.instance.weight().into(), weight);
             if let Some(ring) = &mut self.ring {
                 ring.remove(&was);
             }
@@ -79,7 +79,7 @@ impl CandidateSet {
     pub fn remove(&mut self, id: &str) {
         let Some(index) = self.indexes.remove(id) else { return };
         let gone = self.members.swap_remove(index);
-        let weight = |candidate: &Candidate| u64::from(candidate.instance.description.weight);
+        let weight = |candidate: &Candidate| u64::from(candidate.instance.weight());
         self.sum_of_squared_weights -= weight(&gone).pow(2);
         let last = self.members.len();
         if let Some(moved) = self.members.get(index) {

@@ -90,7 +90,7 @@ fn ring_entries(
 }
 
 fn points(candidate: &Candidate) -> impl Iterator<Item = u64> + use<> {
-    let weight = u64::from(candidate.instance.description.weight);
+    let weight = u64::from(candidate.instance.weight());
     let hash = hash(&candidate.id);
     (0..(weight * POINTS).div_ceil(100)).map(move |n| mix(hash ^ n.wrapping_mul(GOLDEN)))
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use coracle_store::{Millis, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
 
+use super::Maintenance;
+
 /// The health of an instance, either as it reported or as derived from its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
@@ -118,6 +120,12 @@ pub struct Instance {
     /// `None`.
     #[n(12)]
     pub unverified: Option<bool>,
+    /// Set while an operator keeps the instance out of rotation, whatever it reports.
+    #[n(13)]
+    pub maintenance: Option<Maintenance>,
+    /// The weight that an operator has set in place of the instance's own.
+    #[n(14)]
+    pub weight_override: Option<u16>,
 }
 
 impl Instance {
@@ -128,13 +136,30 @@ impl Instance {
 
         let InstanceDescription { address, ports, scheme, version, zone, tags, meta, .. } = &self.description;
         let fields = [address, scheme, version, zone].into_iter().chain(&self.note);
+        let fields = fields.chain(self.maintenance.iter().flat_map(|it| &it.note));
         let strings = fields.chain(ports.keys()).chain(tags).chain(meta.keys()).chain(meta.values());
         strings.map(|string| STRING_OVERHEAD + string.len()).sum()
     }
 
-    /// Returns the effective status, which takes a lost session and draining into account.
+    /// Returns the effective weight.
+    #[must_use]
+    pub fn weight(&self) -> u16 {
+        self.weight_override.unwrap_or(self.description.weight)
+    }
+
+    /// Returns the effective status, which takes a lost session, draining and an operator's maintenance into account.
     #[must_use]
     pub fn status(&self) -> Status {
+        if self.maintenance.is_some() && self.drain.is_none() {
+            Status::Maintenance
+        } else {
+            self.own_status()
+        }
+    }
+
+    /// Returns the status that the instance would have without an operator's maintenance.
+    #[must_use]
+    pub fn own_status(&self) -> Status {
         if self.lost.is_some() {
             Status::Critical
         } else if self.drain.is_some() {
@@ -144,10 +169,14 @@ impl Instance {
         }
     }
 
-    /// Returns the note, unless a lost session or a drain has replaced the status that it explains.
+    /// Returns the reason for the effective status. A lost session and a drain have none.
     #[must_use]
     pub fn current_note(&self) -> Option<&str> {
-        self.note.as_deref().filter(|_| self.lost.is_none() && self.drain.is_none())
+        match &self.maintenance {
+            _ if self.drain.is_some() => None,
+            Some(maintenance) => maintenance.note.as_deref(),
+            None => self.note.as_deref().filter(|_| self.lost.is_none()),
+        }
     }
 
     /// Returns whether the instance can be called: it is passing or has a warning.

@@ -6,6 +6,7 @@ use coracle_store::{Cause, ContentType, Event, Key, Record, SessionId, Timestamp
 use minicbor::{Decode, Encode};
 
 use super::{Instance, RESOURCE_TYPE, Settings};
+use crate::losses::{self, Object};
 use crate::shared::{names, timer};
 
 const INSTANCE: u8 = b'i';
@@ -197,14 +198,31 @@ impl ServiceKeys {
             ejected: moved(before.ejected, |instance| instance.is_up() && instance.ejected.is_some()),
             permanent: permanent.map(|count| moved(count, |instance| instance.session().is_none())),
         };
-        if now != before {
-            let key = self.key(COUNTS, &[]);
-            if now.instances == 0 {
-                txn.delete(&key, Cause::Command);
-            } else {
-                txn.put(key, encoded(now), ContentType::Binary, None);
-            }
+
+        let has_expired = cause == Cause::SessionExpired && was.is_some_and(|was| was.drain.is_none());
+        if now.instances == 0 && has_expired {
+            losses::add(txn, &self.as_object(), 0);
+        } else if before.instances == 0 {
+            losses::remove(txn, &self.as_object());
         }
+        if now != before {
+            self.set_counts(txn, now);
+        }
+    }
+
+    /// Writes the counts. Without an instance, they remain only while the record of losses lists the service.
+    pub fn set_counts(&self, txn: &mut Txn<'_>, counts: InstanceCounts) {
+        let key = self.key(COUNTS, &[]);
+        if counts.instances > 0 || losses::read(txn.view(), &self.as_object()).is_some() {
+            txn.put(key, encoded(counts), ContentType::Binary, None);
+        } else {
+            txn.delete(&key, Cause::Command);
+        }
+    }
+
+    fn as_object(&self) -> Object {
+        let (name, _) = names::split(&self.prefix[1..]).expect("the prefix ends with the encoded name");
+        Object::Service(name.into())
     }
 
     /// Attaches the instance's liveness key to `session`, or deletes the key if that is `None`.

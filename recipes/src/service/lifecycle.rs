@@ -51,6 +51,8 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
         remove_at: None,
         note,
         unverified: unverified.filter(|unverified| *unverified && !status.is_up()),
+        maintenance: was.as_ref().and_then(|was| was.maintenance.clone()),
+        weight_override: was.as_ref().and_then(|was| was.weight_override),
     };
     update_up_since(&mut instance, now);
 
@@ -287,7 +289,7 @@ pub fn on_timer(txn: &mut Txn<'_>, timer: &[u8]) {
 }
 
 /// Returns the instance. Rejects the operation if it does not exist or is not of the requested generation.
-fn find(txn: &Txn<'_>, keys: &ServiceKeys, named: &InstanceRef) -> Result<Instance, StoreRejection> {
+pub fn find(txn: &Txn<'_>, keys: &ServiceKeys, named: &InstanceRef) -> Result<Instance, StoreRejection> {
     let instance = keys.instance(txn.view(), &named.id).ok_or(Rejection::NotFound)?;
     match named.generation {
         Some(generation) if generation != instance.generation => {
@@ -311,7 +313,7 @@ fn reject_duplicate_in_entry(
 }
 
 /// Updates `up_since` after a change that may affect whether the instance is up.
-fn update_up_since(instance: &mut Instance, now: Timestamp) {
+pub fn update_up_since(instance: &mut Instance, now: Timestamp) {
     instance.up_since = if instance.is_up() { instance.up_since.or(Some(now)) } else { None };
 }
 
@@ -321,12 +323,12 @@ fn check_duration(what: &str, length: Millis) -> Result<(), StoreRejection> {
     check_bounds(what, length.unwrap_or(usize::MAX), 0, most.unwrap_or(usize::MAX))
 }
 
-fn check(named: &InstanceRef) -> Result<(), StoreRejection> {
+pub fn check(named: &InstanceRef) -> Result<(), StoreRejection> {
     check_bounds("service", named.service.len(), 1, NAME_BYTES)?;
     check_bounds("id", named.id.len(), 1, NAME_BYTES)
 }
 
-fn check_health_details(
+pub fn check_health_details(
     txn: &Txn<'_>,
     note: Option<&str>,
     unverified: Option<bool>,

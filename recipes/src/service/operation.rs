@@ -5,7 +5,7 @@ use coracle_store::{Millis, Revision, SessionId};
 use minicbor::{Decode, Encode};
 
 use super::pool::Strategy;
-use super::{Instance, InstanceDescription, Status};
+use super::{Instance, InstanceDescription, OverrideChange, Status};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[allow(clippy::large_enum_variant, reason = "one at a time, decoded and moved once")]
@@ -34,6 +34,9 @@ pub enum Operation {
     /// Restores the default settings.
     #[n(6)]
     Reset(#[n(0)] Box<str>),
+    /// Changes what an operator has imposed on the instance. Requires feature level 11.
+    #[n(7)]
+    Override(#[n(0)] InstanceRef, #[n(1)] OverrideChange),
 }
 
 /// Identifies one instance of one service.
@@ -120,7 +123,7 @@ pub enum Outcome {
         #[n(1)]
         is_new: bool,
     },
-    /// The instance after a renewal, drain or report.
+    /// The instance after a renewal, override, drain or report.
     #[n(1)]
     Changed(#[n(0)] Box<Instance>),
     /// The instance as it was before it was removed.

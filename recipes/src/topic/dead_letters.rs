@@ -72,7 +72,7 @@ pub(super) fn move_to_dead_letters(
     subscription.dead += 1;
     let Some(bytes) = stored_size(txn, &delivery.topic, position) else {
         if txn.level().numbers_losses() {
-            subscription.record_missed(txn.view(), keys.subject, &delivery.topic, position);
+            subscription.record_missed(txn, keys, &delivery.topic, position);
         }
         return;
     };
@@ -125,7 +125,7 @@ fn record_missed(
 ) {
     let record = txn.get(&keys.record()).filter(|record| record.create_revision <= since);
     let Some(mut subscription) = record.map(|record| decoded::<Subscription>(&record.value)) else { return };
-    subscription.record_missed(txn.view(), keys.subject, topic, position);
+    subscription.record_missed(txn, keys, topic, position);
     keys.store(txn, &subscription);
 }
 

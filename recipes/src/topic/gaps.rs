@@ -5,7 +5,9 @@ use coracle_store::{Txn, View};
 use super::log::{self, TopicHandle};
 use super::position::MessagePosition;
 use super::subscription::{Start, Subscription, SubscriptionName};
-use super::{interests, legacy, losses, subject};
+use super::subscription_keys::SubscriptionKeys;
+use super::{interests, legacy, losses, subject, unconsumed};
+use crate::losses::Object;
 
 impl Subscription {
     /// Whether retention has removed unconsumed messages, and the next receive will report that.
@@ -33,14 +35,14 @@ impl Subscription {
     /// Records that a delivered but unsettled message no longer exists. It is reported as a gap if it counts as lost.
     pub(super) fn record_missed(
         &mut self,
-        view: View<'_>,
-        subject: &str,
+        txn: &mut Txn<'_>,
+        keys: &SubscriptionKeys<'_>,
         topic: &str,
         place: MessagePosition,
     ) {
-        let topic = TopicHandle::new(topic);
-        if topic.log(view).unwrap_or_else(|| topic.initial_state(view)).has_lost(place.seq) {
-            self.missed = losses::merge_gaps(self.missed, Some(place.as_gap_in(subject)));
+        if TopicHandle::new(topic).has_lost(txn.view(), place.seq) {
+            self.missed = losses::merge_gaps(self.missed, Some(place.as_gap_in(keys.subject)));
+            crate::losses::add(txn, &Object::Subscription(keys.subscription_name()), 1);
         }
     }
 
@@ -53,13 +55,15 @@ impl Subscription {
 
 /// Returns the gap to report, if any, and marks it so that it is reported only once.
 pub(super) fn report(
-    txn: &Txn<'_>,
+    txn: &mut Txn<'_>,
     name: &SubscriptionName,
     subscription: &mut Subscription,
 ) -> Option<(u64, u64)> {
     if !txn.level().numbers_losses() {
         return legacy::report_gap(txn, name, subscription);
     }
+
+    unconsumed::record_tallied(txn, name, subscription);
 
     let ahead = unreported_ahead(txn.view(), name, subscription);
     if let Some((_, to)) = ahead {
@@ -69,9 +73,6 @@ pub(super) fn report(
 
     let gap = losses::merge_gaps(subscription.missed.take(), ahead);
     subscription.gaps += u64::from(gap.is_some());
-    if gap.is_some() && subscription.settings.forward_to.is_some() {
-        subscription.last_unforwarded_gap = Some(txn.now());
-    }
     gap
 }
 

@@ -62,23 +62,28 @@ pub(super) fn deregister(txn: &mut Txn<'_>, name: &SubscriptionName, subscriptio
 
 /// Records a message that retention has removed, for each interest that it matches.
 pub(super) fn record_loss(txn: &mut Txn<'_>, topic: &str, lost: &RemovedMessage) {
-    let view = txn.view();
-    let mut matching = Vec::new();
-    for of_subject in subject_index::covering(view, &global_key(INTERESTS, &[]), topic) {
-        if lost.is_dead_letter && subject::hides_dead_letters(view, &subject_of(&of_subject)) {
-            continue;
-        }
-        matching.push(of_subject.extended(&[&names::encode("")]));
-        matching.extend(lost.key.iter().flat_map(|key| subject_index::covering(view, &of_subject, key)));
-    }
-
-    for key in matching {
+    for key in matching(txn.view(), &global_key(INTERESTS, &[]), topic, lost) {
         let Some(interest) = read(txn.view(), &key) else { continue };
         let position = interest.position.max(lost.position);
         // The topic gets this number when it is saved.
         let number = losses::latest_loss_number(txn.view()) + 1;
         put(txn, key, &Interest { position, number, ..interest });
     }
+}
+
+/// Returns the keys that [`key_in`] has for all subscriptions under `index` that match a message. There may be more.
+pub(super) fn matching(view: View<'_>, index: &Key, topic: &str, message: &RemovedMessage) -> Vec<Key> {
+    let mut matching = Vec::new();
+    for of_subject in subject_index::covering(view, index, topic) {
+        if message.dead_letter_of.is_some()
+            && subject::hides_dead_letters(view, &subject_of(index, &of_subject))
+        {
+            continue;
+        }
+        matching.push(of_subject.extended(&[&names::encode("")]));
+        matching.extend(message.key.iter().flat_map(|key| subject_index::covering(view, &of_subject, key)));
+    }
+    matching
 }
 
 /// Returns the range of the unreported lost messages that follow a subscription's cursor.
@@ -123,11 +128,16 @@ fn read(view: View<'_>, key: &Key) -> Option<Interest> {
 }
 
 fn key(name: &SubscriptionName, subscription: &Subscription) -> Key {
-    let filter = subscription.settings.filter.as_deref().unwrap_or_default();
-    global_key(INTERESTS, &[names::encode(&name.subject), names::encode(filter)].concat())
+    key_in(&global_key(INTERESTS, &[]), name, subscription)
 }
 
-fn subject_of(prefix: &Key) -> String {
-    let encoded = &prefix.as_bytes()[global_key(INTERESTS, &[]).as_bytes().len()..];
+/// Appends a subscription's subject and filter to the prefix of an index.
+pub(super) fn key_in(index: &Key, name: &SubscriptionName, subscription: &Subscription) -> Key {
+    let filter = subscription.settings.filter.as_deref().unwrap_or_default();
+    index.extended(&[&names::encode(&name.subject), &names::encode(filter)])
+}
+
+pub(super) fn subject_of(index: &Key, key: &Key) -> String {
+    let encoded = &key.as_bytes()[index.as_bytes().len()..];
     names::split(encoded).map(|(subject, _)| subject).unwrap_or_default()
 }

@@ -7,6 +7,7 @@ use minicbor::{Decode, Encode};
 use super::lost_keys::UnknownKeyLoss;
 use super::position::{MessagePosition, PublishId};
 use super::retention::{self, TopicTimer};
+use super::subscription::SubscriptionName;
 use super::superseded::{self, Superseded};
 use super::{
     DeadLetterInfo, Message, NewTopicMessage, RESOURCE_TYPE, Retention, interests, legacy, losses, lost_keys,
@@ -120,7 +121,8 @@ struct MessageFootprint<'b> {
 pub(super) struct RemovedMessage {
     pub position: MessagePosition,
     pub key: Option<Box<str>>,
-    pub is_dead_letter: bool,
+    /// If it was a dead letter, the subscription that failed on it.
+    pub dead_letter_of: Option<SubscriptionName>,
 }
 
 impl MessageFootprint<'_> {
@@ -192,6 +194,11 @@ impl<'n> TopicHandle<'n> {
             let TopicWatermark { seq, .. } = watermark(view);
             TopicState { last_seq: seq, floor: seq, ..TopicState::default() }
         })
+    }
+
+    /// Returns whether retention has removed the message `seq`, also if the topic no longer exists.
+    pub fn has_lost(&self, view: View<'_>, seq: u64) -> bool {
+        self.log(view).unwrap_or_else(|| self.initial_state(view)).has_lost(seq)
     }
 
     /// Returns the topic's counters for a write, whether or not the topic exists.
@@ -327,15 +334,14 @@ impl<'n> TopicHandle<'n> {
         Some(RemovedMessage {
             position: MessagePosition { revision: publish_id.revision, number: publish_id.number, seq },
             key: message.key.map(Into::into),
-            is_dead_letter: message.dead.is_some(),
+            dead_letter_of: message.dead.map(|dead| dead.subscription),
         })
     }
 
-    /// Removes the oldest message for retention and records the loss. Returns false if there is no message.
-    pub fn drop_oldest(&self, txn: &mut Txn<'_>, log: &mut TopicState) -> bool {
-        let oldest = self.messages_from(txn.view(), log.floor + 1).next().map(|(seq, _)| seq);
-        let Some(seq) = oldest else { return false };
-        let Some(lost) = self.remove(txn, log, seq) else { return false };
+    /// Removes the oldest message for retention and records the loss. Returns `None` if there is no message.
+    pub fn drop_oldest(&self, txn: &mut Txn<'_>, log: &mut TopicState) -> Option<RemovedMessage> {
+        let (seq, _) = self.messages_from(txn.view(), log.floor + 1).next()?;
+        let lost = self.remove(txn, log, seq)?;
 
         let place = lost.position;
         interests::record_loss(txn, self.name, &lost);
@@ -347,7 +353,7 @@ impl<'n> TopicHandle<'n> {
         }
         log.floor = seq;
         log.floor_revision = place.revision;
-        true
+        Some(lost)
     }
 
     /// Writes the counters. A topic without messages and settings is deleted instead. Its tombstone ensures that no seq

@@ -240,12 +240,7 @@ impl ReceiveContext<'_> {
 
             let Some(found) = read::message(txn.view(), &returned.topic, position.seq) else {
                 if txn.level().numbers_losses() {
-                    subscription.record_missed(
-                        txn.view(),
-                        self.subscriber.subject,
-                        &returned.topic,
-                        position,
-                    );
+                    subscription.record_missed(txn, &self.subscriber, &returned.topic, position);
                 } else {
                     subscription.gaps += 1;
                 }

@@ -11,6 +11,7 @@ use super::position::MessagePosition;
 use super::subscription_keys::SubscriptionKeys;
 use super::{
     Message, NewTopicMessage, RESOURCE_TYPE, Rejection, dead_letters, delivery, forwarding, superseded,
+    unconsumed,
 };
 use crate::encoded;
 use crate::shared::timer;
@@ -275,7 +276,11 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
                 }
             }
         }
-        TopicTimer::Message(_, seq) => drop(topic.remove(txn, &mut log, seq)),
+        TopicTimer::Message(_, seq) => {
+            if let Some(expired) = topic.remove(txn, &mut log, seq) {
+                unconsumed::count_removed(txn, topic.name, &expired);
+            }
+        }
         TopicTimer::Sweep(_, place) => sweep(txn, &topic, &mut log, &retention, place.into()),
         TopicTimer::Shrink(_) => shrink(txn, &topic, &mut log, &retention),
         TopicTimer::Delivery { .. }
@@ -306,8 +311,16 @@ fn oldest_expiry(
 
 /// Removes a superseded message or else the oldest one, unless it has yet to be forwarded. Returns whether it did.
 fn trim_oldest(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState) -> bool {
-    superseded::remove_next(txn, topic, log)
-        || (!is_oldest_spared(txn, topic, log) && topic.drop_oldest(txn, log))
+    if superseded::remove_next(txn, topic, log) {
+        return true;
+    }
+    if is_oldest_spared(txn, topic, log) {
+        return false;
+    }
+
+    let Some(removed) = topic.drop_oldest(txn, log) else { return false };
+    unconsumed::count_removed(txn, topic.name, &removed);
+    true
 }
 
 fn is_oldest_spared(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &TopicState) -> bool {

@@ -16,7 +16,8 @@ use super::position::MessagePosition;
 use super::read::{self, ScanLimits, TopicScan};
 use super::settings::{Mode, Settings, SettingsChange, check_settings};
 use super::subscription_keys::{SUBSCRIPTION, SubscriptionKeys};
-use super::{Outcome, Rejection, forwarding, interests, lost_keys, subject};
+use super::{Outcome, Rejection, forwarding, interests, lost_keys, subject, unconsumed};
+use crate::losses::{self, Object};
 use crate::shared::names;
 use crate::{check_bounds, queue};
 
@@ -80,9 +81,6 @@ pub struct Subscription {
     /// The principal that set `forward_to`.
     #[n(16)]
     pub(super) forwarder: Option<Principal>,
-    /// When forwarding last found that messages were lost. No consumer gets that gap.
-    #[n(17)]
-    pub last_unforwarded_gap: Option<Timestamp>,
 }
 
 /// Identifies a subscription.
@@ -272,12 +270,16 @@ pub(super) fn subscribe(
     if subscription.settings.forward_to != settings.forward_to {
         redirect(txn, principal, name, &mut subscription, settings.forward_to.as_deref())?;
     }
+    if before.is_some() {
+        unconsumed::record_tallied(txn, name, &subscription);
+    }
     if before.is_some() && subscription.settings != settings {
         prepare_for_settings(txn, name, &mut subscription, &settings);
     }
 
     subscription.settings = settings;
     interests::register(txn, name, &mut subscription);
+    unconsumed::join(txn, name, &subscription);
     if before.as_ref() != Some(&subscription) {
         keys.store(txn, &subscription);
     }
@@ -337,6 +339,7 @@ fn prepare_for_settings(
     }
 
     if txn.level().records_losses_by_interest() && subscription.settings.filter != settings.filter {
+        unconsumed::leave(txn, name, subscription);
         subscription.settle_losses(txn.view(), name);
         interests::deregister(txn, name, subscription);
     }
@@ -361,7 +364,6 @@ fn new_subscription(txn: &Txn<'_>, name: &SubscriptionName, start: Start) -> Sub
         suspects: None,
         has_interest: None,
         forwarder: None,
-        last_unforwarded_gap: None,
     };
 
     subscription.reset_gap_tracking(txn, name, start);
@@ -383,6 +385,7 @@ pub(super) fn seek(
         return Err(Rejection::NoSubscription.into());
     };
 
+    unconsumed::leave(txn, name, &subscription);
     if keys.delete_deliveries(txn) {
         subscription.incarnation = Some(txn.revision().0);
     }
@@ -391,6 +394,7 @@ pub(super) fn seek(
     subscription.in_flight = 0;
     subscription.returned = 0;
     subscription.suspects = None;
+    unconsumed::join(txn, name, &subscription);
     if subscription.settings.forward_to.is_some() {
         forwarding::start(txn, name);
     }
@@ -411,6 +415,8 @@ pub(super) fn unsubscribe(txn: &mut Txn<'_>, name: &SubscriptionName) -> bool {
     txn.delete(&keys.consumer(), Cause::Command);
 
     interests::deregister(txn, name, &mut subscription);
+    unconsumed::leave(txn, name, &subscription);
+    losses::remove(txn, &Object::Subscription(name.clone()));
     forwarding::stop(txn, name);
     true
 }

@@ -1,6 +1,7 @@
 //! Drives a store for the property tests, one entry at a time, and can restart it from its rows. A second store gets
 //! the same entries and is restarted frequently. The two must never differ.
 
+use coracle_recipes::losses::{Dismiss, Family, Scope};
 use coracle_recipes::queue::Message;
 use coracle_recipes::{Condition, Operation, Outcome, Recipes, Rejection};
 use coracle_store::command::{Expiry, OpenSession, Precondition, Put, Transaction};
@@ -72,6 +73,19 @@ impl Driver {
         }
     }
 
+    /// Returns the number of entries that were dismissed from the record of losses.
+    pub fn dismiss(&mut self, scope: &Scope) -> u64 {
+        let mut count = 0;
+        loop {
+            let outcome = self.run(&Dismiss(scope.clone()).into()).unwrap();
+            let Outcome::Dismissed(dismissed) = outcome else { panic!("{outcome:?}") };
+            count += dismissed.count;
+            if !dismissed.has_more {
+                return count;
+            }
+        }
+    }
+
     pub fn open(&mut self, id: u64) -> bool {
         self.action(Action::One(coracle_store::Operation::OpenSession(open(id)))).is_ok()
     }
@@ -139,6 +153,11 @@ fn loaded(rows: &[Row]) -> Store {
         loader.row(row.table, &row.key, row.value.as_deref().expect("a row")).expect("rows of a store");
     }
     loader.finish().expect("a whole store")
+}
+
+/// Dismisses the losses of a resource type, if they fit into one entry.
+pub fn dismiss_all(family: Family) -> Action {
+    Action::One(Operation::from(Dismiss(Scope::Prefix(family, "".into()))).encode())
 }
 
 pub fn open(id: u64) -> OpenSession {

@@ -2,5 +2,6 @@
 
 mod edge_cases;
 pub(crate) mod golden_commands;
+mod operators;
 mod picks;
 mod properties;

@@ -6,4 +6,5 @@ mod gaps;
 pub(crate) mod golden_commands;
 mod model;
 mod properties;
+mod unconsumed;
 mod unrelated;

@@ -5,7 +5,9 @@
 //! object than its own, because all callers share it, and each may read different ones.
 
 mod claims;
+mod generation;
 mod kind;
+pub mod losses;
 mod queue;
 mod schedule;
 mod service;
@@ -133,20 +135,6 @@ impl Rules {
     }
 }
 
-/// Reports the lost messages of queues that were recently evicted, and so cannot report them themselves.
-pub(crate) fn unlisted_losses(app: &App) -> Option<AttentionItem> {
-    let overflow = app.node.read(|store| recipes::losses::overflow(store.view()))?;
-    let is_recent = app.node.log_time().since(overflow.updated).0 < app.config.attention_after.as_millis();
-    is_recent.then(|| {
-        Kind::DroppedMessages.item(format!(
-            "Too many empty queues have lost messages to list them all. The list omits {} with {} in total. See the \
-             most recent ones with `coracle queue ls`.",
-            quantity(overflow.queues, "queue"),
-            quantity(overflow.messages, "lost message")
-        ))
-    })
-}
-
 /// A session that is suspect is only notable, because a client that never renews lets its session expire on purpose.
 pub(crate) fn assess_session(session: &Session, is_suspect: bool) -> Assessment {
     let problems = session.stalled.map(|since| {
@@ -189,10 +177,17 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// Quotes a name for a shell. One that cannot be printed between backticks on one line becomes a placeholder.
+/// Quotes a name for a shell. Characters that cannot be printed between backticks on one line are escaped as bytes.
 fn shell_word(name: &str) -> String {
     let is_printable = !name.contains(|it: char| it.is_control() || it == '`');
-    shlex::try_quote(name).ok().filter(|_| is_printable).map_or_else(|| "NAME".to_owned(), Into::into)
+    if let Some(quoted) = shlex::try_quote(name).ok().filter(|_| is_printable) {
+        return quoted.into();
+    }
+
+    let escape = |byte: u8| {
+        if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("\\x{byte:02x}") }
+    };
+    format!("$'{}'", name.bytes().map(escape).collect::<String>())
 }
 
 /// The singular of one of the [`FAMILIES`], which is also its command.
@@ -219,8 +214,8 @@ mod tests {
             ("mail", "`coracle queue show mail`"),
             ("a b; c", "`coracle queue show 'a b; c'`"),
             ("--help", "`coracle queue show -- --help`"),
-            ("a`b", "`coracle queue show NAME`"),
-            ("a\nb", "`coracle queue show NAME`"),
+            ("a`z", r"`coracle queue show $'a\x60z'`"),
+            ("a\nz", r"`coracle queue show $'a\x0az'`"),
         ] {
             assert_eq!(Subject::new("queues", name).command("show"), expected);
         }

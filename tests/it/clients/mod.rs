@@ -5,6 +5,7 @@ mod cli;
 mod folders;
 mod messaging;
 mod nesting;
+mod remedies;
 mod rust;
 mod schedules;
 mod versions;

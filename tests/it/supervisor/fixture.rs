@@ -21,7 +21,11 @@ pub struct Scene {
 
 impl Scene {
     pub async fn new() -> Self {
-        let fixture = Self { cluster: Cluster::start(1).await };
+        Self::on(Cluster::start(1).await)
+    }
+
+    pub fn on(cluster: Cluster) -> Self {
+        let fixture = Self { cluster };
         let program = program::path().canonicalize().expect("the program");
         std::os::unix::fs::symlink(program, fixture.path("coracle")).expect("a link");
         fixture.script("job", JOB);

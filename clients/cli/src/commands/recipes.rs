@@ -3,6 +3,7 @@
 pub(crate) mod barrier;
 pub(crate) mod claim;
 pub(crate) mod counter;
+mod dismiss;
 pub(crate) mod election;
 pub(crate) mod fence;
 pub(crate) mod group;

@@ -1,6 +1,7 @@
 // Loads and draws what needs attention. The server's rules decide that; the screens only describe state.
 
 import { href, objectHref } from '../router.js';
+import { dismissButton } from './dismiss.js';
 import { h } from './dom.js';
 import { plural } from './format.js';
 import { age, badge, hint, name, objectLink } from './text.js';
@@ -47,14 +48,14 @@ export function problemList(items) {
   const row = (item, index) =>
     h(
       'li',
-      { key: JSON.stringify([item.kind, item.family, item.name ?? index]) },
+      { key: JSON.stringify([item.kind, item.family, item.name ?? index, item.subscription]) },
       h(
         'span.severity',
         null,
         badge(toneOf(item), item.severity),
         item.since && h('span.muted', null, ' ', age(item.since)),
       ),
-      h('span', null, linkedMessage(item), remedyLink(item)),
+      h('span', null, linkedMessage(item), remedyLink(item), dismissButton(item)),
     );
   return h('ul.attention', null, items.map(row));
 }

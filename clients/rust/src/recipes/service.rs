@@ -106,6 +106,33 @@ impl Service {
         self.client.request_json(self.drain_call(id, deadline)).await
     }
 
+    /// Takes an instance out of rotation, whatever it reports, until [`Self::enable_instance`] or its removal.
+    #[doc(alias = "maintenance")]
+    pub async fn disable_instance(&self, id: &str, note: Option<&str>) -> Result<InstanceInfo, Error> {
+        let call = ApiCall::write(Method::PUT, instance_path(&self.name, id) + "/maintenance");
+        self.client.request_json(note.into_iter().fold(call, |call, note| call.query("note", note))).await
+    }
+
+    /// Puts an instance back into rotation.
+    pub async fn enable_instance(&self, id: &str) -> Result<InstanceInfo, Error> {
+        self.client
+            .request_json(ApiCall::write(Method::DELETE, instance_path(&self.name, id) + "/maintenance"))
+            .await
+    }
+
+    /// Overrides the weight that an instance reports, until [`Self::reset_instance_weight`] or its removal.
+    pub async fn set_instance_weight(&self, id: &str, weight: u16) -> Result<InstanceInfo, Error> {
+        let call = ApiCall::write(Method::PUT, instance_path(&self.name, id) + "/weight");
+        self.client.request_json(call.query("weight", weight.to_string())).await
+    }
+
+    /// Restores the weight that an instance reports.
+    pub async fn reset_instance_weight(&self, id: &str) -> Result<InstanceInfo, Error> {
+        self.client
+            .request_json(ApiCall::write(Method::DELETE, instance_path(&self.name, id) + "/weight"))
+            .await
+    }
+
     pub(crate) fn drain_call(&self, id: &str, deadline: Duration) -> ApiCall {
         let call = ApiCall::write(Method::POST, instance_path(&self.name, id) + "/drain");
         call.query("deadline", Span::from(deadline).to_string())

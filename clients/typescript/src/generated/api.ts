@@ -13,6 +13,11 @@ export class Api extends ApiBase {
     return this.call('GET /v1/attention', params, options);
   }
 
+  /** Dismiss problems about lost messages or expired services. */
+  attentionDismiss(params: { family: 'queues' | 'topics' | 'services'; name?: string; subscription?: string; prefix?: string; unlisted?: boolean }, options?: WriteOptions): Promise<api.Deleted> {
+    return this.call('POST /v1/attention/dismiss', params, options);
+  }
+
   /** Check whether a role, user or token has a permission. */
   authCheck(params: { subject: string; rule: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number }, options?: CallOptions): Promise<api.AuthCheck> {
     return this.call('GET /v1/auth/check', params, options);
@@ -713,9 +718,19 @@ export class Api extends ApiBase {
     return this.call('DELETE /v1/services/{name}/instances/{id}', params, options);
   }
 
+  /** Take an instance out of rotation. */
+  servicesInstancesDisable(params: { name: string; id: string; note?: string }, options?: WriteOptions): Promise<api.Instance> {
+    return this.call('PUT /v1/services/{name}/instances/{id}/maintenance', params, options);
+  }
+
   /** Stop picking an instance, and remove it after a deadline. */
   servicesInstancesDrain(params: { name: string; id: string; generation?: number; deadline?: Duration }, options?: WriteOptions): Promise<api.Instance> {
     return this.call('POST /v1/services/{name}/instances/{id}/drain', params, options);
+  }
+
+  /** Put an instance back into rotation. */
+  servicesInstancesEnable(params: { name: string; id: string }, options?: WriteOptions): Promise<api.Instance> {
+    return this.call('DELETE /v1/services/{name}/instances/{id}/maintenance', params, options);
   }
 
   /** Get an instance. */
@@ -741,6 +756,16 @@ export class Api extends ApiBase {
   /** Report the outcome of a call to an instance. */
   servicesInstancesReport(params: { name: string; id: string; result: 'ok' | 'error'; generation?: number }, options?: WriteOptions): Promise<api.Instance> {
     return this.call('POST /v1/services/{name}/instances/{id}/report', params, options);
+  }
+
+  /** Restore the weight that an instance reports. */
+  servicesInstancesResetWeight(params: { name: string; id: string }, options?: WriteOptions): Promise<api.Instance> {
+    return this.call('DELETE /v1/services/{name}/instances/{id}/weight', params, options);
+  }
+
+  /** Override the weight that an instance reports. */
+  servicesInstancesSetWeight(params: { name: string; id: string; weight: number }, options?: WriteOptions): Promise<api.Instance> {
+    return this.call('PUT /v1/services/{name}/instances/{id}/weight', params, options);
   }
 
   /** List services. */

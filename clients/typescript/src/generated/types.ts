@@ -136,8 +136,14 @@ export interface AttentionItem {
   family?: string;
   /** The name of the object, member or token, if it is about exactly one. For a session, it is the ID. */
   name?: string;
+  /** True if `POST /v1/attention/dismiss` ends the problem. Otherwise absent. */
+  dismissible?: boolean;
+  /** The number of messages that were lost since the problem began. Absent if it is unknown. */
+  lost?: number;
   /** When the problem began, or the oldest affected work arrived. Absent if that is unknown. */
   since?: string;
+  /** The name of the subscription, if it is about a subscription's lost messages. */
+  subscription?: string;
 }
 
 /** Response of `GET /v1/attention`: the problems of one object, or of the objects under a prefix. */
@@ -992,8 +998,15 @@ export interface Instance {
   warning?: string;
   /** The instance's zone, which a pick can prefer. */
   zone?: string;
-  /** The reason that the instance gave when it changed to its status. Absent after a drain or an expiry. */
+  /** The reason that the instance or an operator gave for its status. Absent after a drain or an expiry. */
   note?: string;
+  /**
+   * The status that the instance will have when its maintenance ends. Only present while an operator has taken it
+   * out of rotation.
+   */
+  own_status?: Open<InstanceStatus>;
+  /** The weight that the instance has reported. Only present while an operator has overridden it. */
+  own_weight?: number;
   /**
    * True if the instance registered as `unverified` and has not reported `passing` or `warning` yet. Otherwise
    * absent.
@@ -1015,7 +1028,10 @@ export interface InstancePage {
 export interface InstanceRenewed {
   /** The revision of the registration. It increases when the instance registers again. */
   generation: number;
-  /** The status recorded in the cluster. `draining` means that the instance has been asked to shut down. */
+  /**
+   * The status recorded in the cluster. `draining` means that the instance has been asked to shut down. It does not
+   * show an operator's maintenance, so that the instance keeps reporting its health.
+   */
   status: Open<InstanceStatus>;
   /** When the instance will be removed. Absent if no removal is scheduled. */
   leaves?: string;

@@ -21,6 +21,8 @@ pub struct BarrierProgress {
     pub filling: Generation,
     /// Up to 100 of the IDs in `contains` that have not arrived.
     pub missing: Vec<Box<str>>,
+    /// The IDs in `absent` that have arrived.
+    pub blocking: Vec<Box<str>>,
     /// The generation that is being delivered.
     pub draining: Option<Generation>,
     /// The number of released generations that wait to be delivered.
@@ -60,12 +62,14 @@ pub fn progress(view: View<'_>, queue: &str) -> Option<BarrierProgress> {
         missing: head.declared,
         ..Generation::default()
     });
-    let missing = barrier.contains.iter().filter(|id| view.get(&keys.named_item(head.filling, id)).is_none());
+    let has_arrived = |id: &str| view.get(&keys.named_item(head.filling, id)).is_some();
+    let missing = barrier.contains.iter().filter(|id| !has_arrived(id));
     let draining = (head.front < head.filling).then(|| generation(view, &keys, head.front)).flatten();
     let first = draining.as_ref().is_some_and(|draining| draining.stage == GenerationStage::Released);
 
     Some(BarrierProgress {
         missing: missing.take(MAX_LISTED_MISSING).cloned().collect(),
+        blocking: barrier.absent.iter().filter(|id| has_arrived(id)).cloned().collect(),
         waiting: count_queued_generations(view, &keys, &head).saturating_sub(u64::from(first)),
         draining,
         filling,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use coracle_recipes::losses::Family;
 use coracle_recipes::queue::barrier::{
     BarrierQueueConfig, Control, ControlAction, DeliveryMode, Finalizer, OnBreak,
 };
@@ -21,6 +22,8 @@ use proptest::prelude::*;
 use crate::barrier_queue::model::{Item, Model};
 use crate::barrier_queue::steps::{SESSIONS, Step, steps};
 use crate::driver::message;
+
+use crate::driver::dismiss_all;
 
 const QUEUE: &str = "b";
 
@@ -401,7 +404,7 @@ impl Run {
             self.apply(Action::Advance).unwrap();
         }
         self.queue(Operation::Configure(QUEUE.into(), None)).unwrap();
-        // The count of what was dropped is remembered for two weeks.
+        self.apply(dismiss_all(Family::Queues)).unwrap();
         // The marker that invalidates the item IDs of a deleted queue outlasts them by one window.
         for _ in 0..2 {
             self.now += 15 * 24 * 3_600_000;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use coracle_recipes::losses::{Family, Scope};
 use coracle_recipes::queue::{
     self, Backoff, Config, Message, MessageId, MessageStatus, Nack, Operation, Outcome, Overflow,
     QueueReceiveOptions, Receipt, Receipts, Receive, Send,
@@ -367,7 +368,8 @@ proptest! {
             run.queue(Operation::Purge { queue: name.into(), until: Revision(u64::MAX), in_flight: true }).unwrap();
         }
         run.queue(Operation::Configure(QUEUE.into(), None)).unwrap();
-        run.driver.wait(if run.model.dropped > 0 { 14 * 24 * 3_600 * SECOND } else { 10 * SECOND });
+        run.driver.dismiss(&Scope::Prefix(Family::Queues, "".into()));
+        run.driver.wait(10 * SECOND);
         prop_assert_eq!(run.driver.store.due(), None, "no timers");
         prop_assert_eq!(run.driver.store.live_bytes(), 0, "no ghosts");
     }

@@ -1,5 +1,6 @@
 //! Edge cases with many instances: the limit, the cost of changing one, and losing all at once.
 
+use coracle_recipes::losses::Family;
 use coracle_recipes::service::{
     self, InstanceDescription, InstanceRef, InstanceUpdate, MAX_INSTANCES, Operation, Outcome, Register,
     Rejection, Status,
@@ -10,6 +11,8 @@ use coracle_store::{
     Action, Attach, Change, Command, FeatureLevel, Millis, Outcome as StoreOutcome, Principal,
     Rejection as StoreRejection, ResourceType, Revision, SessionId, Store, Timestamp,
 };
+
+use crate::driver::dismiss_all;
 
 fn apply(store: &mut Store, now: u64, action: Action) -> Result<StoreOutcome, StoreRejection> {
     let principal = Principal("ann".into());
@@ -123,6 +126,8 @@ fn many_lost_instances_are_removed_in_batches() {
         entries += 1;
     }
     assert_eq!(entries, LOST.div_ceil(256));
+
+    apply(&mut store, 80_000, dismiss_all(Family::Services)).unwrap();
     assert_eq!(store.live_bytes(), 0, "no ghosts");
 }
 

@@ -32,6 +32,8 @@ fn instance(zone: &str, weight: u16) -> Instance {
         remove_at: None,
         note: None,
         unverified: None,
+        maintenance: None,
+        weight_override: None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coracle_recipes::losses::Family;
 use coracle_recipes::service::{
     self, Instance, InstanceCounts, InstanceDescription, InstanceRef, InstanceUpdate, Liveness, Operation,
     Outcome, Register, Settings, Status,
@@ -14,6 +15,8 @@ use coracle_store::{
 };
 use coracle_test_support::property;
 use proptest::prelude::*;
+
+use crate::driver::dismiss_all;
 
 const SERVICES: [&str; 2] = ["a", "ab"];
 const IDS: [&str; 3] = ["x", "x\0", "y"];
@@ -223,6 +226,8 @@ impl Model {
                     remove_at: None,
                     note: text(note),
                     unverified: unverified.then_some(true),
+                    maintenance: None,
+                    weight_override: None,
                 };
                 self.set(whom, it);
             }
@@ -462,8 +467,8 @@ proptest! {
             let idempotency = None;
             let guards = Vec::new();
             let reply = store.apply(Timestamp(now), &Command { principal, idempotency, guards, action }.encode());
-store.check_invariants().unwrap();
-reply.result
+            store.check_invariants().unwrap();
+            reply.result
         };
         for step in steps {
             let action = action(&step, &model);
@@ -484,6 +489,7 @@ reply.result
                 store = restart(&store);
                 prop_assert_eq!(store.hash(), hash);
             }
+            apply(&mut store, model.now, dismiss_all(Family::Services)).unwrap();
             assert_same(&store, &model);
         }
         // The time of all sessions and all timers runs out; what is permanent is taken away: nothing is left.
@@ -499,6 +505,7 @@ reply.result
             let reset = coracle_recipes::Operation::Service(Operation::Reset(name.into())).encode();
             let _ = apply(&mut store, model.now + 1_000_000, Action::One(reset));
         }
+        apply(&mut store, model.now + 1_000_000, dismiss_all(Family::Services)).unwrap();
         prop_assert_eq!(store.live_bytes(), 0, "no ghosts");
     }
 }

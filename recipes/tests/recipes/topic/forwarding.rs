@@ -222,7 +222,8 @@ fn messages_that_retention_removes_behind_a_full_queue_count_as_a_gap() {
     assert!(subscription(&driver, "t").has_unreported_gap(driver.store.view(), &name("t")));
     assert_eq!(drain(&mut driver, "q"), [0, 4, 5]);
     assert_eq!(subscription(&driver, "t").gaps, 1);
-    assert!(subscription(&driver, "t").last_unforwarded_gap.is_some());
+    let lost = topic::lost_messages(driver.store.view(), &name("t"), &subscription(&driver, "t"));
+    assert_eq!(lost.unwrap().count, 3);
 
     driver.run(&Operation::Seek(name("t"), Start::First).into()).unwrap();
     assert_eq!(drain(&mut driver, "q"), [4, 5]);

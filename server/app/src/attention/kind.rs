@@ -37,6 +37,7 @@ kinds! {
     HungDelivery "hung_delivery" WorkIsStuck;
     Paused "paused" WorkIsStuck;
     Backlog "backlog" WorkIsStuck;
+    LateGeneration "late_generation" WorkIsStuck;
     Waiters "waiters" WorkIsStuck;
     OverdueHold "overdue_hold" WorkIsStuck;
     ScheduleBlocked "schedule_blocked" WorkIsStuck;
@@ -44,6 +45,7 @@ kinds! {
     FillsQuota "fills_quota" Risk;
     UnhealthyInstances "unhealthy_instances" Risk;
     DroppedMessages "dropped_messages" WorkHasFailed;
+    UnlistedLosses "unlisted_losses" WorkHasFailed;
     DeadLetters "dead_letters" WorkHasFailed;
     BrokenGeneration "broken_generation" WorkHasFailed;
     RunFailed "run_failed" WorkHasFailed;

@@ -1,11 +1,13 @@
 //! The rules for queues.
 
 use coracle_api::AttentionItem;
+use coracle_recipes::losses::{self, Loss, Object};
 use coracle_recipes::queue::{self, DEAD_LETTER_SUFFIX, Overflow, Statistics, Throttle};
 use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::{Timestamp, View};
 
-use super::{Assessment, Cutoff, Kind, Rules, Subject, quantity};
+use super::losses::dismissible;
+use super::{Assessment, Cutoff, Kind, Rules, Subject, generation, quantity};
 use crate::auth::ReadFilter;
 
 struct Queue<'a> {
@@ -29,7 +31,12 @@ pub(super) fn assess(rules: &Rules, view: View<'_>, name: &str, filter: Option<&
         waiting,
         queue.dropped_messages(),
         queue.dead_letters(filter),
-        queue.broken_generation(),
+        queue
+            .statistics
+            .config
+            .barrier
+            .as_ref()
+            .and_then(|_| generation::problem(rules, view, queue.subject)),
     ];
 
     Assessment {
@@ -126,15 +133,28 @@ impl Queue<'_> {
     }
 
     fn dropped_messages(&self) -> Option<AttentionItem> {
-        let backlog =
-            (self.statistics.dropped > 0).then(|| queue::backlog(self.view, self.subject.name))??;
-        backlog.last_dropped.filter(|latest| *latest > self.rules.stalled.time)?;
-        let text = format!(
-            "is losing messages that nothing has consumed, {} in total. Check its consumers, or raise its retention or \
-             the messages' TTL.",
-            backlog.dropped
-        );
-        Some(self.subject.problem(Kind::DroppedMessages, None, &text))
+        if self.statistics.dropped == 0 {
+            return None;
+        }
+
+        let subject = self.subject;
+        let remedy = if subject.name.ends_with(DEAD_LETTER_SUFFIX) {
+            "Redrive dead letters sooner, or raise its retention"
+        } else {
+            "Check its consumers, or raise its retention or the messages' TTL"
+        };
+        let text =
+            |count| format!("has lost {} that nothing had consumed. {remedy}.", quantity(count, "message"));
+
+        if self.view.level().lists_losses() {
+            let Loss { messages, since } = losses::read(self.view, &Object::Queue(subject.name.into()))?;
+            let problem = subject.problem(Kind::DroppedMessages, Some(since), &text(messages));
+            return Some(dismissible(problem, Some(messages), &subject.command("dismiss")));
+        }
+
+        let latest = queue::backlog(self.view, subject.name)?.last_dropped?;
+        (latest > self.rules.stalled.time)
+            .then(|| subject.problem(Kind::DroppedMessages, None, &text(self.statistics.dropped)))
     }
 
     /// The messages in `NAME.dead` are normally reported for the queue `NAME`. They are reported for `NAME.dead` itself
@@ -182,15 +202,5 @@ impl Queue<'_> {
             );
             self.subject.problem(Kind::DeadLetters, None, &text)
         })
-    }
-
-    fn broken_generation(&self) -> Option<AttentionItem> {
-        self.statistics.config.barrier.as_ref()?;
-        queue::progress(self.view, self.subject.name)?.filling.broken?;
-        let text = format!(
-            "had its previous generation broken. Read the reason with {}, and send the missing items.",
-            self.subject.command("show -o json")
-        );
-        Some(self.subject.problem(Kind::BrokenGeneration, None, &text))
     }
 }

@@ -1,9 +1,11 @@
 //! The rules for services.
 
 use coracle_api::AttentionItem;
+use coracle_recipes::losses::{self, Object};
 use coracle_recipes::service::{self, Instance, InstanceCounts, Status};
 use coracle_store::View;
 
+use super::losses::dismissible;
 use super::{Assessment, Kind, Rules, Subject};
 
 /// The number of a service's instances that are read. A larger service is also judged by its counts.
@@ -29,16 +31,18 @@ fn problem(
     let show = || subject.command("show");
 
     if all == 0 {
-        let text = "has settings, but no instance. Start one.";
-        return Some(subject.problem(Kind::NoHealthyInstance, None, text));
+        return Some(without_instances(view, subject));
     }
     if healthy == 0 {
         let text = format!("has no healthy instance. See why with {}, then repair one or start one.", show());
         return Some(subject.problem(Kind::NoHealthyInstance, None, &text));
     }
-    if is_complete && !instances().any(|it| it.is_healthy() && it.description.weight > 0) {
-        let text = "cannot be picked, because its healthy instances all have weight 0. Register one with a higher weight.";
-        return Some(subject.problem(Kind::NoHealthyInstance, None, text));
+    if is_complete && !instances().any(|it| it.is_healthy() && it.weight() > 0) {
+        let text = format!(
+            "cannot be picked, because its healthy instances all have weight 0. Find one with {}, and raise its weight.",
+            show()
+        );
+        return Some(subject.problem(Kind::NoHealthyInstance, None, &text));
     }
 
     // Draining, maintenance and a start are part of every deployment, but a start that takes too long has failed.
@@ -53,4 +57,20 @@ fn problem(
         let text = format!("has {healthy} of {all} instances healthy. See what is wrong with {}.", show());
         subject.problem(Kind::UnhealthyInstances, None, &text)
     })
+}
+
+/// A service without instances exists for its settings, or because its last instance expired.
+fn without_instances(view: View<'_>, subject: Subject<'_>) -> AttentionItem {
+    let loss = losses::read(view, &Object::Service(subject.name.into()));
+    if service::settings(view, subject.name).is_some() {
+        let text = format!(
+            "has settings, but no instance. Start one. If the service is retired, remove its settings with {}.",
+            subject.command("config --reset")
+        );
+        return subject.problem(Kind::NoHealthyInstance, loss.map(|it| it.since), &text);
+    }
+
+    let text = "has no instance, because its last one expired without deregistering. Start one.";
+    let problem = subject.problem(Kind::NoHealthyInstance, loss.map(|it| it.since), text);
+    dismissible(problem, None, &subject.command("dismiss"))
 }

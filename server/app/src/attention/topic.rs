@@ -2,10 +2,13 @@
 
 use coracle_api::AttentionItem;
 use coracle_raft::node::PinnedReader;
-use coracle_recipes::topic::{self, LagCounter, Overflow, PendingLag, Subscription, SubscriptionName};
+use coracle_recipes::topic::{
+    self, LagCounter, LostMessages, Overflow, PendingLag, Subscription, SubscriptionName,
+};
 use coracle_store::{HistoryError, Revision, Timestamp, View};
 
-use super::{Assessment, Kind, Rules, Subject};
+use super::losses::dismissible;
+use super::{Assessment, Kind, Rules, Subject, quantity, shell_word};
 
 /// The number of subscriptions that are read per acquisition of the state lock.
 const BATCH_SIZE: usize = 32;
@@ -36,7 +39,7 @@ pub(crate) async fn assess(
 
     let mut subscriptions = Vec::<PendingLag>::new();
     let mut dead = None;
-    let mut lost = None;
+    let mut lost = Vec::new();
     loop {
         let after = subscriptions.last().map(|it| &*it.name.name);
         let read_batch = |view: View<'_>| {
@@ -47,15 +50,17 @@ pub(crate) async fn assess(
             let batch: Vec<_> =
                 topic::subscriptions(view, name, after, BATCH_SIZE).into_iter().filter_map(read).collect();
             let dead = batch.iter().find_map(|it| dead_letters(view, subject, &it.name, &it.subscription));
-            let lost =
-                batch.iter().find_map(|it| unforwarded(rules, view, subject, &it.name, &it.subscription));
+            let lost: Vec<_> = batch
+                .iter()
+                .filter_map(|it| lost_messages(view, subject, &it.name, &it.subscription))
+                .collect();
             (batch, dead, lost)
         };
 
         let (batch, dead_in_batch, lost_in_batch) = reader.read(read_batch).await?;
         let is_last = batch.len() < BATCH_SIZE;
         dead = dead.or(dead_in_batch);
-        lost = lost.or(lost_in_batch);
+        lost.extend(lost_in_batch);
         subscriptions.extend(batch);
         if is_last {
             break;
@@ -70,7 +75,8 @@ pub(crate) async fn assess(
     let lagging = lags.finish().filter_map(|(name, it, lag)| Some((lag.oldest?, name, it)));
     let oldest = lagging.min_by_key(|(since, _, it)| (*since, it.in_flight));
     let lag = oldest.and_then(|(since, name, it)| lag(rules, subject, &name, &it, since));
-    Ok(Assessment { problems: [full, large, lag, lost, dead].into_iter().flatten().collect(), is_notable })
+    let problems = [full, large, lag].into_iter().flatten().chain(lost).chain(dead).collect();
+    Ok(Assessment { problems, is_notable })
 }
 
 /// Counts the lags of a topic's subscriptions, until the oldest message that one of them lacks is found.
@@ -138,26 +144,34 @@ fn lag(
     (since <= cutoff.time).then(|| subject.problem(kind, Some(since), &text))
 }
 
-/// A forwarding subscription has no consumer that a gap could be reported to.
-fn unforwarded(
-    rules: &Rules,
+fn lost_messages(
     view: View<'_>,
     subject: Subject<'_>,
     name: &SubscriptionName,
     subscription: &Subscription,
 ) -> Option<AttentionItem> {
-    subscription.settings.forward_to.as_ref()?;
-    let has_lost = subscription.last_unforwarded_gap > Some(rules.stalled.time)
-        || subscription.has_unreported_gap(view, name);
-    has_lost.then(|| {
-        let text = format!(
-            "has a subscription, `{}`, that is losing messages before it can forward them. Make room in its queue, or \
-             raise the topic's retention. {} shows why it is held back.",
-            name.name,
-            subject.command("subscription ls")
-        );
-        subject.problem(Kind::DroppedMessages, None, &text)
-    })
+    let LostMessages { count, since } = topic::lost_messages(view, name, subscription)?;
+    let messages = if count > 0 { quantity(count, "message") } else { "messages".to_owned() };
+    let remedy = if subscription.settings.forward_to.is_some() {
+        "Make room in its queue"
+    } else if subscription.dead > 0 {
+        "Check its consumers, read its dead letters sooner"
+    } else {
+        "Check its consumers"
+    };
+
+    let text = format!(
+        "has a subscription, `{}`, that has lost {messages} to retention or a TTL. {remedy}, or keep messages longer.",
+        name.name
+    );
+    let mut problem = subject.problem(Kind::DroppedMessages, since, &text);
+    problem.subscription = Some(name.name.to_string());
+    if !view.level().lists_losses() {
+        return Some(problem);
+    }
+
+    let command = subject.command(&format!("dismiss --subscription={}", shell_word(&name.name)));
+    Some(dismissible(problem, Some(count).filter(|count| *count > 0), &command))
 }
 
 /// A subscription's count of dead letters never decreases, so they count only until their topic is empty or deleted.

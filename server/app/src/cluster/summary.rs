@@ -19,7 +19,7 @@ use coracle_raft::runtime;
 use coracle_store::Timestamp;
 use tokio::time::Instant;
 
-use crate::attention::{rank, unlisted_losses};
+use crate::attention::rank;
 use crate::auth::{AuthContext, exposure};
 use crate::{AdmissionSlot, ApiError, App, dns};
 pub use counts::Counts;
@@ -76,7 +76,6 @@ async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Sum
     );
     summary.attention.extend(dns_problem(app));
     summary.attention.extend(jwt_problem(app));
-    summary.attention.extend(unlisted_losses(app));
     shared.tokens.add_to(&mut summary, app, &filter);
     counts.add_to(&mut summary, app, &filter);
     summary.attention.sort_by_key(rank);

@@ -184,12 +184,13 @@ impl CachedInstance {
         let (_, instance) = row.read();
         let is_healthy = instance.is_healthy();
         let is_expected_up = instance.is_expected_up();
+        let weight = instance.weight();
         let description = instance.description;
         Self {
             host: Host::of(&description),
             port: description.port,
             ports: description.ports.into_iter().collect(),
-            weight: description.weight,
+            weight,
             zone: description.zone,
             tags: description.tags,
             is_healthy,

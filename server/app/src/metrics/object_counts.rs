@@ -64,7 +64,7 @@ pub struct QueueTotals {
     pub oldest: Duration,
     /// Like `oldest`, but only over queues that have ready messages.
     pub oldest_of_backlog: Duration,
-    /// The sum of [`Backlog::dropped`], and of the messages in [`losses::Overflow`].
+    /// The sum of [`Backlog::dropped`], and [`losses::dropped_by_evicted_queues`].
     pub dropped: u64,
     /// Queues whose ready messages wait because of `max_in_flight`, and because of `rate`.
     pub at_max_in_flight: u64,
@@ -107,8 +107,7 @@ impl ObjectCounts {
         };
         let mut count = self.queues.lock().await.advance(app, queue::list, add).await?;
 
-        let overflow = app.node.read(|store| losses::overflow(store.view()));
-        count.sum.dropped += overflow.map_or(0, |overflow| overflow.messages);
+        count.sum.dropped += app.node.read(|store| losses::dropped_by_evicted_queues(store.view()));
         Some(count)
     }
 }

@@ -6,7 +6,8 @@ mod read;
 use coracle_api::Span;
 use coracle_raft::runtime;
 use coracle_recipes::service::{
-    self, Instance, InstanceCounts, InstanceRef, Liveness, Operation, Outcome, Register, Settings,
+    self, Instance, InstanceCounts, InstanceRef, Liveness, Operation, Outcome, OverrideChange, Register,
+    Settings,
 };
 use coracle_store::{Attach, FeatureLevel, IdempotencyKey, Millis, SessionId, View};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -173,6 +174,20 @@ pub async fn drain(
         Outcome::Changed(instance) | Outcome::Deregistered(instance) => Ok(*instance),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
+}
+
+/// Takes an instance out of rotation or puts it back, or overrides its weight.
+///
+/// # Errors
+/// There is no such instance, or it was replaced by a newer registration.
+pub async fn change_override(
+    app: &App,
+    caller: Caller,
+    named: InstanceRef,
+    change: OverrideChange,
+) -> Result<AppReply<Instance>, ApiError> {
+    app.require_rule(FeatureLevel::overrides_instances, caller.deadline).await?;
+    heartbeat::change(app, caller, Operation::Override(named, change)).await
 }
 
 /// Stores the settings of a service.

@@ -1,10 +1,12 @@
-//! Handler for `/v1/attention`, which lists the problems of one object, or of the objects under a prefix.
+//! Handlers for `/v1/attention`, which list the problems of objects, and dismiss those that are about past losses.
 
 use coracle_api::AttentionList;
-use coracle_app::attention::FAMILIES;
+use coracle_app::attention::{FAMILIES, losses};
 use coracle_app::request::scan::{ObjectFilter, ObjectScan};
+use coracle_recipes::losses::{Family, Object as Listed, Scope};
+use coracle_recipes::topic::SubscriptionName;
 use coracle_recipes::{self as recipes, auth};
-use coracle_store::{ResourceType, Selection};
+use coracle_store::{FeatureLevel, ResourceType, Selection};
 
 use crate::handlers::prelude::*;
 
@@ -18,6 +20,16 @@ pub fn routes() -> Routes {
             )
             .operation_id("attention")
             .example_query("family=queues"),
+        Endpoint::post("/v1/attention/dismiss", dismiss, Authenticated)
+            .summary("Dismiss problems about lost messages or expired services.")
+            .description(
+                "Exactly one of `name`, `prefix` and `unlisted` is required. This needs `configure` on the queues, \
+                 subscriptions or services. `deleted` is the number of problems that were dismissed.",
+            )
+            .needs(FeatureLevel::lists_losses)
+            .audited(Audit::InFile)
+            .operation_id("attention.dismiss")
+            .example_query("family=topics&name=orders&subscription=billing"),
     ]
 }
 
@@ -73,4 +85,49 @@ async fn list(
     body.complete = found.resume_after.is_none();
     body.revision = found.revision.0;
     Ok(Reply::read(found.revision, &body))
+}
+
+params! { struct DismissParams {
+    /// The resource type.
+    family: &'static str = one_of(&["queues", "topics", "services"]).example("topics"),
+    /// Dismiss the problem of the object with this name. For a topic or pattern, also give `subscription`.
+    name: Option<String>,
+    /// The subscription that has lost messages.
+    subscription: Option<String> = param().requires("name=orders"),
+    /// Dismiss the problems of all objects whose names start with this prefix, which may be empty.
+    prefix: Option<String>,
+    /// Dismiss the problem `unlisted_losses`.
+    unlisted: bool,
+}}
+
+async fn dismiss(
+    QueryParams(params): QueryParams<DismissParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    let DismissParams { family: word, name, subscription, prefix, unlisted } = params;
+    let family = Family::named(word).ok_or_else(|| bad_query("family", "has no problems to dismiss"))?;
+    if subscription.is_some() && (family != Family::Topics || name.is_none()) {
+        return Err(bad_query("subscription", "requires family=topics and name"));
+    }
+
+    let scope = match (name, prefix, unlisted) {
+        (Some(name), None, false) => {
+            Scope::One(listed_object(family, call.state.object_name(word, &name).into(), subscription)?)
+        }
+        (None, Some(prefix), false) => Scope::Prefix(family, call.state.name_prefix(word, &prefix).into()),
+        (None, None, true) => Scope::Overflow(family),
+        _ => return Err(bad_query("name", "give exactly one of name, prefix and unlisted")),
+    };
+    Ok(Reply::deleted(&losses::dismiss(&call.state, &caller, scope).await?))
+}
+
+fn listed_object(family: Family, name: Box<str>, subscription: Option<String>) -> HandlerResult<Listed> {
+    match (family, subscription) {
+        (Family::Queues, _) => Ok(Listed::Queue(name)),
+        (Family::Services, _) => Ok(Listed::Service(name)),
+        (Family::Topics, Some(own)) => {
+            Ok(Listed::Subscription(SubscriptionName { subject: name, name: own.into() }))
+        }
+        (Family::Topics, None) => Err(bad_query("subscription", "required with the name of a topic")),
+    }
 }

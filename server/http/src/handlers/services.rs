@@ -3,6 +3,7 @@
 mod address;
 mod body;
 mod filter_hints;
+mod overrides;
 pub mod parse;
 pub mod pick;
 mod prometheus;
@@ -24,7 +25,8 @@ use crate::handlers::shared::objects::MergeParams;
 pub fn group() -> RouteGroup {
     let description =
         "Service discovery: register instances with their addresses and health, and pick one to call.";
-    RouteGroup::new("Services", description, &[read::routes, routes, pick::routes]).of_recipe("services")
+    RouteGroup::new("Services", description, &[read::routes, routes, overrides::routes, pick::routes])
+        .of_recipe("services")
 }
 
 fn routes() -> Routes {

@@ -1,5 +1,6 @@
 //! Tests of `/v1/summary` on a single node. [`members`] tests it on a cluster, and `auth::summary` its permissions.
 
+mod lasting;
 mod members;
 mod problems;
 

@@ -10,8 +10,9 @@ pub(super) mod worker;
 use clap::Subcommand;
 use coracle_client::api::queue::{OnBreak, Send, SkipReason};
 use coracle_client::api::{ReceiptResults, Span, Value};
-use coracle_client::{Fence, Nack, SendMessage};
+use coracle_client::{Dismissal, Fence, Nack, SendMessage};
 
+use super::dismiss::DismissArgs;
 use crate::support::connection::Connection;
 use crate::support::exit::{CONDITION_FAILED, Failure, NOT_FOUND};
 use crate::support::lines;
@@ -81,6 +82,11 @@ pub enum QueueCommand {
         /// Name of the queue
         queue: String,
     },
+    /// Dismiss the problem about a queue's lost messages
+    #[command(
+        after_help = "Examples:\n  coracle queue dismiss mail\n  coracle queue dismiss --prefix reply-"
+    )]
+    Dismiss(DismissArgs),
     /// Remove all messages that are not in flight
     #[command(after_help = "Example:\n  coracle queue purge mail")]
     Purge {
@@ -291,6 +297,9 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
         QueueCommand::Delete { queue } => {
             let done = named(&queue)?.delete().await?;
             output.item(&done, &[("deleted", done.deleted.to_string())])
+        }
+        QueueCommand::Dismiss(args) => {
+            args.run(connection, "queues", |name| Ok(Dismissal::queue(name))).await
         }
         QueueCommand::Purge { queue } => {
             let done = named(&queue)?.purge().await?;

@@ -5,15 +5,17 @@ mod config;
 mod dns;
 mod exec;
 mod filter;
+mod overrides;
 
 use std::ffi::OsString;
 
 use clap::Subcommand;
 use coracle_client::api::{self, InstanceInfo, Span};
-use coracle_client::{Coracle, Pick};
+use coracle_client::{Coracle, Dismissal, Pick};
 
 use self::check::{CheckedInstance, HealthCheckArgs};
 use self::filter::{InstanceFilterArgs, report_no_match};
+use super::dismiss::DismissArgs;
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
@@ -65,6 +67,20 @@ pub enum ServiceCommand {
         #[arg(long, value_name = "DURATION", default_value = "30s")]
         deadline: Span,
     },
+    /// Take an instance out of rotation, whatever it reports, until it is enabled or removed
+    #[command(after_help = "Example:\n  coracle service disable web web-1 --note 'new disk'")]
+    Disable(overrides::DisableArgs),
+    /// Put an instance back into rotation
+    #[command(after_help = "Example:\n  coracle service enable web web-1")]
+    Enable(overrides::InstanceArgs),
+    /// Override the weight that an instance reports, until it is reset or the instance is removed
+    #[command(
+        after_help = "Examples:\n  coracle service weight web web-1 10\n  coracle service weight web web-1 --reset"
+    )]
+    Weight(overrides::WeightArgs),
+    /// Dismiss the problem about a service whose last instance expired
+    #[command(after_help = "Example:\n  coracle service dismiss web")]
+    Dismiss(DismissArgs),
     /// Show or change a service's settings; settings that you do not specify are kept
     #[command(after_help = "Example:\n  coracle service config web --protect 0.5 --deregister-after 5m")]
     Config(config::ServiceConfigArgs),
@@ -259,6 +275,12 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
             let leaves = draining.leaves.map(|at| at.to_string()).unwrap_or_default();
             connection.output().item(&draining, &[("leaves", leaves)])
         }
+        ServiceCommand::Disable(args) => overrides::disable(connection, args).await,
+        ServiceCommand::Enable(args) => overrides::enable(connection, args).await,
+        ServiceCommand::Weight(args) => overrides::weight(connection, args).await,
+        ServiceCommand::Dismiss(args) => {
+            args.run(connection, "services", |name| Ok(Dismissal::service(name))).await
+        }
         ServiceCommand::Config(args) => config::configure(connection, args).await,
     }
 }
@@ -337,16 +359,22 @@ async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), F
 const HEADER: [&str; 9] = ["ID", "ADDRESS", "STATUS", "ZONE", "WEIGHT", "LOAD", "LIVENESS", "TAGS", "NOTE"];
 
 fn row(instance: &InstanceInfo) -> Vec<String> {
-    let status = match instance.ejected_until {
-        Some(until) => format!("{} (ejected until {until})", instance.status.as_str()),
-        None => instance.status.as_str().to_owned(),
+    let status = match (instance.own_status, instance.ejected_until) {
+        (Some(own), _) => format!("{} (otherwise {})", instance.status.as_str(), own.as_str()),
+        (None, Some(until)) => format!("{} (ejected until {until})", instance.status.as_str()),
+        (None, None) => instance.status.as_str().to_owned(),
     };
+    let weight = match instance.own_weight {
+        Some(own) => format!("{} (otherwise {own})", instance.weight),
+        None => instance.weight.to_string(),
+    };
+
     vec![
         readable(instance.id.as_bytes()),
         instance.authority(),
         status,
         instance.zone.as_deref().map(|zone| readable(zone.as_bytes())).unwrap_or_default(),
-        instance.weight.to_string(),
+        weight,
         instance.load.map(|load| load.to_string()).unwrap_or_default(),
         match (instance.liveness, instance.ttl) {
             (api::Liveness::Ttl, Some(ttl)) => format!("ttl {ttl}"),

@@ -10,9 +10,10 @@ use clap::Subcommand;
 use coracle_client::api::{
     ByteSize, Instant, Overflow, PublishItem, Span, Topic as TopicInfo, TopicConfig, TopicMessage, Value,
 };
-use coracle_client::{MessageUpdate, Messages, Subscribe};
+use coracle_client::{Dismissal, MessageUpdate, Messages, Subscribe};
 use futures::StreamExt;
 
+use super::dismiss::DismissArgs;
 use crate::commands::kv::list::truncate_value;
 use crate::commands::recipes::topic::subscription::SubscriptionCommand;
 use crate::support::bytes_arg::readable;
@@ -53,6 +54,15 @@ pub enum TopicCommand {
                             coracle topic config settings --max-per-key 1      keep only the latest message for each key"
     )]
     Config(TopicConfigArgs),
+    /// Dismiss the problem about a subscription's lost messages
+    #[command(after_help = "Example:\n  coracle topic dismiss orders --subscription billing")]
+    Dismiss {
+        #[command(flatten)]
+        problems: DismissArgs,
+        /// Subscription of the named topic or pattern
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["prefix", "unlisted"])]
+        subscription: Option<String>,
+    },
     /// Delete a topic, including its messages, limits and subscriptions
     #[command(after_help = "Example:\n  coracle topic delete orders.paid")]
     Delete {
@@ -178,6 +188,11 @@ pub async fn run(connection: &Connection, topic: TopicCommand) -> Result<(), Fai
         }
         TopicCommand::Show { topic } => print_topic(connection, &named(&topic)?.show().await?),
         TopicCommand::Config(args) => configure(connection, args).await,
+        TopicCommand::Dismiss { problems, subscription } => {
+            let missing = || Failure::Usage("name the subscription with --subscription".to_owned());
+            let named = |topic: &str| Ok(Dismissal::subscription(topic, &subscription.ok_or_else(missing)?));
+            problems.run(connection, "topics", named).await
+        }
         TopicCommand::Delete { topic } => {
             let done = named(&topic)?.delete().await?;
             output.item(&done, &[("messages", done.messages.to_string())])

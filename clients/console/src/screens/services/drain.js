@@ -9,7 +9,7 @@ import { name, notice } from '../../ui/text.js';
 /** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('./picking.js').Instance} Instance */
 /** @typedef {import('./picking.js').Pool} Pool */
-/** `result` is the notice of the last drain. @typedef {import('../claims/rows.js').RowLimits & { result: View }} Local */
+/** `result` is the notice of the last action. @typedef {import('../claims/rows.js').RowLimits & { result: View }} Local */
 
 const DEADLINE_SECONDS = 30;
 

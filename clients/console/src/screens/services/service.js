@@ -26,6 +26,7 @@ import {
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { firstRows } from '../claims/rows.js';
 import { drainButton } from './drain.js';
+import { overrideButtons } from './overrides.js';
 import { explain, isHealthy, joinReasons, percent, poolOf, shareOf, statusBadges } from './picking.js';
 
 /** @typedef {import('../../ui/dom.js').View} View */
@@ -81,7 +82,7 @@ export const instanceScreen = defineScreen({
       [filter.name, href(['services', filter.name])],
     ];
     return [
-      heading(filter.item ?? '', { parents, actions: pool && instance && drainButton(pool, instance, context) }),
+      heading(filter.item ?? '', { parents, actions: pool && instance && instanceButtons(pool, instance, context) }),
       answer(
         pool && instance ? instanceSentence(pool, instance, name(instance.id)) : 'This instance is not registered.',
       ),
@@ -101,6 +102,11 @@ export function registration(service) {
     body: '{"address":"10.0.0.7","port":8080}',
   };
   return empty('This command registers an instance for five minutes:', request);
+}
+
+/** @type {(pool: Pool, instance: Instance, context: Context) => View} */
+function instanceButtons(pool, instance, context) {
+  return [overrideButtons(pool, instance, context), drainButton(pool, instance, context)];
 }
 
 /** @type {(pool: Pool, instance: Instance) => View} */
@@ -230,7 +236,7 @@ function instanceTable(pool, instances, context) {
     },
     { label: 'Weight', kind: 'number', cell: (it) => count(it.weight) },
     { label: 'Share by weight', kind: 'number', cell: (it) => pool.picked.has(it) && percent(shareOf(pool, it)) },
-    { label: 'Actions', kind: 'actions', cell: (it) => drainButton(pool, it, context) },
+    { label: 'Actions', kind: 'actions', cell: (it) => instanceButtons(pool, it, context) },
   ]);
 }
 
@@ -246,7 +252,9 @@ function instanceFacts(pool, instance) {
     ['Status', statusBadges(instance)],
     ['Note', instance.note && name(instance.note, 256)],
     ['Address', name((scheme ? `${scheme}://` : '') + addressOf(instance), 300)],
+    ['Own status', instance.own_status],
     ['Weight', count(instance.weight)],
+    ['Own weight', instance.own_weight !== undefined && count(instance.own_weight)],
     ['Share by weight', [meter(share), percent(share)]],
     ['Load', instance.load],
     ['Zone', zone && name(zone)],

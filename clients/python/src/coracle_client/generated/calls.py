@@ -27,6 +27,16 @@ class AsyncApi(PlainCalls):
             "min_revision": min_revision},
         )
 
+    async def attention_dismiss(
+        self, *, family: str, name: str | None = None, subscription: str | None = None, prefix: str | None = None,
+        unlisted: bool | None = None, if_held: Sequence[str] | None = None,
+    ) -> models.Deleted:
+        """Dismiss problems about lost messages or expired services."""
+        return await self._call(
+            "POST", "/v1/attention/dismiss", models.Deleted, {"family": family, "name": name,
+            "subscription": subscription, "prefix": prefix, "unlisted": unlisted, "if_held": if_held}, needs_key=True,
+        )
+
     async def auth_check(
         self, *, subject: str, rule: str, consistency: str | None = None, max_stale: Duration | None = None,
         min_revision: int | None = None,
@@ -1456,6 +1466,15 @@ class AsyncApi(PlainCalls):
             {"generation": generation, "session": session, "claim": claim, "if_held": if_held}, needs_key=True,
         )
 
+    async def services_instances_disable(
+        self, name: str, id: str, *, note: str | None = None, if_held: Sequence[str] | None = None,
+    ) -> models.Instance:
+        """Take an instance out of rotation."""
+        return await self._call(
+            "PUT", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}/maintenance", models.Instance,
+            {"note": note, "if_held": if_held}, needs_key=True,
+        )
+
     async def services_instances_drain(
         self, name: str, id: str, *, generation: int | None = None, deadline: Duration | None = None,
         if_held: Sequence[str] | None = None,
@@ -1465,6 +1484,15 @@ class AsyncApi(PlainCalls):
             "POST", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}/drain", models.Instance,
             {"generation": generation, "deadline": milliseconds(deadline, "deadline"), "if_held": if_held},
             needs_key=True,
+        )
+
+    async def services_instances_enable(
+        self, name: str, id: str, *, if_held: Sequence[str] | None = None,
+    ) -> models.Instance:
+        """Put an instance back into rotation."""
+        return await self._call(
+            "DELETE", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}/maintenance",
+            models.Instance, {"if_held": if_held}, needs_key=True,
         )
 
     async def services_instances_get(
@@ -1522,6 +1550,24 @@ class AsyncApi(PlainCalls):
         return await self._call(
             "POST", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}/report", models.Instance,
             {"result": result, "generation": generation, "if_held": if_held}, needs_key=True,
+        )
+
+    async def services_instances_reset_weight(
+        self, name: str, id: str, *, if_held: Sequence[str] | None = None,
+    ) -> models.Instance:
+        """Restore the weight that an instance reports."""
+        return await self._call(
+            "DELETE", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}/weight", models.Instance,
+            {"if_held": if_held}, needs_key=True,
+        )
+
+    async def services_instances_set_weight(
+        self, name: str, id: str, *, weight: int, if_held: Sequence[str] | None = None,
+    ) -> models.Instance:
+        """Override the weight that an instance reports."""
+        return await self._call(
+            "PUT", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}/weight", models.Instance,
+            {"weight": weight, "if_held": if_held}, needs_key=True,
         )
 
     async def services_list(
@@ -1937,6 +1983,7 @@ class Api(PlainCalls):
     """The blocking form of `AsyncApi`."""
 
     attention = blocking(AsyncApi.attention)
+    attention_dismiss = blocking(AsyncApi.attention_dismiss)
     auth_check = blocking(AsyncApi.auth_check)
     auth_dry_run = blocking(AsyncApi.auth_dry_run)
     auth_init = blocking(AsyncApi.auth_init)
@@ -2077,12 +2124,16 @@ class Api(PlainCalls):
     services_get = blocking(AsyncApi.services_get)
     services_instances_create = blocking(AsyncApi.services_instances_create)
     services_instances_delete = blocking(AsyncApi.services_instances_delete)
+    services_instances_disable = blocking(AsyncApi.services_instances_disable)
     services_instances_drain = blocking(AsyncApi.services_instances_drain)
+    services_instances_enable = blocking(AsyncApi.services_instances_enable)
     services_instances_get = blocking(AsyncApi.services_instances_get)
     services_instances_list = blocking(AsyncApi.services_instances_list)
     services_instances_put = blocking(AsyncApi.services_instances_put)
     services_instances_renew = blocking(AsyncApi.services_instances_renew)
     services_instances_report = blocking(AsyncApi.services_instances_report)
+    services_instances_reset_weight = blocking(AsyncApi.services_instances_reset_weight)
+    services_instances_set_weight = blocking(AsyncApi.services_instances_set_weight)
     services_list = blocking(AsyncApi.services_list)
     services_pick = blocking(AsyncApi.services_pick)
     services_put = blocking(AsyncApi.services_put)

@@ -66,7 +66,10 @@ class AttentionItem(Model):
     severity: str
     family: str | None
     name: str | None
+    dismissible: bool | None
+    lost: int | None
     since: datetime | None
+    subscription: str | None
 
 
 class AttentionList(Model):
@@ -520,6 +523,8 @@ class Instance(Model):
     warning: str | None
     zone: str | None
     note: str | None
+    own_status: str | None
+    own_weight: int | None
     unverified: bool | None
 
 

@@ -20,7 +20,7 @@ pub(super) fn visible(
     problems: &Problems,
 ) -> Vec<AttentionItem> {
     let is_visible = |item: &&AttentionItem| {
-        item.name.as_ref().is_some_and(|name| app.node.read(|store| may_read(store, filter, family, name)))
+        item.name.as_ref().is_none_or(|name| app.node.read(|store| may_read(store, filter, family, name)))
     };
     let mut items: Vec<_> = problems.worst().iter().filter(is_visible).take(NAMED).cloned().collect();
 

@@ -121,7 +121,11 @@ pub async fn report(
     change(app, caller, Operation::Report { instance: named, is_success }).await
 }
 
-async fn change(app: &App, caller: Caller, operation: Operation) -> Result<AppReply<Instance>, ApiError> {
+pub(super) async fn change(
+    app: &App,
+    caller: Caller,
+    operation: Operation,
+) -> Result<AppReply<Instance>, ApiError> {
     app.run_recipe(caller, operation).await?.and_then(|outcome| match outcome {
         Outcome::Changed(instance) => Ok(*instance),
         other => Err(ApiError::unexpected_outcome(&other)),

@@ -117,10 +117,12 @@ pub fn instance(id: &str, instance: &Instance) -> api::InstanceInfo {
     body.scheme = wire::optional(scheme);
     body.version = wire::optional(version);
     body.zone = wire::optional(zone);
-    body.weight = *weight;
+    body.weight = instance.weight();
+    body.own_weight = instance.weight_override.map(|_| *weight);
     body.tags = tags.iter().map(|tag| text(tag)).collect();
     body.meta = meta.iter().map(|(name, value)| (text(name), text(value))).collect();
     body.status = wire::instance_status(instance.status());
+    body.own_status = instance.maintenance.as_ref().map(|_| wire::instance_status(instance.own_status()));
     body.load = instance.load.and_then(Ratio::from_thousandths);
     (body.liveness, body.ttl) = match instance.liveness {
         Liveness::Permanent => (api::Liveness::Permanent, None),
@@ -142,7 +144,7 @@ pub fn renewed(InstanceSnapshot { instance, valid_for }: &InstanceSnapshot) -> a
     api::InstanceRenewed {
         valid_for: *valid_for,
         generation: instance.generation.0,
-        status: wire::instance_status(instance.status()),
+        status: wire::instance_status(instance.own_status()),
         leaves: instance.remove_at.map(instant),
     }
 }

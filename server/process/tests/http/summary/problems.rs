@@ -12,15 +12,15 @@ use crate::support::pages::{pages, texts};
 use crate::support::server::{TestServer, start, start_in_real_time};
 
 /// `--attention-after`, which is short so that the stepped clock passes it quickly.
-const ATTENTION_AFTER: Duration = Duration::from_secs(4);
+pub(super) const ATTENTION_AFTER: Duration = Duration::from_secs(4);
 const WAIT: &str = "ttl=1h&wait=1ms&keep=true";
 
-async fn start_impatient() -> TestServer {
+pub(super) async fn start_impatient() -> TestServer {
     start(|config| config.attention_after = ATTENTION_AFTER.into()).await
 }
 
 /// Checks the problems of a resource type, given as `KIND NAME` in the order of their rank, and returns them.
-async fn expect_problems(server: &TestServer, family: &str, expected: &[&str]) -> Value {
+pub(super) async fn expect_problems(server: &TestServer, family: &str, expected: &[&str]) -> Value {
     let listed = server.expect(200, "GET", &format!("/v1/attention?family={family}"), "").await.json();
     let items = listed["items"].as_array().unwrap();
     let text = |item: &Value, field: &str| item[field].as_str().unwrap().to_owned();
@@ -203,16 +203,6 @@ async fn a_shared_dead_letter_queue_is_blamed_only_on_the_queue_that_failed() {
     sleep(ATTENTION_AFTER).await;
     let problems = expect_problems(&server, "queues", &["dead_letters orders"]).await;
     assert!(!problems.to_string().contains("redrive"), "{problems}");
-}
-
-#[tokio::test]
-async fn a_queue_is_reported_while_it_drops_messages() {
-    let server = start_impatient().await;
-    run(&server, &[r#"PUT queues/q {"retention":"1s"}"#, "POST queues/q/messages x"]).await;
-    sleep(ATTENTION_AFTER * 3 / 4).await;
-    expect_problems(&server, "queues", &["dropped_messages q"]).await;
-    sleep(ATTENTION_AFTER).await;
-    expect_problems(&server, "queues", &[]).await;
 }
 
 #[tokio::test]

@@ -27,6 +27,13 @@ public final class Api {
         return Blocking.await(() -> async.attention(family, query));
     }
 
+    /** Dismiss problems about lost messages or expired services. <code>POST /v1/attention/dismiss</code>. */
+    public Model.Deleted attentionDismiss(String family) { return attentionDismiss(family, new Query()); }
+    /** Accepts name, subscription, prefix, unlisted, if_held. */
+    public Model.Deleted attentionDismiss(String family, Query query) {
+        return Blocking.await(() -> async.attentionDismiss(family, query));
+    }
+
     /** Check whether a role, user or token has a permission. <code>GET /v1/auth/check</code>. */
     public Model.AuthCheck authCheck(String subject, String rule) { return authCheck(subject, rule, new Query()); }
     /** Accepts consistency, max_stale, min_revision. */
@@ -1084,6 +1091,13 @@ public final class Api {
         return Blocking.await(() -> async.servicesInstancesDelete(name, id, query));
     }
 
+    /** Take an instance out of rotation. <code>PUT /v1/services/{name}/instances/{id}/maintenance</code>. */
+    public Model.Instance servicesInstancesDisable(String name, String id) { return servicesInstancesDisable(name, id, new Query()); }
+    /** Accepts note, if_held. */
+    public Model.Instance servicesInstancesDisable(String name, String id, Query query) {
+        return Blocking.await(() -> async.servicesInstancesDisable(name, id, query));
+    }
+
     /**
      * Stop picking an instance, and remove it after a deadline. <code>POST
      * /v1/services/{name}/instances/{id}/drain</code>.
@@ -1092,6 +1106,13 @@ public final class Api {
     /** Accepts generation, deadline, if_held. */
     public Model.Instance servicesInstancesDrain(String name, String id, Query query) {
         return Blocking.await(() -> async.servicesInstancesDrain(name, id, query));
+    }
+
+    /** Put an instance back into rotation. <code>DELETE /v1/services/{name}/instances/{id}/maintenance</code>. */
+    public Model.Instance servicesInstancesEnable(String name, String id) { return servicesInstancesEnable(name, id, new Query()); }
+    /** Accepts if_held. */
+    public Model.Instance servicesInstancesEnable(String name, String id, Query query) {
+        return Blocking.await(() -> async.servicesInstancesEnable(name, id, query));
     }
 
     /** Get an instance. <code>GET /v1/services/{name}/instances/{id}</code>. */
@@ -1134,6 +1155,26 @@ public final class Api {
     /** Accepts generation, if_held. */
     public Model.Instance servicesInstancesReport(String name, String id, String result, Query query) {
         return Blocking.await(() -> async.servicesInstancesReport(name, id, result, query));
+    }
+
+    /**
+     * Restore the weight that an instance reports. <code>DELETE
+     * /v1/services/{name}/instances/{id}/weight</code>.
+     */
+    public Model.Instance servicesInstancesResetWeight(String name, String id) { return servicesInstancesResetWeight(name, id, new Query()); }
+    /** Accepts if_held. */
+    public Model.Instance servicesInstancesResetWeight(String name, String id, Query query) {
+        return Blocking.await(() -> async.servicesInstancesResetWeight(name, id, query));
+    }
+
+    /**
+     * Override the weight that an instance reports. <code>PUT
+     * /v1/services/{name}/instances/{id}/weight</code>.
+     */
+    public Model.Instance servicesInstancesSetWeight(String name, String id, long weight) { return servicesInstancesSetWeight(name, id, weight, new Query()); }
+    /** Accepts if_held. */
+    public Model.Instance servicesInstancesSetWeight(String name, String id, long weight, Query query) {
+        return Blocking.await(() -> async.servicesInstancesSetWeight(name, id, weight, query));
     }
 
     /** List services. <code>GET /v1/services</code>. */
@@ -1454,6 +1495,12 @@ public final class Api {
         public CompletableFuture<Model.AttentionList> attention(String family, Query query) {
             return context.call(Call.get("/v1/attention").required("family", family).queries(query.parameters)
                     , Model.AttentionList::fromJson);
+        }
+
+        public CompletableFuture<Model.Deleted> attentionDismiss(String family) { return attentionDismiss(family, new Query()); }
+        public CompletableFuture<Model.Deleted> attentionDismiss(String family, Query query) {
+            return context.call(Call.post("/v1/attention/dismiss").required("family", family)
+                    .queries(query.parameters), Model.Deleted::fromJson);
         }
 
         public CompletableFuture<Model.AuthCheck> authCheck(String subject, String rule) { return authCheck(subject, rule, new Query()); }
@@ -2309,10 +2356,25 @@ public final class Api {
                     .queries(query.parameters), Model.Deleted::fromJson);
         }
 
+        public CompletableFuture<Model.Instance> servicesInstancesDisable(String name, String id) { return servicesInstancesDisable(name, id, new Query()); }
+        public CompletableFuture<Model.Instance> servicesInstancesDisable(String name, String id,
+                Query query) {
+            return context.call(
+                    Call.put("/v1/services/" + Text.segment(name) + "/instances/" + Text.segment(id) + "/maintenance")
+                    .queries(query.parameters), Model.Instance::fromJson);
+        }
+
         public CompletableFuture<Model.Instance> servicesInstancesDrain(String name, String id) { return servicesInstancesDrain(name, id, new Query()); }
         public CompletableFuture<Model.Instance> servicesInstancesDrain(String name, String id, Query query) {
             return context.call(
                     Call.post("/v1/services/" + Text.segment(name) + "/instances/" + Text.segment(id) + "/drain")
+                    .queries(query.parameters), Model.Instance::fromJson);
+        }
+
+        public CompletableFuture<Model.Instance> servicesInstancesEnable(String name, String id) { return servicesInstancesEnable(name, id, new Query()); }
+        public CompletableFuture<Model.Instance> servicesInstancesEnable(String name, String id, Query query) {
+            return context.call(
+                    Call.delete("/v1/services/" + Text.segment(name) + "/instances/" + Text.segment(id) + "/maintenance")
                     .queries(query.parameters), Model.Instance::fromJson);
         }
 
@@ -2355,6 +2417,23 @@ public final class Api {
             return context.call(
                     Call.post("/v1/services/" + Text.segment(name) + "/instances/" + Text.segment(id) + "/report")
                     .required("result", result).queries(query.parameters), Model.Instance::fromJson);
+        }
+
+        public CompletableFuture<Model.Instance> servicesInstancesResetWeight(String name, String id) { return servicesInstancesResetWeight(name, id, new Query()); }
+        public CompletableFuture<Model.Instance> servicesInstancesResetWeight(String name, String id,
+                Query query) {
+            return context.call(
+                    Call.delete("/v1/services/" + Text.segment(name) + "/instances/" + Text.segment(id) + "/weight")
+                    .queries(query.parameters), Model.Instance::fromJson);
+        }
+
+        public CompletableFuture<Model.Instance> servicesInstancesSetWeight(String name, String id,
+                long weight) { return servicesInstancesSetWeight(name, id, weight, new Query()); }
+        public CompletableFuture<Model.Instance> servicesInstancesSetWeight(String name, String id,
+                long weight, Query query) {
+            return context.call(
+                    Call.put("/v1/services/" + Text.segment(name) + "/instances/" + Text.segment(id) + "/weight")
+                    .required("weight", weight).queries(query.parameters), Model.Instance::fromJson);
         }
 
         public CompletableFuture<Optional<Model.ServicePage>> servicesList() { return servicesList(new Query()); }

@@ -169,9 +169,28 @@ public final class Model {
             var decoded = new AttentionItem(in.required("kind", Fields.STRING),
                     in.required("message", Fields.STRING), in.required("severity", Fields.STRING),
                     in.optional("family", Fields.STRING), in.optional("name", Fields.STRING));
+            DISMISSIBLE.set(decoded, in.flag("dismissible"));
+            LOST.set(decoded, in.optional("lost", Fields.LONG));
             SINCE.set(decoded, in.optional("since", Fields.INSTANT));
+            SUBSCRIPTION.set(decoded, in.optional("subscription", Fields.STRING));
             return decoded;
         }
+
+        private static final AddedField<Boolean> DISMISSIBLE = new AddedField<>(false);
+
+        /**
+         * True if <code>POST /v1/attention/dismiss</code> ends the problem. Otherwise absent.
+         * It is not a component of this record.
+         */
+        public boolean dismissible() { return DISMISSIBLE.get(this); }
+
+        private static final AddedField<@Nullable Long> LOST = new AddedField<>(null);
+
+        /**
+         * The number of messages that were lost since the problem began. Absent if it is unknown.
+         * It is not a component of this record.
+         */
+        public @Nullable Long lost() { return LOST.get(this); }
 
         private static final AddedField<@Nullable Instant> SINCE = new AddedField<>(null);
 
@@ -181,14 +200,25 @@ public final class Model {
          */
         public @Nullable Instant since() { return SINCE.get(this); }
 
+        private static final AddedField<@Nullable String> SUBSCRIPTION = new AddedField<>(null);
+
+        /**
+         * The name of the subscription, if it is about a subscription's lost messages.
+         * It is not a component of this record.
+         */
+        public @Nullable String subscription() { return SUBSCRIPTION.get(this); }
+
         @Override public Map<String, Object> toJson() {
             return Trees.object("kind", kind(), "message", message(), "severity", severity(), "family", family(),
-                    "name", name(), "since", since());
+                    "name", name(), "dismissible", dismissible(), "lost", lost(), "since", since(),
+                    "subscription", subscription());
         }
 
         @Override public String toString() {
             return "AttentionItem[" + String.join(", ", "kind=" + kind(), "message=" + message(),
-                    "severity=" + severity(), "family=" + family(), "name=" + name(), "since=" + since()) + "]";
+                    "severity=" + severity(), "family=" + family(), "name=" + name(),
+                    "dismissible=" + dismissible(), "lost=" + lost(), "since=" + since(),
+                    "subscription=" + subscription()) + "]";
         }
     }
 
@@ -1536,6 +1566,8 @@ public final class Model {
                     in.optional("valid_for", Fields.DURATION), in.optional("version", Fields.STRING),
                     in.optional("warning", Fields.STRING), in.optional("zone", Fields.STRING));
             NOTE.set(decoded, in.optional("note", Fields.STRING));
+            OWN_STATUS.set(decoded, in.optional("own_status", Fields.STRING));
+            OWN_WEIGHT.set(decoded, in.optional("own_weight", Fields.LONG));
             UNVERIFIED.set(decoded, in.flag("unverified"));
             return decoded;
         }
@@ -1543,10 +1575,28 @@ public final class Model {
         private static final AddedField<@Nullable String> NOTE = new AddedField<>(null);
 
         /**
-         * The reason that the instance gave when it changed to its status. Absent after a drain or an expiry.
+         * The reason that the instance or an operator gave for its status. Absent after a drain or an expiry.
          * It is not a component of this record.
          */
         public @Nullable String note() { return NOTE.get(this); }
+
+        private static final AddedField<@Nullable String> OWN_STATUS = new AddedField<>(null);
+
+        /**
+         * The status that the instance will have when its maintenance ends. Only present while an operator has
+         * taken it out of rotation. Known values: <code>passing</code>, <code>critical</code>,
+         * <code>starting</code>, <code>warning</code>, <code>draining</code>, <code>maintenance</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String ownStatus() { return OWN_STATUS.get(this); }
+
+        private static final AddedField<@Nullable Long> OWN_WEIGHT = new AddedField<>(null);
+
+        /**
+         * The weight that the instance has reported. Only present while an operator has overridden it.
+         * It is not a component of this record.
+         */
+        public @Nullable Long ownWeight() { return OWN_WEIGHT.get(this); }
 
         private static final AddedField<Boolean> UNVERIFIED = new AddedField<>(false);
 
@@ -1564,7 +1614,8 @@ public final class Model {
                     "meta", meta(), "port", port(), "ports", ports(), "scheme", scheme(), "session", session(),
                     "tags", Trees.unlessEmpty(tags()), "ttl", ttl(), "up_since", upSince(),
                     "valid_for", validFor(), "version", version(), "warning", warning(), "zone", zone(),
-                    "note", note(), "unverified", unverified());
+                    "note", note(), "own_status", ownStatus(), "own_weight", ownWeight(),
+                    "unverified", unverified());
         }
 
         @Override public String toString() {
@@ -1574,7 +1625,8 @@ public final class Model {
                     "load=" + load(), "lost=" + lost(), "meta=" + meta(), "port=" + port(), "ports=" + ports(),
                     "scheme=" + scheme(), "session=" + session(), "tags=" + tags(), "ttl=" + ttl(),
                     "upSince=" + upSince(), "validFor=" + validFor(), "version=" + version(),
-                    "warning=" + warning(), "zone=" + zone(), "note=" + note(), "unverified=" + unverified()) + "]";
+                    "warning=" + warning(), "zone=" + zone(), "note=" + note(), "ownStatus=" + ownStatus(),
+                    "ownWeight=" + ownWeight(), "unverified=" + unverified()) + "]";
         }
     }
 
@@ -1601,7 +1653,8 @@ public final class Model {
      * Response to renewing an instance.
      * @param generation The revision of the registration. It increases when the instance registers again.
      * @param status The status recorded in the cluster. <code>draining</code> means that the instance has been
-     * asked to shut down. Known values: <code>passing</code>, <code>critical</code>, <code>starting</code>,
+     * asked to shut down. It does not show an operator's maintenance, so that the instance keeps reporting its
+     * health. Known values: <code>passing</code>, <code>critical</code>, <code>starting</code>,
      * <code>warning</code>, <code>draining</code>, <code>maintenance</code>.
      * @param leaves When the instance will be removed. Absent if no removal is scheduled.
      * @param validFor Time until the instance expires, counted from when the request was sent. Absent for a

@@ -104,12 +104,14 @@ public final class Query {
     public Query status(@Nullable String status) { set("status", status); return this; }
     public Query strategy(@Nullable String strategy) { set("strategy", strategy); return this; }
     public Query strict(boolean strict) { set("strict", strict); return this; }
+    public Query subscription(@Nullable String subscription) { set("subscription", subscription); return this; }
     public Query tag(@Nullable List<String> tag) { set("tag", tag); return this; }
     public Query to(@Nullable String to) { set("to", to); return this; }
     public Query to(long to) { set("to", to); return this; }
     public Query token(long token) { set("token", token); return this; }
     public Query tokens(long tokens) { set("tokens", tokens); return this; }
     public Query ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
+    public Query unlisted(boolean unlisted) { set("unlisted", unlisted); return this; }
     public Query until(@Nullable String until) { set("until", until); return this; }
     public Query version(@Nullable String version) { set("version", version); return this; }
     public Query visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }

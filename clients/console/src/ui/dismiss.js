@@ -1,0 +1,45 @@
+// Dismisses a problem about lost messages or an expired service.
+
+import { may } from '../api/account.js';
+import { confirmAction } from './confirm.js';
+import { h } from './dom.js';
+import { plural } from './format.js';
+import { name } from './text.js';
+
+/** @typedef {import('./dom.js').View} View */
+/** @typedef {import('./problems.js').Problem} Problem */
+
+/** Returns nothing if the problem cannot be dismissed, or not by this user. @type {(problem: Problem) => View} */
+export function dismissButton(problem) {
+  if (!problem.dismissible || !mayDismiss(problem)) return null;
+
+  const subject = problem.subscription ?? problem.name ?? `the unlisted ${problem.family}`;
+  const onclick = () => dismiss(problem, subject);
+  return [' ', h('button', { type: 'button', 'aria-label': `Dismiss the problem of ${subject}`, onclick }, 'Dismiss')];
+}
+
+/** A problem without a name needs the permission on all names. @type {(problem: Problem) => boolean} */
+function mayDismiss({ family = '', name: object = '', subscription }) {
+  if (family !== 'topics') return may('configure', family, object);
+  return may('configure', 'subscriptions', subscription ? `${object}/${subscription}` : '');
+}
+
+/** @type {(problem: Problem, subject: string) => Promise<void>} */
+async function dismiss({ family, name: object, subscription, lost }, subject) {
+  const params = object === undefined ? { family, unlisted: 'true' } : { family, name: object, subscription };
+  await confirmAction({
+    title: ['Dismiss the problem of ', name(subject), '?'],
+    detail: h(
+      'p',
+      null,
+      lost !== undefined && `This does not bring back the ${plural(lost, 'lost message')}. `,
+      'The problem and its alert end for everyone, until something is lost again.',
+    ),
+    label: 'Dismiss problem',
+    isDestructive: true,
+    requests: () => [{ method: 'POST', path: 'v1/attention/dismiss', params }],
+  });
+
+  // The change stream does not announce a dismissal.
+  dispatchEvent(new Event('outdated'));
+}

@@ -1,0 +1,132 @@
+//! Tests what operators see of a service whose instances expire, and how they override an instance.
+
+use coracle_recipes::losses::{self, Object, Scope};
+use coracle_recipes::service::{
+    self, Instance, InstanceDescription, InstanceRef, InstanceUpdate, Maintenance, Operation, OverrideChange,
+    Register, Status,
+};
+use coracle_store::Millis;
+
+use crate::driver::{Driver, attach};
+
+const DEREGISTER_AFTER: u64 = 60_000;
+
+fn named(id: &str) -> InstanceRef {
+    InstanceRef { service: "web".into(), id: id.into(), generation: None }
+}
+
+fn run(driver: &mut Driver, operation: Operation) {
+    driver.run(&operation.into()).unwrap();
+}
+
+fn register(driver: &mut Driver, id: &str, session: u64) {
+    let description =
+        InstanceDescription { address: "h".into(), weight: 100, ..InstanceDescription::default() };
+    let register = Register {
+        named: named(id),
+        description,
+        status: Status::Passing,
+        attach: attach(session, true),
+        note: None,
+        unverified: None,
+    };
+    run(driver, Operation::Register(register.into()));
+}
+
+fn instance(driver: &Driver) -> Instance {
+    service::instance(driver.store.view(), "web", "a").unwrap()
+}
+
+fn is_listed(driver: &Driver) -> bool {
+    let view = driver.store.view();
+    let is_listed = losses::read(view, &Object::Service("web".into())).is_some();
+    if service::read(view, "web").instances == 0 {
+        assert_eq!(service::names(view, "", None, 1).len(), usize::from(is_listed));
+    }
+    is_listed
+}
+
+fn expired_service() -> Driver {
+    let mut driver = Driver::new();
+    register(&mut driver, "a", 1);
+    driver.expire(&[1]);
+    driver.wait(100 * DEREGISTER_AFTER);
+    driver
+}
+
+#[test]
+fn a_service_whose_last_instance_expired_is_listed_until_one_returns() {
+    let mut driver = expired_service();
+    assert!(is_listed(&driver));
+
+    register(&mut driver, "b", 2);
+    assert!(!is_listed(&driver));
+    driver.close(&[2]);
+    assert_eq!(driver.store.live_bytes(), 0);
+}
+
+#[test]
+fn a_dismissed_service_leaves_nothing() {
+    let mut driver = expired_service();
+    assert_eq!(driver.dismiss(&Scope::One(Object::Service("web".into()))), 1);
+    assert_eq!(driver.store.live_bytes(), 0);
+}
+
+#[test]
+fn a_service_that_ends_deliberately_is_not_listed() {
+    let ends: [fn(&mut Driver); 4] = [
+        |driver| run(driver, Operation::Deregister(named("a"))),
+        |driver| assert!(driver.close(&[1])),
+        |driver| {
+            run(driver, Operation::Drain(named("a"), Millis(30_000)));
+            driver.expire(&[1]);
+        },
+        |driver| {
+            driver.expire(&[1]);
+            run(driver, Operation::Deregister(named("a")));
+        },
+    ];
+    for (index, end) in ends.into_iter().enumerate() {
+        let mut driver = Driver::new();
+        register(&mut driver, "a", 1);
+        end(&mut driver);
+        driver.wait(DEREGISTER_AFTER);
+        assert!(!is_listed(&driver), "{index}");
+    }
+}
+
+#[test]
+fn overrides_survive_renewals_expiry_and_a_new_registration() {
+    let mut driver = Driver::new();
+    register(&mut driver, "a", 1);
+    let maintenance = Maintenance { note: Some("new disk".into()) };
+    run(&mut driver, Operation::Override(named("a"), OverrideChange::Maintenance(Some(maintenance))));
+    run(&mut driver, Operation::Override(named("a"), OverrideChange::Weight(Some(5))));
+
+    driver.expire(&[1]);
+    register(&mut driver, "a", 2);
+    let update =
+        InstanceUpdate { status: Some(Status::Warning), weight: Some(70), ..InstanceUpdate::default() };
+    run(&mut driver, Operation::Renew(named("a"), update));
+    assert_eq!(instance(&driver).status(), Status::Maintenance);
+    assert_eq!(instance(&driver).current_note(), Some("new disk"));
+    assert_eq!(instance(&driver).weight(), 5);
+    assert_eq!(service::read(driver.store.view(), "web").up, 0);
+
+    run(&mut driver, Operation::Override(named("a"), OverrideChange::Maintenance(None)));
+    run(&mut driver, Operation::Override(named("a"), OverrideChange::Weight(None)));
+    assert_eq!(instance(&driver).status(), Status::Warning);
+    assert_eq!(instance(&driver).weight(), 70);
+    assert_eq!(service::read(driver.store.view(), "web").up, 1);
+}
+
+#[test]
+fn enabling_an_instance_ends_a_maintenance_that_a_renewal_set() {
+    let mut driver = Driver::new();
+    register(&mut driver, "a", 1);
+    let update = InstanceUpdate { status: Some(Status::Maintenance), ..InstanceUpdate::default() };
+    run(&mut driver, Operation::Renew(named("a"), update));
+
+    run(&mut driver, Operation::Override(named("a"), OverrideChange::Maintenance(None)));
+    assert_eq!(instance(&driver).status(), Status::Passing);
+}

@@ -1,0 +1,61 @@
+//! The problems that come from the record of losses, which an operator ends by dismissing them.
+
+use coracle_api::AttentionItem;
+use coracle_recipes::losses::{self, Dismiss, Family, Overflow, Scope};
+use coracle_store::{FeatureLevel, View};
+
+use super::{Kind, noun, quantity};
+use crate::calendar::instant;
+use crate::request::write::AppReply;
+use crate::{ApiError, App, Caller};
+
+/// Dismisses problems, in as many log entries as needed. Returns their number.
+///
+/// # Errors
+/// A write fails. Some problems may already be dismissed.
+pub async fn dismiss(app: &App, caller: &Caller, scope: Scope) -> Result<AppReply<u64>, ApiError> {
+    app.require_rule(FeatureLevel::lists_losses, caller.deadline).await?;
+
+    let mut count = 0;
+    let mut part = 0;
+    let mut replayed = false;
+    loop {
+        let done = app.run_part(caller, part, Dismiss(scope.clone())).await?;
+        count += done.outcome.count;
+        replayed |= done.replayed;
+        if !done.outcome.has_more {
+            return Ok(AppReply { revision: done.revision, replayed, outcome: count });
+        }
+        part += 1;
+    }
+}
+
+/// Reports the losses of a resource type for which the record had no space.
+pub(crate) fn overflow(view: View<'_>, family: &str) -> Option<AttentionItem> {
+    let listed = Family::named(family)?;
+    let Overflow { entries, loss } = losses::overflow(view, listed)?;
+
+    let lost = quantity(loss.messages, "lost message");
+    let omitted = match listed {
+        Family::Queues => format!("{} of queues, with {lost}", quantity(entries, "older problem")),
+        Family::Topics => format!("{} of subscriptions, with {lost}", quantity(entries, "older problem")),
+        Family::Services => quantity(entries, "expired service"),
+    };
+    let command = |words: &str| format!("`coracle {} {words}`", noun(family));
+    let mut item = Kind::UnlistedLosses.item(format!(
+        "The list of losses has overflowed, and omits {omitted}. See the recent ones with {}.",
+        command("ls --attention")
+    ));
+
+    item.family = Some(family.to_owned());
+    item.since = Some(instant(loss.since));
+    Some(dismissible(item, Some(loss.messages).filter(|count| *count > 0), &command("dismiss --unlisted")))
+}
+
+/// Marks a problem as one that `command` dismisses.
+pub(super) fn dismissible(mut item: AttentionItem, lost: Option<u64>, command: &str) -> AttentionItem {
+    item.message = format!("{} Dismiss this with {command}.", item.message);
+    item.lost = lost;
+    item.dismissible = Some(true);
+    item
+}
