@@ -31,6 +31,7 @@ mod invariants;
 pub mod latch;
 pub mod lock;
 pub mod losses;
+mod message_keys;
 pub mod queue;
 pub mod rate;
 pub mod schedule;
@@ -409,6 +410,14 @@ impl coracle_store::Program for Recipes {
 
     fn due(&self, view: View<'_>) -> Option<Timestamp> {
         shared::timer::next(view).into_iter().chain(topic::forwarding::due(view)).min()
+    }
+
+    fn derived_timer(&self) -> coracle_store::DeriveTimer {
+        message_keys::derived_timer
+    }
+
+    fn key_group(&self) -> coracle_store::KeyGroup {
+        message_keys::group
     }
 
     fn has_ended(&self, view: View<'_>, key: &Key) -> bool {

@@ -88,6 +88,7 @@ pub use forwarded::HeldBack;
 pub(crate) use forwarded::{ForwardTarget, check_forward_target};
 pub use groups::SCHEDULE_GROUP_PREFIX;
 pub use kept_position::{KeptPosition, kept_position};
+pub(crate) use keys::key_group;
 pub use keys::{MessageId, Ticket};
 use keys::{QueueKeyKind, QueueKeys};
 pub use operation::{
@@ -109,6 +110,7 @@ pub(crate) use scheduled::{
     ScheduledMessage, SendingSchedule, check_schedule_target, has_scheduled_message, send_scheduled,
 };
 pub use state::{BarrierMessageRole, QueueReceiveOptions};
+pub(crate) use timers::visibility_timer;
 pub use totals::Totals;
 pub use waiting_for::WaitingFor;
 

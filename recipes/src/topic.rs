@@ -71,6 +71,7 @@ pub use delivery::{
 pub use forwarding::{held_back, is_forwarded, is_forwarding_pending};
 pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG, PendingLag};
 use log::TopicHandle;
+pub(crate) use log::key_group;
 pub use log::{MESSAGE_OVERHEAD, TopicState};
 pub use losses::{find_gap, latest_loss_number, merge_gaps};
 pub use operation::{Message, NewTopicMessage, Operation, Outcome, Publish, Rejection};
@@ -92,6 +93,7 @@ pub use subscription::{
     dead_letter, in_flight_keys, pending, read as subscription, wake_selection,
 };
 use subscription_keys::SubscriptionKeyKind;
+pub(crate) use subscription_keys::delivery_timer;
 pub use unconsumed::{LostMessages, lost_messages};
 pub use wakeup::{is_cursor_stale, message_pattern, settings_selection};
 

@@ -339,6 +339,8 @@ rules! {
         scales_long_replies,
         /// The stored reply of a batch of new messages has only their first ID and their number. Below, it has all IDs.
         shortens_send_replies,
+        /// The timer of a delivery is derived from its record. Below, it is a key of its own.
+        derives_delivery_timers,
 
         // Barriers and queues
 

@@ -5,11 +5,15 @@ use std::sync::Arc;
 use crate::auth::{Authorizer, NameSet, RequiredPermission};
 use crate::command::Principal;
 use crate::command::reply::Rejection;
+use crate::derived_timers::DeriveTimer;
 use crate::ids::{Key, ResourceType, Timestamp};
 use crate::invariants::BrokenInvariant;
 use crate::mvcc::record::{Cause, Record};
 use crate::txn::Txn;
 use crate::view::View;
+
+/// Returns the prefix that a key shares with the others of its group, if it is in one. See [`Program::key_group`].
+pub type KeyGroup = fn(&Key) -> Option<&[u8]>;
 
 /// The recipes as the store sees them: pure functions that apply encoded operations to a transaction.
 ///
@@ -87,6 +91,17 @@ pub trait Program: Send + Sync + 'static {
     fn due(&self, view: View<'_>) -> Option<Timestamp> {
         let _ = view;
         None
+    }
+
+    /// Returns the rule by which records imply timers. The store indexes those for [`View::derived_timers`].
+    fn derived_timer(&self) -> DeriveTimer {
+        |_, _| None
+    }
+
+    /// Returns the rule that groups the keys that are written in bulk, such as the bodies of one queue's messages. The
+    /// history archive indexes a group by ranges, so reading one of its keys costs a little more.
+    fn key_group(&self) -> KeyGroup {
+        |_| None
     }
 
     /// Returns whether a key represents something that has ended, and only remains to be cleaned up.

@@ -8,6 +8,7 @@ use crate::checkpoint::unsaved::UnsavedHistory;
 use crate::checkpoint::{Delta, Row};
 use crate::command::{Action, IdempotencyKey, Principal, Settings};
 use crate::deadline::DeadlineIndex;
+use crate::derived_timers::DerivedTimers;
 use crate::etcd::LeaseEvents;
 use crate::feature_level::FeatureLevel;
 use crate::idempotency::ReplyCache;
@@ -53,6 +54,7 @@ pub struct State {
     pub(crate) etcd_compact_revision: Revision,
     pub(crate) keys: KeyMap,
     pub(crate) deadlines: DeadlineIndex,
+    pub(crate) derived_timers: DerivedTimers,
     pub(crate) sessions: SessionIndex,
     /// See [`Store::remaining_ttl_after`].
     pub(crate) countdown: CountdownList,
@@ -98,6 +100,7 @@ impl State {
             self.countdown.remove(id);
         }
         self.deadlines.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
+        self.derived_timers.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.sessions.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.waiters.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.version_policies.on_key_changed(key, record.map(|record| &**record));
@@ -109,6 +112,7 @@ impl State {
     pub(crate) fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> KeyWrite {
         let written = self.keys.write(key, make);
         self.deadlines.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
+        self.derived_timers.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.sessions.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.waiters.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.version_policies.on_key_changed(&written.key, Some(&written.record));
@@ -199,7 +203,8 @@ impl Store {
     /// [`FeatureLevel::FIRST`].
     #[must_use]
     pub fn new(program: Box<dyn Program>, level: FeatureLevel) -> Self {
-        let mut state = State { level, ..State::default() };
+        let derived_timers = DerivedTimers::new(program.derived_timer());
+        let mut state = State { level, derived_timers, ..State::default() };
         state.keys.charge_as_of(level, &*program);
         Self { state, program }
     }
@@ -216,6 +221,12 @@ impl Store {
             self.state.next_deadline(),
         ];
         own.into_iter().flatten().chain(self.program.due(self.view())).min()
+    }
+
+    /// See [`Program::key_group`].
+    #[must_use]
+    pub fn key_group(&self) -> crate::KeyGroup {
+        self.program.key_group()
     }
 
     #[must_use]

@@ -104,6 +104,22 @@ pub(super) const INCARNATION_TAGS: [u8; 11] = [
     BODY,
 ];
 
+/// Splits a key into the queue's prefix, the tag, and what follows the tag. Unlike [`QueueKeys::parse`], it copies nothing.
+fn split(key: &Key) -> Option<(&[u8], u8, &[u8])> {
+    let (queue, rest) = key.as_bytes().split_at(1 + names::encoded_length(key.name())?);
+    let (tag, rest) = match rest.split_first()? {
+        (&INCARNATION, rest) => rest.get(8..)?.split_first()?,
+        base => base,
+    };
+    Some((queue, *tag, rest))
+}
+
+/// Groups the keys that every message of a queue has: its body, its position and its delivery.
+pub(crate) fn key_group(key: &Key) -> Option<&[u8]> {
+    let (_, tag, rest) = split(key)?;
+    matches!(tag, BODY | READY | IN_FLIGHT).then(|| &key.as_bytes()[..key.as_bytes().len() - rest.len()])
+}
+
 impl QueueKeys {
     pub fn new(name: &str) -> Self {
         Self { prefix: names::object_prefix(RESOURCE_TYPE, name), incarnation: None }
@@ -149,6 +165,12 @@ impl QueueKeys {
             _ => return None,
         };
         Some((name, part))
+    }
+
+    /// If the key is that of a delivery, returns the queue's prefix and the message's ID, both as bytes.
+    pub fn split_in_flight(key: &Key) -> Option<(&[u8], &[u8])> {
+        let (queue, tag, id) = split(key)?;
+        (tag == IN_FLIGHT).then_some((queue, id))
     }
 
     /// Returns the incarnation that a message key belongs to.

@@ -201,7 +201,7 @@ pub(super) struct InFlightMessage {
     pub delivery: Revision,
     #[n(2)]
     pub since: Timestamp,
-    /// The end of the visibility timeout, for which a timer is set. With `None`, only the session's end requeues it.
+    /// The end of the visibility timeout, which implies a timer. With `None`, only the session's end requeues it.
     #[n(3)]
     pub until: Option<Timestamp>,
     /// The session to which the key is attached.

@@ -1,10 +1,10 @@
 //! The timers of a queue: delays, visibility timeouts, TTLs, deduplication windows, retention and deferred work.
 
-use coracle_store::{Millis, Timestamp, Txn};
+use coracle_store::{Key, Millis, Record, Timestamp, Txn};
 
 use super::delivery::DeliveryFailure;
 use super::keys::{MessageId, QueueKeys, Ticket};
-use super::state::{Assignment, MessageBody};
+use super::state::{Assignment, InFlightMessage, MessageBody};
 use super::txn::QueueTxn;
 use super::{MAX_MESSAGES_PER_ENTRY, decoded, dedup, read, receive};
 use crate::EventCause;
@@ -144,11 +144,22 @@ pub(super) fn clear_delay(txn: &mut Txn<'_>, keys: &QueueKeys, id: MessageId, at
 }
 
 pub(super) fn set_visibility(txn: &mut Txn<'_>, keys: &QueueKeys, id: MessageId, at: Timestamp) {
-    timer::set_for_object(txn, at, keys.prefix(), VISIBILITY, &id.bytes());
+    timer::set_derived(txn, || {
+        timer::object_timer_key(at, keys.prefix().as_bytes(), VISIBILITY, &id.bytes())
+    });
 }
 
 pub(super) fn clear_visibility(txn: &mut Txn<'_>, keys: &QueueKeys, id: MessageId, at: Timestamp) {
-    timer::clear_for_object(txn, at, keys.prefix(), VISIBILITY, &id.bytes());
+    timer::clear_derived(txn, || {
+        timer::object_timer_key(at, keys.prefix().as_bytes(), VISIBILITY, &id.bytes())
+    });
+}
+
+/// Returns the timer that a record implies, if it is a delivery with a visibility timeout.
+pub(crate) fn visibility_timer(key: &Key, record: &Record) -> Option<Key> {
+    let (queue, id) = QueueKeys::split_in_flight(key)?;
+    let until = decoded::<InFlightMessage>(&record.value).until?;
+    Some(timer::object_timer_key(until, queue, VISIBILITY, id))
 }
 
 pub(super) fn set_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, id: MessageId, at: Timestamp) {

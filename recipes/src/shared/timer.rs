@@ -5,9 +5,13 @@
 //! checkpoints and snapshots like all other state. Timers fire in dedicated log entries, one batch per entry, and those of
 //! one object always fire in key order. A recipe must check a fired timer against its own state, and must clear the
 //! timers of anything that it removes.
+//!
+//! From feature level 11, the timers of deliveries are *derived*: the store computes their keys from the deliveries'
+//! records, and nothing sets or clears them. They fire in the same order as stored ones (ADR 0072).
 
 mod turns;
 
+use std::iter;
 use std::ops::Range;
 
 use coracle_store::{Cause, ContentType, Key, ResourceType, Timestamp, Txn, Value, View};
@@ -41,22 +45,28 @@ pub(crate) fn clear(txn: &mut Txn<'_>, at: Timestamp, recipe: ResourceType, what
 
 /// Like [`set`], for the object with the key prefix `object`. The payload is the object's name, `kind` and `of`.
 pub(crate) fn set_for_object(txn: &mut Txn<'_>, at: Timestamp, object: &Key, kind: u8, of: &[u8]) {
-    txn.put(object_timer_key(at, object, kind, of), Value::from(&[][..]), ContentType::Binary, None);
+    txn.put(
+        object_timer_key(at, object.as_bytes(), kind, of),
+        Value::from(&[][..]),
+        ContentType::Binary,
+        None,
+    );
 }
 
 /// Cancels a timer that [`set_for_object`] set. Does nothing if it has already fired or was never set.
 pub(crate) fn clear_for_object(txn: &mut Txn<'_>, at: Timestamp, object: &Key, kind: u8, of: &[u8]) {
-    txn.delete(&object_timer_key(at, object, kind, of), Cause::Command);
+    txn.delete(&object_timer_key(at, object.as_bytes(), kind, of), Cause::Command);
 }
 
 /// Returns whether this timer is set and has not fired.
 pub(crate) fn is_set(view: View<'_>, at: Timestamp, recipe: ResourceType, what: &[u8]) -> bool {
-    view.get(&key(at, recipe, what)).is_some()
+    let key = key(at, recipe, what);
+    from(view, &key).next() == Some(&key)
 }
 
 /// Returns the deadline of the next timer.
 pub(crate) fn next(view: View<'_>) -> Option<Timestamp> {
-    view.forward_from_prefix(Key::new(RESOURCE_TYPE, &[])).next().map(|(key, _)| deadline_of(key))
+    from(view, &Key::new(RESOURCE_TYPE, &[])).next().map(deadline_of)
 }
 
 /// Fires one batch of the timers that are due. If more are due than one batch holds, their objects take turns.
@@ -77,17 +87,58 @@ pub(crate) fn fire_due(
         let Some(key) = next else { break };
 
         // An earlier timer of the batch may have cleared this one.
-        if txn.delete(&key, Cause::Command) {
+        if txn.delete(&key, Cause::Command) || source_of(txn.view(), &key).is_some() {
             let (recipe, what) = payload_of(&key);
             on_timer(txn, recipe, what);
+        }
+
+        // The recipe has ignored the timer, so its source is a leftover of a deleted object that awaits cleanup.
+        if let Some(source) = source_of(txn.view(), &key).cloned() {
+            txn.delete(&source, Cause::Command);
         }
     }
 }
 
+/// Like [`set`], for a timer that its record implies. Below feature level 11, that timer needs a key.
+pub(crate) fn set_derived(txn: &mut Txn<'_>, timer: impl FnOnce() -> Key) {
+    if !txn.level().derives_delivery_timers() {
+        txn.put(timer(), Value::from(&[][..]), ContentType::Binary, None);
+    }
+}
+
+/// Undoes [`set_derived`]. A key from before feature level 11 stays until it fires, and is then ignored as stale.
+pub(crate) fn clear_derived(txn: &mut Txn<'_>, timer: impl FnOnce() -> Key) {
+    if !txn.level().derives_delivery_timers() {
+        txn.delete(&timer(), Cause::Command);
+    }
+}
+
+/// Returns the key whose record implies this timer.
+fn source_of<'a>(view: View<'a>, timer: &Key) -> Option<&'a Key> {
+    derived(view, timer).next().filter(|(found, _)| *found == timer).map(|(_, source)| source)
+}
+
+fn derived<'a>(view: View<'a>, start: &Key) -> impl Iterator<Item = (&'a Key, &'a Key)> + use<'a> {
+    view.level().derives_delivery_timers().then(|| view.derived_timers(start)).into_iter().flatten()
+}
+
+/// Returns the stored and the derived timers from `start` on, in order. One that is both appears once.
+fn from<'a>(view: View<'a>, start: &Key) -> impl Iterator<Item = &'a Key> + use<'a> {
+    let stored = view.seek(start).map(|(key, _)| key);
+    let mut stored = stored.take_while(|key| key.resource_type() == RESOURCE_TYPE).peekable();
+    let mut derived = derived(view, start).map(|(timer, _)| timer).peekable();
+
+    iter::from_fn(move || {
+        let next = stored.peek().into_iter().chain(derived.peek()).min().copied()?;
+        stored.next_if_eq(&next);
+        derived.next_if_eq(&next);
+        Some(next)
+    })
+}
+
 /// Returns the timers that are due, the oldest first.
 fn due(view: View<'_>) -> impl Iterator<Item = &Key> {
-    let all = view.forward_from_prefix(Key::new(RESOURCE_TYPE, &[])).map(|(key, _)| key);
-    all.take_while(move |key| deadline_of(key) <= view.now())
+    from(view, &Key::new(RESOURCE_TYPE, &[])).take_while(move |key| deadline_of(key) <= view.now())
 }
 
 fn payload_of(key: &Key) -> (ResourceType, &[u8]) {
@@ -99,11 +150,11 @@ fn deadline_of(key: &Key) -> Timestamp {
     Timestamp(u64::from_be_bytes(*key.name().first_chunk().expect("a timer key starts with its deadline")))
 }
 
-fn key(at: Timestamp, recipe: ResourceType, what: &[u8]) -> Key {
+pub(crate) fn key(at: Timestamp, recipe: ResourceType, what: &[u8]) -> Key {
     Key::new(RESOURCE_TYPE, &[&at.0.to_be_bytes()[..], &[recipe.0], what].concat())
 }
 
 /// The object's prefix already starts with the recipe's resource type byte.
-fn object_timer_key(at: Timestamp, object: &Key, kind: u8, of: &[u8]) -> Key {
-    Key::new(RESOURCE_TYPE, &at.0.to_be_bytes()).extended(&[object.as_bytes(), &[kind], of])
+pub(crate) fn object_timer_key(at: Timestamp, object: &[u8], kind: u8, of: &[u8]) -> Key {
+    Key::new(RESOURCE_TYPE, &at.0.to_be_bytes()).extended(&[object, &[kind], of])
 }

@@ -16,9 +16,8 @@ use super::position::MessagePosition;
 use super::settings::VISIBILITY_MS;
 use super::subscription::{Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, Returned, SubscriptionKeyKind, SubscriptionKeys};
-use super::{Message, Outcome, RESOURCE_TYPE, Rejection, forwarding, suspects};
+use super::{Message, Outcome, Rejection, forwarding, suspects};
 use crate::shared::suspects::MAX_WAIT;
-use crate::shared::timer;
 use crate::{check_bounds, encode_value, encoded};
 
 /// Maximum number of messages in one receive.
@@ -244,7 +243,7 @@ fn remove_in_flight(
     let (key, _, delivery) = current_delivery(txn.view(), keys, receipt)?;
     txn.delete(&key, Cause::Command);
     if let Some(at) = delivery.until {
-        timer::clear(txn, at, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
+        keys.clear_timer(txn, receipt.position, at);
     }
     subscription.in_flight -= 1;
     Some(delivery)
@@ -303,7 +302,7 @@ pub(super) fn delay(
 ) {
     let at = txn.now().after(duration);
     put(txn, keys.in_flight(position), &InFlight { delivered: Revision(0), until: Some(at), ..delivery });
-    timer::set(txn, at, RESOURCE_TYPE, &keys.timer_payload(position));
+    keys.set_timer(txn, position, at);
     subscription.in_flight += 1;
 }
 
@@ -311,9 +310,9 @@ fn renew(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, receipt: Receipt, visib
     let Some((key, record, mut delivery)) = current_delivery(txn.view(), keys, receipt) else { return false };
     let at = txn.now().after(visibility);
     if let Some(old) = delivery.until.replace(at) {
-        timer::clear(txn, old, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
+        keys.clear_timer(txn, receipt.position, old);
     }
-    timer::set(txn, at, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
+    keys.set_timer(txn, receipt.position, at);
     txn.put(key, encode_value(&delivery), ContentType::Binary, record.session());
     true
 }
@@ -368,7 +367,7 @@ pub(super) fn on_sessions_ended(
 
             delivery.deliveries -= u64::from(uncounted);
             if let Some(at) = delivery.until {
-                timer::clear(txn, at, RESOURCE_TYPE, &keys.timer_payload(position));
+                keys.clear_timer(txn, position, at);
             }
             subscription.in_flight -= 1;
 

@@ -449,6 +449,17 @@ pub(super) fn floor(view: View<'_>) -> Revision {
     Revision(number(view, &global_key(FLOOR, &[])))
 }
 
+/// Groups the keys that every message has: its own, that of its publish, and those of its deliveries.
+pub(crate) fn key_group(key: &Key) -> Option<&[u8]> {
+    let tag = 1 + names::encoded_length(key.name())?;
+    let is_global = key.name().starts_with(&names::TERMINATOR);
+    match *key.as_bytes().get(tag)? {
+        MESSAGE => Some(&key.as_bytes()[..=tag]),
+        ORDER if is_global => Some(&key.as_bytes()[..=tag]),
+        _ => super::subscription_keys::delivery_group(key),
+    }
+}
+
 fn publish_id_of(key: &Key) -> PublishId {
     let revision = key.as_bytes()[key.as_bytes().len() - 16..].first_chunk().expect("16 bytes remain");
     PublishId { revision: Revision(u64::from_be_bytes(*revision)), number: last_number(key) }

@@ -14,8 +14,7 @@ use super::settings::Mode;
 use super::subscription::{MAX_IN_FLIGHT, Subscription, SubscriptionName, pending};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::wakeup::is_cursor_stale;
-use super::{Outcome, RESOURCE_TYPE, Rejection, gaps, interests, losses, skip, suspects};
-use crate::shared::timer;
+use super::{Outcome, Rejection, gaps, interests, losses, skip, suspects};
 use crate::{check_bounds, encode_value};
 
 /// A receive stops after the message that brings the total size of the bodies to this many bytes.
@@ -274,7 +273,7 @@ impl ReceiveContext<'_> {
             let key = self.subscriber.in_flight(position);
             txn.put(key, encode_value(&delivery), ContentType::Binary, self.session);
             if let Some(at) = self.until {
-                timer::set(txn, at, RESOURCE_TYPE, &self.subscriber.timer_payload(position));
+                self.subscriber.set_timer(txn, position, at);
             }
             subscription.in_flight += 1;
         } else {

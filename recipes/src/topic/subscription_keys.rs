@@ -12,7 +12,7 @@
 //! timers delete the old keys. The deliveries of a numbered incarnation are under `g` and `wg`, followed by the
 //! incarnation and the position.
 
-use coracle_store::{Cause, Key, Revision, Timestamp, Txn, View};
+use coracle_store::{Cause, Key, Record, Revision, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::RESOURCE_TYPE;
@@ -144,14 +144,21 @@ impl<'n> SubscriptionKeys<'n> {
         Some((MessagePosition::from_key(key), decoded(&record.value)))
     }
 
+    /// Sets the timer that ends a delivery's visibility timeout or delay.
+    pub fn set_timer(&self, txn: &mut Txn<'_>, position: MessagePosition, at: Timestamp) {
+        timer::set_derived(txn, || self.timer_key(position, at));
+    }
+
+    pub fn clear_timer(&self, txn: &mut Txn<'_>, position: MessagePosition, at: Timestamp) {
+        timer::clear_derived(txn, || self.timer_key(position, at));
+    }
+
+    fn timer_key(&self, position: MessagePosition, at: Timestamp) -> Key {
+        timer::key(at, RESOURCE_TYPE, &self.timer_payload(position))
+    }
+
     pub fn timer_payload(&self, position: MessagePosition) -> Vec<u8> {
-        let subject = self.subject.into();
-        let name = self.name.into();
-        match self.incarnation {
-            None => TopicTimer::Delivery { subject, name, position },
-            Some(incarnation) => TopicTimer::IncarnationDelivery { subject, name, position, incarnation },
-        }
-        .encode()
+        timer_payload(self.subscription_name(), self.incarnation, position)
     }
 
     /// Deletes one batch of this incarnation's deliveries, which invalidates their receipts. Returns true if a timer
@@ -169,7 +176,7 @@ impl<'n> SubscriptionKeys<'n> {
         for (key, until) in &some {
             txn.delete(key, Cause::Command);
             if let Some(at) = until {
-                timer::clear(txn, *at, RESOURCE_TYPE, &self.timer_payload(MessagePosition::from_key(key)));
+                self.clear_timer(txn, MessagePosition::from_key(key), *at);
             }
         }
 
@@ -198,6 +205,43 @@ impl<'n> SubscriptionKeys<'n> {
     fn key(&self, part: &[u8], rest: &[u8]) -> Key {
         Key::new(RESOURCE_TYPE, &[&self.prefix[1..], part, rest].concat())
     }
+}
+
+fn timer_payload(name: SubscriptionName, incarnation: Option<u64>, position: MessagePosition) -> Vec<u8> {
+    let SubscriptionName { subject, name } = name;
+    match incarnation {
+        None => TopicTimer::Delivery { subject, name, position },
+        Some(incarnation) => TopicTimer::IncarnationDelivery { subject, name, position, incarnation },
+    }
+    .encode()
+}
+
+/// Returns the timer that a record implies, if it is a delivery with a visibility timeout or a delay.
+pub(crate) fn delivery_timer(key: &Key, record: &Record) -> Option<Key> {
+    let incarnation = match after_subscription_name(key)? {
+        [IN_FLIGHT, ..] => None,
+        [INCARNATION, rest @ ..] => Some(u64::from_be_bytes(*rest.first_chunk()?)),
+        _ => return None,
+    };
+    let until = decoded::<InFlight>(&record.value).until?;
+
+    let (subject, rest) = names::split(key.name())?;
+    let (name, _) = names::split(rest.get(1..)?)?;
+    let name = SubscriptionName { subject: subject.into(), name: name.into() };
+    Some(timer::key(until, RESOURCE_TYPE, &timer_payload(name, incarnation, MessagePosition::from_key(key))))
+}
+
+/// Returns the bytes up to the position, if the key is that of a delivery.
+pub(super) fn delivery_group(key: &Key) -> Option<&[u8]> {
+    let is_delivery = matches!(after_subscription_name(key)?, [IN_FLIGHT | INCARNATION, ..]);
+    let (group, _) = key.as_bytes().split_last_chunk::<24>().filter(|_| is_delivery)?;
+    Some(group)
+}
+
+/// Returns the rest of a subscription's key, without copying the names.
+fn after_subscription_name(key: &Key) -> Option<&[u8]> {
+    let rest = key.name()[names::encoded_length(key.name())?..].strip_prefix(&[SUBSCRIPTION])?;
+    Some(&rest[names::encoded_length(rest)?..])
 }
 
 /// Parses the bytes after `u` into the subscription's name and the kind of key.

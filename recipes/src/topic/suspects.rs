@@ -2,14 +2,12 @@
 
 use coracle_store::{Millis, Revision, Txn};
 
-use super::RESOURCE_TYPE;
 use super::delivery::delay;
 use super::log::decoded;
 use super::position::MessagePosition;
 use super::subscription::Subscription;
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use crate::shared::suspects::{MAX_SUSPECTS, is_suspect};
-use crate::shared::timer;
 
 /// Records a message whose delivery was abandoned if it is a suspect. Returns whether it must wait for its turn.
 pub(super) fn add(
@@ -45,7 +43,7 @@ pub(super) fn advance(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, subscripti
         && let Some(record) = txn.get(&keys.in_flight(first))
         && let waiting @ InFlight { delivered: Revision(0), until: Some(at), .. } = decoded(&record.value)
     {
-        timer::clear(txn, at, RESOURCE_TYPE, &keys.timer_payload(first));
+        keys.clear_timer(txn, first, at);
         subscription.in_flight -= 1;
         delay(txn, keys, subscription, (first, waiting), Millis(1));
     }

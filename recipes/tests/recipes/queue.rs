@@ -11,3 +11,4 @@ mod model;
 mod properties;
 mod replacement;
 mod steps;
+mod visibility_timers;

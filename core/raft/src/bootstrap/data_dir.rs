@@ -334,6 +334,7 @@ fn open_archive(node: &Options, owner: u64, store: &Store) -> Result<Archive, St
         segment_bytes: archive::default_segment_bytes(data).min(node.segment_bytes.unwrap_or(u64::MAX)),
         compacted: store.archive_start(),
         tail_start: store.tail_start(),
+        key_group: store.key_group(),
     };
     let failed = |error| data_error(&directory, &error);
     let (mut archive, writer) = Archive::open(files::current(), options).map_err(failed)?;

@@ -77,6 +77,8 @@ pub struct ArchiveOptions {
     pub compacted: Revision,
     /// The tail start of the checkpoint.
     pub tail_start: Revision,
+    /// Groups the keys that the index has as ranges.
+    pub key_group: coracle_store::KeyGroup,
 }
 
 /// Returns the segment size for the disk of `data`. Space is freed in whole segments, so a small disk gets small ones.
@@ -154,7 +156,8 @@ impl Archive {
     /// # Errors
     /// If the directory or a file cannot be accessed. Damage is not an error, but leaves a hole.
     pub fn open(files: Arc<dyn FileSystem>, options: ArchiveOptions) -> io::Result<(Self, ArchiveWriter)> {
-        let directory = Directory { files, path: options.directory, owner: options.owner };
+        let directory =
+            Directory { files, path: options.directory, owner: options.owner, key_group: options.key_group };
         let catalog = recovery::recover(&directory, options.compacted, options.tail_start)?;
         let archive = Self::new(directory, options.segment_bytes, catalog, options.max_backlog_bytes);
         let writer = ArchiveWriter::new(archive.shared.clone());
@@ -164,7 +167,7 @@ impl Archive {
     /// Returns an archive without files or a writer, for replaying a log whose history is not kept.
     pub(crate) fn unused() -> Self {
         Self::new(
-            Directory { files: files::current(), path: PathBuf::new(), owner: 0 },
+            Directory { files: files::current(), path: PathBuf::new(), owner: 0, key_group: |_| None },
             0,
             Catalog::default(),
             MAX_BACKLOG_BYTES,

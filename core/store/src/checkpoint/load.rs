@@ -10,6 +10,7 @@ use crate::checkpoint::chunk;
 use crate::checkpoint::head::HeadRow;
 use crate::checkpoint::{LegacyReplyRow, Table, split_legacy_reply_key};
 use crate::command::Principal;
+use crate::derived_timers::DerivedTimers;
 use crate::feature_level::FeatureLevel;
 use crate::idempotency::legacy::LegacyReply;
 use crate::idempotency::{self, ReplyCache};
@@ -160,6 +161,7 @@ impl Loader {
             token: head.token.unwrap_or_default(),
             etcd_compact_revision: head.etcd_compact_revision.unwrap_or_default(),
             keys: KeyMap::build(self.keys),
+            derived_timers: DerivedTimers::new(self.program.derived_timer()),
             compacted: head.compacted,
             compacted_by_client: head.compacted_by_client,
             reserve_used: head.reserve_used.unwrap_or_default(),
@@ -205,6 +207,7 @@ fn build_indexes(state: &mut State) -> Result<(), LoadError> {
             return Err(inconsistent(Table::Keys, "invalid session"));
         }
         state.deadlines.on_key_changed(key, None, Some(record));
+        state.derived_timers.on_key_changed(key, None, Some(record));
         state.sessions.on_key_changed(key, None, Some(record));
         state.waiters.on_key_changed(key, None, Some(record));
         state.version_policies.on_key_changed(key, Some(record));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use coracle_store::{Key, ResourceType, View};
 
-use super::{MAX_FIRED_PER_ENTRY, OwnerOf, RESOURCE_TYPE, deadline_of, payload_of};
+use super::{MAX_FIRED_PER_ENTRY, OwnerOf, RESOURCE_TYPE, deadline_of, from, payload_of};
 
 /// The number of runs that one entry examines. For one object, they cover at least eight seconds of deadlines.
 const MAX_RUNS: usize = 8_192;
@@ -40,22 +40,25 @@ pub(super) fn next_batch(view: View<'_>, owner_of: OwnerOf) -> Vec<Key> {
 
 fn timers_of(view: View<'_>, runs: &[&[u8]]) -> impl Iterator<Item = Key> {
     let prefixes = runs.iter().filter_map(|run| Key::from_bytes(run));
-    prefixes.flat_map(move |prefix| view.forward_from_prefix(prefix)).map(|(key, _)| key.clone())
+    let with_prefix = move |prefix: Key| {
+        from(view, &prefix).take_while(move |key| key.as_bytes().starts_with(prefix.as_bytes()))
+    };
+    prefixes.flat_map(with_prefix).cloned()
 }
 
 fn due_runs(view: View<'_>, owner_of: OwnerOf) -> RunsByObject<'_> {
     let mut objects = RunsByObject::new();
-    let mut timers = view.seek(&Key::new(RESOURCE_TYPE, &[])).peekable();
+    let mut timers = from(view, &Key::new(RESOURCE_TYPE, &[])).peekable();
     for _ in 0..MAX_RUNS {
-        let Some((key, _)) = timers.next().filter(|(key, _)| deadline_of(key) <= view.now()) else { break };
+        let Some(key) = timers.next().filter(|key| deadline_of(key) <= view.now()) else { break };
         let (recipe, what) = payload_of(key);
         let owner = owner_of(recipe, what);
         let run = &key.as_bytes()[..key.as_bytes().len() - what.len() + owner.end];
         objects.entry((recipe, &what[owner])).or_default().push(run);
-        if timers.peek().is_some_and(|(next, _)| next.as_bytes().starts_with(run))
+        if timers.peek().is_some_and(|next| next.as_bytes().starts_with(run))
             && let Some(after) = Key::after_prefix(run)
         {
-            timers = view.seek(&after).peekable();
+            timers = from(view, &after).peekable();
         }
     }
     objects

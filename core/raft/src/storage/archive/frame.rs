@@ -26,6 +26,8 @@ pub(super) struct Directory {
     pub path: PathBuf,
     /// See [`super::ArchiveOptions::owner`].
     pub owner: u64,
+    /// See [`super::ArchiveOptions::key_group`].
+    pub key_group: coracle_store::KeyGroup,
 }
 
 /// The files of a segment.

@@ -2,16 +2,21 @@
 //!
 //! An open segment has its entries in memory, unsorted. Sealing sorts them by key and revision, and writes them to an
 //! index file in pages. A lookup there reads the list of pages, and then only the pages of its range.
+//!
+//! The keys of messages have [spans](spans) instead of entries.
 
 mod sort;
+mod spans;
 
 use std::io;
 use std::sync::Arc;
 
-use coracle_store::{Change, Event, Key, Order, Revision, Selection, cbor, session};
+use coracle_store::{Change, Event, Key, KeyGroup, Order, Revision, Selection, cbor, session};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
+pub(super) use self::spans::Span;
+use self::spans::SpanPage;
 use super::block::{self, BATCH_BYTES, BLOCK_BYTES, BlockInfo, MAX_STORED_SIZE, Run};
 use super::frame::{Directory, FileKind, FrameFile, UnwrittenFrames, damaged};
 use crate::runtime::files::OpenMode;
@@ -19,6 +24,8 @@ use crate::runtime::priority::pause_if_due;
 
 /// The uncompressed size at which a page ends.
 const PAGE_BYTES: usize = 8 * 1024;
+/// Starts the trailer of an index with spans. Releases that do not know them reject such a file, and rebuild it.
+const SPANS_MARKER: &[u8] = b"CHX2";
 
 /// One event in the index.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +75,7 @@ impl<'a> Entry<'a> {
 pub(super) struct OpenBlock {
     pub info: BlockInfo,
     entries: Box<[u8]>,
+    pub spans: Box<[Span]>,
 }
 
 /// The index of a segment that has no index file yet.
@@ -84,9 +92,11 @@ impl OpenBlock {
         info: BlockInfo,
         block: usize,
         changes: impl IntoIterator<Item = (Revision, &'a [Event])>,
+        key_group: KeyGroup,
     ) -> Arc<Self> {
         let block = u32::try_from(block).expect("a segment has fewer than 2^32 blocks");
         let mut entries = Vec::with_capacity(BLOCK_BYTES / 2);
+        let mut groups = Vec::new();
         for (revision, events) in changes {
             let mut add = |key: &Key, previous| {
                 Entry { key: key.as_bytes(), revision, block, previous }.write(&mut entries);
@@ -94,7 +104,11 @@ impl OpenBlock {
 
             let mut last_session = None;
             for event in events {
-                add(&event.key, Entry::previous_of(event));
+                match key_group(&event.key) {
+                    Some(prefix) => Group::add(&mut groups, prefix, revision, event),
+                    None => add(&event.key, Entry::previous_of(event)),
+                }
+
                 let [from, to] = [&event.previous, &event.record].map(|it| it.as_ref()?.session());
                 for id in [from, to.filter(|_| to != from)].into_iter().flatten() {
                     // A batch of deliveries would otherwise repeat the same entry.
@@ -105,12 +119,47 @@ impl OpenBlock {
             }
         }
 
-        Arc::new(Self { info, entries: entries.as_slice().into() })
+        let mut spans = Vec::new();
+        for Group { first, last, only, .. } in groups {
+            match only {
+                Some((revision, previous)) => {
+                    Entry { key: first.as_bytes(), revision, block, previous }.write(&mut entries)
+                }
+                None => spans.push(Span { first: first.clone(), last: last.clone(), block }),
+            }
+        }
+        Arc::new(Self { info, entries: entries.as_slice().into(), spans: spans.into() })
     }
 
     pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
         let mut bytes = &self.entries[..];
         std::iter::from_fn(move || Entry::take(&mut bytes))
+    }
+}
+
+/// The events that one group of keys has in a block.
+struct Group<'a> {
+    prefix: &'a [u8],
+    first: &'a Key,
+    last: &'a Key,
+    /// The revision and [`Entry::previous`] of its event, while it has only one. That gets an entry, which is more exact.
+    only: Option<(Revision, u32)>,
+}
+
+impl<'a> Group<'a> {
+    fn add(groups: &mut Vec<Self>, prefix: &'a [u8], revision: Revision, event: &'a Event) {
+        let key = &event.key;
+        let Some(group) = groups.iter_mut().rfind(|group| group.prefix == prefix) else {
+            let only = Some((revision, Entry::previous_of(event)));
+            return groups.push(Self { prefix, first: key, last: key, only });
+        };
+
+        group.only = None;
+        if key > group.last {
+            group.last = key;
+        } else if key < group.first {
+            group.first = key;
+        }
     }
 }
 
@@ -148,6 +197,11 @@ impl KeyRange {
     pub fn contains(&self, key: &[u8]) -> bool {
         *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
     }
+
+    /// Returns whether a key from `first` to `last`, inclusive, can be in the range.
+    fn overlaps(&self, first: &Key, last: &Key) -> bool {
+        *self.start <= *last.as_bytes() && self.end.as_deref().is_none_or(|end| first.as_bytes() < end)
+    }
 }
 
 /// Which entries a visitor still needs. It may get others too.
@@ -171,9 +225,16 @@ pub(super) struct Summary {
     blocks_offset: u64,
     #[n(3)]
     pages_offset: u64,
+    /// The offset of the list of the pages of spans, if there are any.
+    #[n(4)]
+    span_pages_offset: Option<u64>,
 }
 
 impl Summary {
+    fn marker(&self) -> &'static [u8] {
+        if self.span_pages_offset.is_some() { SPANS_MARKER } else { &[] }
+    }
+
     fn is_valid(&self) -> bool {
         self.segment_bytes <= MAX_STORED_SIZE
             && self.runs.iter().all(|run| run.after < run.last && run.bytes <= MAX_STORED_SIZE)
@@ -216,20 +277,33 @@ pub(super) fn write(
         }
     }
 
+    let spans: Vec<&Span> = blocks.iter().flat_map(|block| &block.spans).collect();
+    let mut span_pages_offset = None;
+    if !spans.is_empty() {
+        let (list, end) = spans::encode(&file, offset, spans, &mut frames)?;
+        span_pages_offset = Some(list);
+        offset = end;
+    }
+
     let blocks: Vec<BlockInfo> = blocks.iter().map(|block| block.info).collect();
     let pages_offset = file.encode(offset, &cbor::to_vec(&blocks), &mut frames)?;
     let summary_offset = file.encode(pages_offset, &cbor::to_vec(&pages), &mut frames)?;
-    let summary =
-        Summary { runs: block::runs(blocks.iter()), segment_bytes, blocks_offset: offset, pages_offset };
+    let summary = Summary {
+        runs: block::runs(blocks.iter()),
+        segment_bytes,
+        blocks_offset: offset,
+        pages_offset,
+        span_pages_offset,
+    };
     let end = file.encode(summary_offset, &cbor::to_vec(&summary), &mut frames)?;
 
     file.write(&mut frames, end)?;
-    file.file.write_at(&[&summary_offset.to_le_bytes()], end)?;
+    file.file.write_at(&[summary.marker(), &summary_offset.to_le_bytes()], end)?;
     file.file.sync()?;
 
     let path = |kind| directory.path_of(number, kind);
     directory.files.rename(&path(FileKind::NewIndex), &path(FileKind::Index))?;
-    Ok(end + 8)
+    Ok(end + summary.marker().len() as u64 + 8)
 }
 
 fn read_cbor<T: for<'a> Decode<'a, ()>>(file: &FrameFile, offset: u64) -> io::Result<T> {
@@ -269,7 +343,9 @@ impl IndexFile {
         let (payload, end) = file.read(offset)?;
         let summary = minicbor::decode(&payload).ok().filter(Summary::is_valid);
         match summary {
-            Some(summary) if end + 8 == file.length => Ok(Self { file, summary }),
+            Some(summary) if end + summary.marker().len() as u64 + 8 == file.length => {
+                Ok(Self { file, summary })
+            }
             _ => Err(damaged("an index has no valid summary", offset)),
         }
     }
@@ -288,6 +364,24 @@ impl IndexFile {
 
     pub fn pages(&self) -> io::Result<Pages> {
         read_cbor(&self.file, self.summary.pages_offset).map(Pages)
+    }
+
+    /// Returns the spans that overlap `range`, or `None` if they are on more than `max_pages` pages.
+    pub fn spans(&self, range: &KeyRange, max_pages: usize) -> io::Result<Option<Vec<Span>>> {
+        let Some(offset) = self.summary.span_pages_offset else { return Ok(Some(Vec::new())) };
+        let mut pages: Vec<SpanPage> = read_cbor(&self.file, offset)?;
+        pages.retain(|page| page.overlaps(range));
+        if pages.len() > max_pages {
+            return Ok(None);
+        }
+
+        let mut found = Vec::new();
+        for page in pages {
+            let spans: Vec<Span> = read_cbor(&self.file, page.offset)?;
+            found.extend(spans.into_iter().filter(|span| span.overlaps(range)));
+            pause_if_due();
+        }
+        Ok(Some(found))
     }
 
     /// Passes the entries of `range` to `visit`, ordered by key and revision.

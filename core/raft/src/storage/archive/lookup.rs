@@ -10,7 +10,7 @@ use coracle_store::{Change, HistoryError, Key, Order, Record, Revision, Selectio
 use super::Archive;
 use super::block::BlockInfo;
 use super::frame::damaged;
-use super::index::{Entry, KeyRange, Visit, in_order};
+use super::index::{Entry, KeyRange, Span, Visit, in_order};
 use super::reader::{Changes, Reader, SegmentReader};
 
 /// The bytes of values after which [`Archive::records_before`] returns no further key.
@@ -62,12 +62,11 @@ impl ChangedKeys {
     }
 
     fn add(&mut self, key: &[u8], event: FirstEvent, older_than: Revision) -> Visit {
-        let is_ascending = self.order == Order::Ascending;
-        if self.farthest().is_some_and(|farthest| if is_ascending { key > farthest } else { key < farthest })
-        {
+        if self.is_too_far(key) {
             return Visit::Stop;
         }
 
+        let is_ascending = self.order == Order::Ascending;
         if let Some(known) = self.found.get_mut(key) {
             if event.revision < known.revision {
                 *known = event;
@@ -87,25 +86,59 @@ impl ChangedKeys {
         Visit::NextEntry
     }
 
-    fn collect(&mut self, reader: &Reader<'_>) -> io::Result<()> {
-        let range = self.range.clone();
-        match &reader.changes {
-            Changes::Segment(segment) => segment.visit(&range, self.order, |entry| {
-                let Entry { key, revision, previous, .. } = entry;
-                if previous == Entry::ATTACHED {
-                    return Visit::NextEntry;
-                }
-                self.add(key, FirstEvent { revision, previous }, reader.after)
-            }),
+    fn is_too_far(&self, key: &[u8]) -> bool {
+        let is_ascending = self.order == Order::Ascending;
+        self.farthest().is_some_and(|farthest| if is_ascending { key > farthest } else { key < farthest })
+    }
+
+    fn collect(&mut self, reader: &mut Reader<'_>) -> io::Result<()> {
+        let after = reader.after;
+        let segment = match &mut reader.changes {
+            Changes::Segment(segment) => segment,
             Changes::Memory(changes) => {
-                for change in *changes {
-                    for event in change.events.iter().filter(|event| range.contains(event.key.as_bytes())) {
-                        let first =
-                            FirstEvent { revision: change.revision, previous: Entry::previous_of(event) };
-                        self.add(event.key.as_bytes(), first, reader.after);
-                    }
+                self.add_changes(changes, after);
+                return Ok(());
+            }
+        };
+
+        segment.visit(&self.range.clone(), self.order, |entry| {
+            let Entry { key, revision, previous, .. } = entry;
+            if previous == Entry::ATTACHED {
+                return Visit::NextEntry;
+            }
+            self.add(key, FirstEvent { revision, previous }, after)
+        })?;
+        self.add_spans(segment, after)
+    }
+
+    /// Reads the blocks of the spans in the range, the nearest first, until the others cannot have a needed key.
+    fn add_spans(&mut self, segment: &mut SegmentReader<'_>, after: Revision) -> io::Result<()> {
+        let order = self.order;
+        let nearest = |span: Span| if order == Order::Ascending { span.first } else { span.last };
+        let spans = segment.spans(&self.range)?.into_iter();
+        let mut spans: Vec<_> = spans.map(|(span, block)| (nearest(span), block)).collect();
+        spans.sort_by(|(one, _), (other, _)| one.cmp(other));
+
+        let mut read = BTreeSet::new();
+        for (nearest, block) in in_order(spans.into_iter(), order) {
+            if self.is_too_far(nearest.as_bytes()) {
+                break;
+            }
+            if read.insert(block.offset) {
+                let changes = segment.read_block(&block, Some(&|key| self.range.contains(key.as_bytes())))?;
+                self.add_changes(&changes, after);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_changes(&mut self, changes: &[Arc<Change>], after: Revision) {
+        for change in changes {
+            for event in &change.events {
+                if self.range.contains(event.key.as_bytes()) {
+                    let first = FirstEvent { revision: change.revision, previous: Entry::previous_of(event) };
+                    self.add(event.key.as_bytes(), first, after);
                 }
-                Ok(())
             }
         }
     }
@@ -177,31 +210,43 @@ fn blocks_of_events(
             positions.extend(is_wanted.then_some(entry.block as usize));
             if revision >= Some(entry.revision) { Visit::NextEntry } else { Visit::NextKey }
         })?;
+
+        for (span, block) in segment.spans(&range)? {
+            let is_wanted = split
+                .range(span.first.as_bytes()..)
+                .take_while(|(key, _)| **key <= span.last.as_bytes())
+                .any(|(_, revision)| *revision == block.run.last);
+            positions.extend(is_wanted.then_some(span.block as usize));
+        }
     }
     Ok(positions)
 }
 
 /// Returns the revision of the newest event of a key.
-fn newest_revision(reader: &Reader<'_>, key: &Key) -> io::Result<Option<Revision>> {
-    let mut newest = None;
-    match &reader.changes {
-        Changes::Memory(changes) => {
-            newest = changes
-                .iter()
-                .rfind(|it| it.events.iter().any(|event| event.key == *key))
-                .map(|it| it.revision);
-        }
-        Changes::Segment(segment) => {
-            segment.visit(&KeyRange::single(key.as_bytes()), Order::Descending, |entry| {
-                if entry.previous == Entry::ATTACHED {
-                    return Visit::NextEntry;
-                }
-                newest = newest.max(Some(entry.revision));
-                Visit::Stop
-            })?;
-        }
-    }
+fn newest_revision(reader: &mut Reader<'_>, key: &Key) -> io::Result<Option<Revision>> {
+    let newest_in = |changes: &[Arc<Change>]| {
+        changes.iter().rfind(|it| it.events.iter().any(|event| event.key == *key)).map(|it| it.revision)
+    };
+    let segment = match &mut reader.changes {
+        Changes::Memory(changes) => return Ok(newest_in(changes)),
+        Changes::Segment(segment) => segment,
+    };
 
+    let range = KeyRange::single(key.as_bytes());
+    let mut newest = None;
+    segment.visit(&range, Order::Descending, |entry| {
+        if entry.previous == Entry::ATTACHED {
+            return Visit::NextEntry;
+        }
+        newest = newest.max(Some(entry.revision));
+        Visit::Stop
+    })?;
+
+    let mut spans = segment.spans(&range)?;
+    spans.sort_by_key(|(span, _)| span.block);
+    while let Some((_, block)) = spans.pop().filter(|(_, block)| newest < Some(block.run.last)) {
+        newest = newest.max(newest_in(&segment.read_block(&block, Some(&|other| other == key))?));
+    }
     Ok(newest)
 }
 
@@ -276,7 +321,7 @@ impl Archive {
     }
 
     /// Returns whether each of the first `limit` keys of `span` that changed in `(at, upto]` existed at revision `at`.
-    /// It reads only indexes.
+    /// For plain keys, it reads only indexes.
     ///
     /// # Errors
     /// As [`Self::records_before`].

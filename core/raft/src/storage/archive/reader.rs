@@ -12,7 +12,7 @@ use super::Shared;
 use super::block::{self, Block, BlockInfo};
 use super::catalog::{Location, Source};
 use super::frame::{FileKind, FrameBuffers, FrameFile, damaged, is_damage};
-use super::index::{Entry, IndexFile, KeyRange, OpenIndex, Summary, Visit};
+use super::index::{Entry, IndexFile, KeyRange, OpenIndex, Span, Summary, Visit};
 use crate::runtime::files::OpenMode;
 use crate::runtime::priority::pause_if_due;
 
@@ -216,7 +216,45 @@ impl SegmentReader<'_> {
             }
         }
 
+        for range in ranges {
+            let Some(spans) = self.spans_on_pages(range, MAX_SELECTED_PAGES)? else { return Ok(None) };
+            found.extend(spans.iter().map(|span| span.block as usize));
+        }
         Ok(Some(found))
+    }
+
+    /// Returns the spans that overlap `range`, each with its block, if this reader covers some of that block.
+    pub fn spans(&self, range: &KeyRange) -> io::Result<Vec<(Span, BlockInfo)>> {
+        let spans = self.spans_on_pages(range, usize::MAX)?.unwrap_or_default();
+        if spans.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let blocks = self.blocks()?;
+        let mut covered = Vec::new();
+        for span in spans {
+            let block = blocks.get(span.block as usize).ok_or_else(|| damaged("a span has no block", 0))?;
+            if self.overlaps(block) {
+                covered.push((span, *block));
+            }
+        }
+        Ok(covered)
+    }
+
+    /// Returns `None` if a sealed segment has the spans on more than `max_pages` pages.
+    fn spans_on_pages(&self, range: &KeyRange, max_pages: usize) -> io::Result<Option<Vec<Span>>> {
+        match &self.index {
+            Index::Sealed(index) => index.spans(range, max_pages),
+            Index::Open(blocks) => {
+                let spans =
+                    blocks.iter().filter(|block| self.overlaps(&block.info)).flat_map(|block| &block.spans);
+                Ok(Some(spans.filter(|span| span.overlaps(range)).cloned().collect()))
+            }
+        }
+    }
+
+    fn overlaps(&self, block: &BlockInfo) -> bool {
+        block.run.last > self.after && block.run.after < self.last
     }
 
     fn covers(&self, entry: &Entry<'_>) -> bool {

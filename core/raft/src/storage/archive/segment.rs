@@ -127,7 +127,12 @@ impl SegmentWriter {
             self.flush(shared)?;
         }
         piece.append_to(&mut self.payload);
-        self.blocks.push(OpenBlock::new(BlockInfo { offset: self.length, run }, self.blocks.len(), events));
+        self.blocks.push(OpenBlock::new(
+            BlockInfo { offset: self.length, run },
+            self.blocks.len(),
+            events,
+            shared.directory.key_group,
+        ));
         self.length = self.file.encode(self.length, &self.payload, &mut self.frames)?;
         shared.pause_unless_behind();
         Ok(())
@@ -210,7 +215,12 @@ pub(super) fn scan(directory: &Directory, number: u64, upto: Revision) -> io::Re
             }
         }
 
-        blocks.push(OpenBlock::new(BlockInfo { offset: start, run }, blocks.len(), events_of(&changes)));
+        blocks.push(OpenBlock::new(
+            BlockInfo { offset: start, run },
+            blocks.len(),
+            events_of(&changes),
+            directory.key_group,
+        ));
         events += changes[0].events.len();
         if piece.events_after == 0 {
             complete = blocks.len();

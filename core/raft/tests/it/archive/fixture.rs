@@ -11,7 +11,7 @@ use coracle_raft::storage::archive::{Archive, ArchiveOptions, ArchiveWriter};
 use coracle_store::{Revision, SessionId};
 use futures::FutureExt;
 
-use super::history::{History, Write, delete, put};
+use super::history::{History, Write, delete, key_group, put};
 
 pub const OWNER: u64 = 7;
 const DIRECTORY: &str = "/data/history";
@@ -50,6 +50,7 @@ fn open(
         max_backlog_bytes: 16 << 20,
         compacted,
         tail_start,
+        key_group,
     };
     Archive::open(Arc::new(disk.clone()), options)
 }

@@ -129,6 +129,13 @@ pub fn key(name: &str) -> Key {
     Key::new(ResourceType::KV, name.as_bytes())
 }
 
+/// Groups the keys from `20` to `49` by their first digit, as those of messages are grouped by queue.
+pub fn key_group(key: &Key) -> Option<&[u8]> {
+    let is_grouped =
+        key.resource_type() == ResourceType::KV && matches!(key.name(), [b'2'..=b'4', b'0'..=b'9', ..]);
+    is_grouped.then(|| &key.as_bytes()[..2])
+}
+
 fn random_session(random: &mut SmallRng) -> SessionId {
     SessionId(random.random_range(1..=SESSIONS))
 }
