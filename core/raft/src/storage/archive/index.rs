@@ -123,7 +123,7 @@ impl OpenBlock {
         for Group { first, last, only, .. } in groups {
             match only {
                 Some((revision, previous)) => {
-                    Entry { key: first.as_bytes(), revision, block, previous }.write(&mut entries)
+                    Entry { key: first.as_bytes(), revision, block, previous }.write(&mut entries);
                 }
                 None => spans.push(Span { first: first.clone(), last: last.clone(), block }),
             }

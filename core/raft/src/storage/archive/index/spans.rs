@@ -69,7 +69,7 @@ pub(super) fn encode(
 
         let last = page.iter().map(|span| &span.last).max().unwrap_or(&first.last);
         pages.push(SpanPage { first: first.first.clone(), last: last.clone(), offset });
-        offset = file.encode(offset, &cbor::to_vec(&page), frames)?;
+        offset = file.encode(offset, &cbor::to_vec(page), frames)?;
         rest = later;
         crate::runtime::priority::pause_if_due();
     }
