@@ -1,4 +1,4 @@
-//! Checks that the last recording and the generator reach the rules of levels 8 and 9. A recording pins only the rules
+//! Checks that the last recording and the generator reach the rules from level 8 on. A recording pins only the rules
 //! that its entries reach.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use super::recording::{Entry, added_entries, runs};
 use super::{RELEASED, generate};
 
 /// Parts of the debug output of the commands that must each change the state several times.
-const COMMANDS: [&str; 25] = [
+const LEVEL_8_COMMANDS: [&str; 25] = [
     "SetPolicy",
     "DeletePolicy",
     "Versions(Purge",
@@ -38,18 +38,39 @@ const COMMANDS: [&str; 25] = [
     "unverified: Some",
     "strategy: Some",
 ];
+const LEVEL_11_COMMANDS: [&str; 13] = [
+    "attach: Keep, precondition: None, return_previous: false, deadline: Some",
+    "keeps_value: Some",
+    "Require {",
+    "Cancel(",
+    "replaces: Some",
+    "attach: None, generation: Some",
+    "forward_to: Some",
+    "Dismiss(One(Queue",
+    "Dismiss(One(Subscription",
+    "Dismiss(One(Service",
+    "Dismiss(Prefix",
+    "Maintenance(Some",
+    "Weight(Some",
+];
 
 #[test]
 #[ignore = "slow tier: generates a whole recording"]
 fn recorded_and_generated_entries_reach_each_rule_of_levels_8_and_9() {
     for (entries, level) in [(added_entries(RELEASED), RELEASED), (generate(), FeatureLevel::NEWEST)] {
-        check_level_8(&entries, level);
+        check_commands(&entries, level, &LEVEL_8_COMMANDS);
         check_level_9(&entries, level);
     }
 }
 
-fn check_level_8(entries: &[Entry], level: FeatureLevel) {
-    let mut counts = BTreeMap::from(COMMANDS.map(|name| (name, 0)));
+#[test]
+#[ignore = "slow tier: generates a whole recording"]
+fn generated_entries_have_each_command_of_levels_10_and_11() {
+    check_commands(&generate(), FeatureLevel::NEWEST, &LEVEL_11_COMMANDS);
+}
+
+fn check_commands(entries: &[Entry], level: FeatureLevel, commands: &[&str]) {
+    let mut counts: BTreeMap<_, _> = commands.iter().map(|name| (*name, 0)).collect();
     let mut throttled = 0;
     for run in runs(entries) {
         let mut store = Store::new(Box::new(Recipes), level);

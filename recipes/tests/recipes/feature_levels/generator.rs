@@ -4,6 +4,7 @@
 //! is stored in `tests/levels`, so changing this module affects only levels that are recorded later. Add the commands
 //! of a new level here before that level is recorded.
 
+mod level_11;
 mod level_7;
 mod level_8;
 mod level_9;
@@ -61,6 +62,7 @@ impl Generator {
         }
         this.issue_level_8();
         this.issue_level_9();
+        this.issue_level_11();
         this.entries
     }
 
