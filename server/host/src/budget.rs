@@ -7,6 +7,7 @@ use coracle_api::ByteSize;
 use coracle_store::Settings;
 
 use crate::Config;
+use crate::config::{SettingOrigin, SettingSpec};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -103,6 +104,28 @@ impl MemoryBudget {
     }
 }
 
+/// Returns a line for each setting, with the value that a node with this much memory uses, and where that comes from.
+#[must_use]
+pub fn describe_settings(config: &Config, memory: Option<u64>) -> Vec<String> {
+    let budget = MemoryBudget::of(memory);
+    let mut effective = budget.apply_to(config.clone());
+    if !config.is_given("quota") {
+        effective.quota = ByteSize(budget.quota);
+    }
+    if let Some(bytes) = budget.history_memory.filter(|_| !config.is_given("history_memory")) {
+        effective.history_memory = ByteSize(bytes);
+    }
+
+    let line = |((setting, stated, origin), (_, value, _)): (
+        (&SettingSpec, String, &SettingOrigin),
+        (_, String, _),
+    )| {
+        let reason = if value == stated { "" } else { ", lowered for the available memory" };
+        format!("{} = {value:?}  # {origin}{reason}", setting.name)
+    };
+    config.values().into_iter().zip(effective.values()).map(line).collect()
+}
+
 /// Whether a node with this much memory can hold a full quota. True if the memory is unknown.
 #[must_use]
 pub fn fits(quota: u64, memory: Option<u64>) -> bool {
@@ -143,6 +166,19 @@ mod tests {
         let config = MemoryBudget::of(Some(128 * MIB)).apply_to(Config::load(flags, [], None).unwrap());
         assert_eq!(config.max_waiters, 10_000);
         assert!(config.max_streams < 1_000);
+    }
+
+    #[test]
+    fn the_printed_settings_have_the_derived_limits() {
+        let flags = [("max_waiters".to_owned(), "10000".to_owned())];
+        let lines = describe_settings(&Config::load(flags, [], None).unwrap(), Some(128 * MIB));
+        for expected in [
+            r#"quota = "16MiB"  # default, lowered for the available memory"#,
+            r#"max_connections = "192"  # default, lowered for the available memory"#,
+            r#"max_waiters = "10000"  # flag"#,
+        ] {
+            assert!(lines.iter().any(|line| line == expected), "{expected} in {lines:#?}");
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub use bootstrap::restore::{
 };
 pub use coracle_app::dns::IP_META_KEY as DNS_IP_META_KEY;
 pub use coracle_app::etcd::VERSION as ETCD_VERSION;
-pub use coracle_host::{Config, config, logging};
+pub use coracle_host::{Config, budget, config, logging, memory};
 pub use coracle_http::{JsonBody, effective};
 pub use coracle_raft::storage::REMOVED;
 pub use error::RunError;

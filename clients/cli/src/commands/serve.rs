@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, value_parser};
 use coracle_server::config::{LogFormat, SETTINGS, etcd};
-use coracle_server::{Config, RunError, logging};
+use coracle_server::{Config, RunError, budget, logging, memory};
 
 use crate::support::exit::{ERROR, Failure, USAGE};
 
@@ -176,8 +176,8 @@ pub fn start(config: Config, print_config: bool) -> Result<(), Failure> {
             report!("{}", logging::format::warning(format, warning));
         }
         let mut out = std::io::stdout().lock();
-        for (setting, value, origin) in config.values() {
-            writeln!(out, "{} = {value:?}  # {origin}", setting.name)?;
+        for line in budget::describe_settings(&config, memory::available()) {
+            writeln!(out, "{line}")?;
         }
         return Ok(());
     }
