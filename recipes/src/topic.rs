@@ -90,7 +90,7 @@ pub use subject::{covers, is_pattern, is_subject, is_topic, literal_prefix};
 pub use subscription::names as subscriptions;
 pub use subscription::{
     MAX_IN_FLIGHT, MAX_SUBSCRIPTIONS, PendingScan, Start, Subscription, SubscriptionName, consumer,
-    dead_letter, in_flight_keys, pending, read as subscription, wake_selection,
+    dead_letter, in_flight_keys, oldest_requeued, pending, read as subscription, wake_selection,
 };
 use subscription_keys::SubscriptionKeyKind;
 pub(crate) use subscription_keys::delivery_timer;

@@ -141,6 +141,15 @@ pub fn in_flight_keys(
     view.attached_under(session, prefix.as_bytes()).cloned().collect()
 }
 
+/// Returns when the first of a subscription's requeued messages was published, if it is still retained.
+#[must_use]
+pub fn oldest_requeued(view: View<'_>, name: &SubscriptionName) -> Option<Timestamp> {
+    let mut keys = name.keys();
+    keys.load(view)?;
+    let (position, returned) = keys.first_returned(view)?;
+    Some(read::message(view, &returned.topic, position.seq)?.message.time)
+}
+
 /// Lists up to `limit` names of a subject's subscriptions that sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, subject: &str, after: Option<&str>, limit: usize) -> Vec<String> {

@@ -115,6 +115,10 @@ shared_fields! {
         #[added]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub held_back: Option<HeldBack>,
+        /// The number of messages that expired unconsumed since that problem was last dismissed. Absent if 0.
+        #[added]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub lost: Option<u64>,
     }
 }
 

@@ -38,29 +38,12 @@ pub(crate) async fn assess(
     let (full, large) = reader.read(|view| (full(view, subject), fills_quota(view))).await?;
 
     let mut subscriptions = Vec::<PendingLag>::new();
-    let mut dead = None;
-    let mut lost = Vec::new();
+    let mut findings = Findings::default();
     loop {
         let after = subscriptions.last().map(|it| &*it.name.name);
-        let read_batch = |view: View<'_>| {
-            let read = |own: String| {
-                let name = SubscriptionName { subject: name.into(), name: own.into() };
-                PendingLag::read(view, name)
-            };
-            let batch: Vec<_> =
-                topic::subscriptions(view, name, after, BATCH_SIZE).into_iter().filter_map(read).collect();
-            let dead = batch.iter().find_map(|it| dead_letters(view, subject, &it.name, &it.subscription));
-            let lost: Vec<_> = batch
-                .iter()
-                .filter_map(|it| lost_messages(view, subject, &it.name, &it.subscription))
-                .collect();
-            (batch, dead, lost)
-        };
-
-        let (batch, dead_in_batch, lost_in_batch) = reader.read(read_batch).await?;
+        let (batch, found) = reader.read(|view| read_batch(view, subject, after)).await?;
         let is_last = batch.len() < BATCH_SIZE;
-        dead = dead.or(dead_in_batch);
-        lost.extend(lost_in_batch);
+        findings.extend(found);
         subscriptions.extend(batch);
         if is_last {
             break;
@@ -70,13 +53,52 @@ pub(crate) async fn assess(
         tokio::task::yield_now().await;
     }
 
+    let Findings { dead, lost, requeued } = findings;
     let lags = count_lags(reader, name, at, subscriptions, slices).await?;
     let is_notable = lags.has_found_lag();
     let lagging = lags.finish().filter_map(|(name, it, lag)| Some((lag.oldest?, name, it)));
-    let oldest = lagging.min_by_key(|(since, _, it)| (*since, it.in_flight));
+    let oldest = lagging.chain(requeued).min_by_key(|(since, _, it)| (*since, it.in_flight));
     let lag = oldest.and_then(|(since, name, it)| lag(rules, subject, &name, &it, since));
+
     let problems = [full, large, lag].into_iter().flatten().chain(lost).chain(dead).collect();
     Ok(Assessment { problems, is_notable })
+}
+
+/// What the records of a topic's subscriptions show, without counting their lags.
+#[derive(Default)]
+struct Findings {
+    dead: Option<AttentionItem>,
+    lost: Vec<AttentionItem>,
+    /// The subscriptions with requeued messages, such as those of a crashed consumer, each with the oldest one's time.
+    requeued: Vec<(Timestamp, SubscriptionName, Subscription)>,
+}
+
+impl Findings {
+    fn extend(&mut self, later: Self) {
+        self.dead = self.dead.take().or(later.dead);
+        self.lost.extend(later.lost);
+        self.requeued.extend(later.requeued);
+    }
+}
+
+fn read_batch(view: View<'_>, subject: Subject<'_>, after: Option<&str>) -> (Vec<PendingLag>, Findings) {
+    let read = |own: String| {
+        PendingLag::read(view, SubscriptionName { subject: subject.name.into(), name: own.into() })
+    };
+    let batch: Vec<_> =
+        topic::subscriptions(view, subject.name, after, BATCH_SIZE).into_iter().filter_map(read).collect();
+
+    let mut findings = Findings::default();
+    for PendingLag { name, subscription, .. } in &batch {
+        findings.dead = findings.dead.or_else(|| dead_letters(view, subject, name, subscription));
+        findings.lost.extend(lost_messages(view, subject, name, subscription));
+        if subscription.returned > 0
+            && let Some(since) = topic::oldest_requeued(view, name)
+        {
+            findings.requeued.push((since, name.clone(), subscription.clone()));
+        }
+    }
+    (batch, findings)
 }
 
 /// Counts the lags of a topic's subscriptions, until the oldest message that one of them lacks is found.

@@ -122,6 +122,7 @@ function totals(subscription) {
     [queue ? 'Forwarded' : 'Delivered', count(delivered)],
     ['Acknowledged', !queue && count(acked)],
     ['Dead letters', dead > 0 && objectLink('topics', subscription.dead_letter, count(dead))],
+    ['Lost messages', subscription.lost && count(subscription.lost)],
     ['Gaps', gaps > 0 && count(gaps)],
     ['Last read', !queue && (lastRead ? relativeTime(lastRead) : 'never')],
     ['Consumer', ownerLink({ session: consumer })],

@@ -53,7 +53,7 @@ export function lagSentence(subscription, namesTopic) {
 export function stateBadges(subscription) {
   return [
     subscription.lag > 0 ? badge('idle', 'behind') : badge('ok', 'caught up'),
-    subscription.gaps > 0 && badge('bad', 'lost messages'),
+    subscription.lost !== undefined && badge('bad', 'lost messages'),
     subscription.held_back && badge('bad', `held back: ${subscription.held_back.replaceAll('_', ' ')}`),
   ];
 }

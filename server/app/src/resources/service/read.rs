@@ -245,7 +245,8 @@ fn require_candidate(
 /// The `service_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
-    ApiError::new(ErrorCode::ServiceNotFound, format!("no such service service={name}")).with("service", name)
+    let detail = format!("the service has neither instances nor settings service={name}");
+    ApiError::new(ErrorCode::ServiceNotFound, detail).with("service", name)
 }
 
 /// What to watch for one instance.

@@ -31,6 +31,8 @@ pub struct SubscriptionStatus {
     pub held_back: Option<HeldBack>,
     /// Whether a forwarding subscription has lost messages that its count of gaps does not include yet.
     pub has_uncounted_gap: bool,
+    /// See [`topic::lost_messages`].
+    pub lost: u64,
 }
 
 /// A subscription as clients see it.
@@ -68,6 +70,7 @@ impl ListedSubscription {
             consumer: topic::consumer(view, name).map(|(session, ..)| session),
             held_back: topic::held_back(view, name),
             has_uncounted_gap: stored.settings.forward_to.is_some() && stored.has_unreported_gap(view, name),
+            lost: topic::lost_messages(view, name, stored).map_or(0, |lost| lost.count),
         };
         Some(Self { subscription, status })
     }

@@ -130,6 +130,7 @@ pub fn subscription(read: &app::SubscriptionSnapshot) -> api::SubscriptionInfo {
     body.acked = it.acked;
     body.dead = it.dead;
     body.gaps = it.gaps + u64::from(status.has_uncounted_gap);
+    body.lost = Some(status.lost).filter(|count| *count > 0);
     body.consumer = status.consumer.map(wire::session);
     body.created = instant(it.created);
     body.last_read = it.last_read.map(instant);

@@ -47,10 +47,22 @@ async fn each_subscription_that_lost_messages_is_reported_also_after_its_consume
         .collect();
     assert_eq!(counts, [r#""a" 2"#, r#""b" 1"#]);
 
+    assert_eq!(server.expect(200, "GET", "/v1/topics/t/subscriptions/b", "").await.json()["lost"], 1);
+
     server.expect(400, "POST", "/v1/attention/dismiss?family=topics&name=t", "").await;
     assert_eq!(dismiss(&server, "family=topics&name=t&subscription=a").await, 1);
     assert_eq!(dismiss(&server, "family=topics&prefix=").await, 1);
     expect_problems(&server, "topics", &[]).await;
+}
+
+#[tokio::test]
+async fn a_subscription_whose_consumer_crashed_with_all_messages_has_no_consumer() {
+    let server = start_impatient().await;
+    run(&server, &["PUT topics/t/subscriptions/s {}", "POST topics/t/messages x"]).await;
+    run(&server, &["POST topics/t/subscriptions/s/receive?visibility=1s"]).await;
+
+    sleep(ATTENTION_AFTER * 3 / 2).await;
+    expect_problems(&server, "topics", &["no_consumer t"]).await;
 }
 
 #[tokio::test]

@@ -307,6 +307,7 @@ fn print_subscription(connection: &Connection, it: &SubscriptionInfo) -> Result<
         ("visibility", it.visibility.to_string()),
     ]);
     fields.extend(it.forward_to.as_ref().map(|queue| ("forward to", readable(queue.as_bytes()))));
+    fields.extend(it.lost.map(|count| ("lost", count.to_string())));
     fields.extend(it.held_back.map(|reason| ("held back", json_name(reason))));
     fields.extend(it.filter.as_ref().map(|filter| ("filter", readable(filter.as_bytes()))));
     fields.extend(it.consumer.map(|session| ("consumer", session.to_string())));
