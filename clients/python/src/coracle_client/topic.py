@@ -6,8 +6,9 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, Unpack
 
+from .batch_item import encode_item
 from .duration import Duration, milliseconds
-from .errors import InvalidError
+from .errors import InvalidError, ProtocolError
 from .fence import Fencing, fenced
 from .generated import bodies, models
 from .queue.consumer import AsyncConsumer, Consumer
@@ -16,6 +17,7 @@ from .resource import AsyncResource, Named, Resource
 from .runtime.blocking import blocking
 from .stream import AsyncStream, Reader, Stream
 from .transport.request import read, segment, timestamp, write
+from .transport.response import Response
 from .value import ValueLike, as_value, batch_items
 from .watch import Gap
 
@@ -70,6 +72,20 @@ def _reader(
 def _source(topic: Named, name: str) -> Source:
     path = f"{topic._path}/subscriptions/{segment(name)}"
     return Source(path, {"topic": topic.name, "subscription": name})
+
+
+def _split_published(response: Response, count: int) -> list[models.Published]:
+    """Returns the result of each message. Those of a batch have consecutive sequence numbers."""
+    published = response.decode(models.Published)
+    if count == 1:
+        return [published]
+
+    first = published.seq - count + 1
+    if published.first_seq != first:
+        raise ProtocolError(f"the response is not for a batch of {count} messages", "unknown")
+    revision = published.revision
+    sequence = range(first, first + count)
+    return [models.Published.decode({"seq": it, "revision": revision}) for it in sequence]
 
 
 class AsyncSubscription(AsyncConsumer):
@@ -172,12 +188,17 @@ class AsyncTopic(AsyncResource[models.Topic]):
     ) -> models.Published:
         fields = {"key": key, "ttl": milliseconds(ttl, "ttl")}
         path, query = f"{self._path}/messages", {"expect_last_seq": expect_last_seq}
+        value = as_value(value)
         if headers:  # HTTP headers would not preserve upper case or text outside ASCII.
-            item = {**fields, "headers": headers, "value": as_value(value)}
-            request = write("POST", path, {**query, "batch": True}).with_json({"items": [item]})
+            message = {**fields, "headers": headers, "value": value}
+            request = write("POST", path, {**query, "batch": True}).with_json({"items": [message]})
         else:
             request = write("POST", path, {**query, **fields}).with_value(value)
-        return (await self._core.send(fenced(request, fence))).decode(models.Published)
+
+        is_alone = expect_last_seq is not None or fence is not None
+        item = None if is_alone else encode_item(value, fields, headers)
+        combiner = self._core.engine.combiner
+        return await combiner.send(path, fenced(request, fence), item, _split_published)
 
     async def publish_many(
         self,

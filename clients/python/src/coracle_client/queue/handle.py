@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Literal, Unpack
 
+from ..batch_item import encode_item
 from ..duration import Duration, milliseconds, wait_seconds
-from ..errors import InvalidError
+from ..errors import InvalidError, ProtocolError
 from ..fence import Fencing, fenced
 from ..generated import bodies, models
 from ..resource import AsyncResource, Named, Resource
@@ -14,6 +15,7 @@ from ..runtime.blocking import blocking
 from ..runtime.engine import Core
 from ..session import BaseSession, session_id
 from ..transport.request import Request, read, segment, with_query, write
+from ..transport.response import Response
 from ..transport.retry import wait_steps
 from ..value import ValueLike, as_value, batch_items
 from .consumer import AsyncConsumer, Consumer
@@ -26,6 +28,19 @@ MessageState = Literal["ready", "delayed", "blocked", "in_flight", "held", "dead
 async def _open(queue: Named, query: Mapping[str, object]) -> models.QueueControlled:
     request = write("POST", f"{queue._path}/open", query)
     return (await queue._core.send(request)).decode(models.QueueControlled)
+
+
+def _split_sent(response: Response, count: int) -> list[models.QueueSent]:
+    """Returns the result of each message of a single call or batch."""
+    document = response.json()
+    try:
+        items = document.get("items", [document])
+        if len(items) == count:
+            revision = document["revision"]
+            return [models.QueueSent.decode({**it, "revision": revision}) for it in items]
+    except (AttributeError, KeyError, TypeError, ProtocolError):
+        pass
+    raise response.unexpected()
 
 
 class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
@@ -66,14 +81,19 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
             "generation": generation,
             "replace": replace or None,
         }
-        if not headers:
+        value = as_value(value)
+        if headers:  # HTTP headers would not preserve upper case or text outside ASCII.
+            message = {**fields, "headers": headers, "value": value}
+            request = write("POST", path, {**query, "batch": True}).with_json({"items": [message]})
+        else:
             request = write("POST", path, {**fields, **query}).with_value(value)
-            return (await self._core.send(fenced(request, fence))).decode(models.QueueSent)
-        # HTTP headers would not preserve upper case or text outside ASCII.
-        item = {**fields, "headers": headers, "value": as_value(value)}
-        request = write("POST", path, {**query, "batch": True}).with_json({"items": [item]})
-        sent = (await self._core.send(fenced(request, fence))).decode(models.QueueSentMany)
-        return models.QueueSent.decode({**sent.items[0].raw, "revision": sent.revision})
+
+        # In a barrier queue, a batch opens no session for `ttl`, and omits that of a known `id`.
+        is_alone = replace or any(it is not None for it in (ttl, id, session, fence, generation))
+        item = None if is_alone else encode_item(value, fields, headers)
+        return await self._core.engine.combiner.send(
+            path, fenced(request, fence), item, _split_sent
+        )
 
     async def send_many(
         self,

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar
 
+from ..combiner import Combiner
 from ..config import Config
 from ..errors import ClosedError
 from ..nesting import LockBlocks
@@ -61,6 +62,7 @@ class Engine:
         self.caller = Transport(wire, routes, keys, credentials, config.timeout, self.closed)
         """The transport for the application's threads or event loop."""
         self.caller.traceparent = config.traceparent
+        self.combiner = Combiner(self.caller)
         self.keepalive = Transport(background_wire, routes, keys, credentials, config.timeout, None)
         """The transport for the background thread, which keeps working during `close()`."""
         self.keepalive.own_delay = self.background.starvation.worst_delay

@@ -69,7 +69,11 @@ def on_loop(loop: asyncio.AbstractEventLoop, callback: Callback) -> Callback:
 
     def schedule() -> None:
         with contextlib.suppress(RuntimeError):
-            loop.call_soon_threadsafe(callback)
+            # A loop that is running the calling task needs no system call to wake it.
+            if asyncio._get_running_loop() is loop and asyncio.current_task(loop):
+                loop.call_soon(callback)
+            else:
+                loop.call_soon_threadsafe(callback)
 
     return schedule
 

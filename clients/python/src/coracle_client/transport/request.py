@@ -28,6 +28,8 @@ class Request:
     needs_key: bool = False
     """Whether the transport adds an `Idempotency-Key`."""
     authenticated: bool = True
+    may_have_applied: bool = False
+    """Whether any attempt had an unknown effect, even if a later one was rejected."""
 
     def with_json(self, document: object) -> Request:
         try:

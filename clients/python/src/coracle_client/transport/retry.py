@@ -158,6 +158,7 @@ class Transport:
                 error.effect = effect
                 if failures == 1 and self._corrected_clock(request, error):
                     continue
+                request.may_have_applied |= effect == "unknown"
                 if any_set(aborts):
                     break
                 has_untried = 0 < tls_failures < len(self.routes.endpoints)
@@ -260,22 +261,27 @@ class Transport:
         headers = {"Host": route.endpoint.authority, "Coracle-Values": "base64", **request.headers}
         if request.method != "GET":
             headers["Content-Length"] = str(len(request.body or b""))
+        if trace := self.current_trace():
+            headers["traceparent"] = trace
+        return headers
+
+    def current_trace(self) -> str | None:
+        """Returns the `traceparent` of a call that starts in the current context."""
         try:
             trace = self.traceparent() if self.traceparent else None
         except Exception:
             log.debug("the traceparent function failed", exc_info=True)
-            trace = None
+            return None
         # Like the server, ignore an invalid trace instead of failing the call.
-        if isinstance(trace, str) and trace.isascii() and trace.isprintable() and trace:
-            headers["traceparent"] = trace
-        return headers
+        is_valid = isinstance(trace, str) and trace.isascii() and trace.isprintable()
+        return trace if is_valid else None
 
     def _corrected_clock(self, request: Request, error: CoracleError) -> bool:
         """Replaces a key that was too old for its first attempt, which means a wrong clock."""
         if not (request.needs_key and has_code(error, codes.IDEMPOTENCY_KEY_EXPIRED)):
             return False
         assert isinstance(error, ProblemError)
-        if not self.keys.correct_clock(error):
+        if request.may_have_applied or not self.keys.correct_clock(error):
             return False
         request.headers["Idempotency-Key"] = self.keys.generate()
         return True
