@@ -1,19 +1,25 @@
 """Sends acknowledgements, one request at a time. It runs on the keep-alive thread.
 
-A lone one is sent at once. Those that arrive while a request is in flight travel together.
+A lone one is sent at once. Those that arrive while a request is in flight travel together. A busy
+worker holds them back instead, and takes them along in its next receive.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 
 from ..errors import ClosedError, CoracleError, ProblemError
 from ..generated import codes
-from ..generated.models import SettledMany
+from ..generated.models import Settled, SettledMany
 from ..runtime.engine import Engine
 from ..runtime.signal import OnAny, Signal, wait_async
 from ..transport.request import write
 from .source import MAX_MESSAGES
+
+Outcome = bool | Exception
+"""Whether the receipt was valid, or why that is not known."""
 
 
 def is_stale(error: CoracleError) -> bool:
@@ -23,57 +29,133 @@ def is_stale(error: CoracleError) -> bool:
     return error.code == codes.RECEIPT_STALE or error.status == 404
 
 
-class _Batch:
-    def __init__(self) -> None:
-        self.receipts: dict[str, Signal] = {}
-        """Each has the signal that ends its retries."""
-        self.done = Signal()
-        self.accepted: set[str] = set()
-        self.error: Exception | None = ClosedError(effect="unknown")
-        """The initial one stands until the request has a response."""
+@dataclass(slots=True)
+class Ack:
+    receipt: str
+    expired: Signal
+    """Ends its retries."""
+    report: Callable[[Outcome], object]
+    is_awaited: bool = False
+    """Whether a handler may be waiting for it. That handler is not free, so no receive takes it."""
+    may_have_applied: bool = False
+    """Whether a failed receive may have acknowledged it, which makes the receipt stale."""
+
+
+class CarriedAcks:
+    """The acknowledgements that travel in one receive, until they have a result."""
+
+    def __init__(self, acks: Iterable[Ack]) -> None:
+        self.open = {it.receipt: it for it in acks}
+
+    def note_unknown_effect(self) -> None:
+        for ack in self.open.values():
+            ack.may_have_applied = True
+
+    def report(self, results: Iterable[Settled]) -> None:
+        for result in results:
+            if ack := self.open.pop(result.receipt, None):
+                ack.report(result.ok)
 
 
 class Acks:
     def __init__(self, engine: Engine, path: str) -> None:
-        self._engine, self._path = engine, f"{path}/ack"
-        self._waiting: deque[_Batch] = deque()
+        self._engine = engine
+        self._path = f"{path}/ack"
+        self._waiting: deque[Ack] = deque()
+        self._awaited = 0
+        self._is_held = False
         self.in_flight: Signal | None = None
         """Is set when the current request has ended."""
 
+    @property
+    def are_held(self) -> bool:
+        """Whether acks are waiting for a receive to take them."""
+        return self._is_held and bool(self._waiting) and not self._awaited
+
+    def add(self, ack: Ack) -> None:
+        self._waiting.append(ack)
+        self._awaited += ack.is_awaited
+        self._start()
+
     async def send(self, receipt: str, expired: Signal) -> bool:
         """Returns whether the receipt was valid. Raises `ClosedError` once `expired` is set."""
-        if not self._waiting or len(self._waiting[-1].receipts) == MAX_MESSAGES:
-            self._waiting.append(_Batch())
-        batch = self._waiting[-1]
-        batch.receipts[receipt] = expired
-        if self.in_flight is None:
-            self.in_flight = batch.done
+        done = Signal()
+        outcomes: list[Outcome] = []
+
+        def report(outcome: Outcome) -> None:
+            outcomes.append(outcome)
+            done.set()
+
+        self.add(Ack(receipt, expired, report, is_awaited=True))
+        await wait_async((done, expired))
+
+        outcome = outcomes[0] if outcomes else ClosedError(effect="unknown")
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    def hold(self) -> None:
+        """Starts no more requests. The caller must soon `take` the acks or `release` them."""
+        self._is_held = True
+
+    def release(self) -> None:
+        self._is_held = False
+        self._start()
+
+    def take(self) -> CarriedAcks:
+        return CarriedAcks(self._next_batch())
+
+    def resend(self, carried: CarriedAcks) -> None:
+        """Sends the acks for which their receive has returned no result."""
+        if carried.open:
+            self._waiting.extendleft(reversed(carried.open.values()))
+            self.release()
+
+    def _next_batch(self) -> list[Ack]:
+        batch = [self._waiting.popleft() for _ in range(min(len(self._waiting), MAX_MESSAGES))]
+        self._awaited -= sum(it.is_awaited for it in batch)
+        return batch
+
+    def _start(self) -> None:
+        if self.in_flight is None and self._waiting and not self.are_held:
+            self.in_flight = Signal()
             self._engine.background.spawn(self._send_all)
-        await wait_async((batch.done, expired))
-        if batch.error:
-            raise batch.error
-        return receipt in batch.accepted
 
     async def _send_all(self) -> None:
         try:
-            while self._waiting:
-                batch = self._waiting.popleft()
-                self.in_flight = batch.done
-                try:
-                    batch.accepted, batch.error = await self._send(batch), None
-                except Exception as error:
-                    batch.error = error
-                batch.done.set()
+            while done := self.in_flight:
+                await self._send_batch(self._next_batch())
+                self.in_flight = Signal() if self._waiting and not self.are_held else None
+                done.set()
         finally:
             self.in_flight = None
 
-    async def _send(self, batch: _Batch) -> set[str]:
-        receipts = [receipt for receipt, expired in batch.receipts.items() if not expired.is_set]
+    async def _send_batch(self, acks: list[Ack]) -> None:
+        live = []
+        for ack in acks:
+            if ack.expired.is_set:
+                ack.report(ClosedError(effect="unknown"))
+            else:
+                live.append(ack)
+
+        try:
+            stale = await self._find_stale(live) if live else set()
+        except Exception as error:
+            for ack in live:
+                ack.report(error)
+        else:
+            for ack in live:
+                ack.report(ack.may_have_applied or ack.receipt not in stale)
+
+    async def _find_stale(self, acks: list[Ack]) -> set[str]:
+        """Acknowledges the receipts, and returns those that were no longer valid."""
+        receipts = [it.receipt for it in acks]
         if len(receipts) == 1:
             request = write("POST", self._path, {"receipt": receipts[0]})
         else:
             request = write("POST", self._path).with_json({"receipts": receipts})
-        expiries, all_expired = list(batch.receipts.values()), Signal()
+        expiries = [it.expired for it in acks]
+        all_expired = Signal()
 
         def check() -> None:
             if all(it.is_set for it in expiries):
@@ -84,8 +166,6 @@ class Acks:
                 response = await self._engine.keepalive.persist(request, (all_expired,))
         except ProblemError as error:
             if is_stale(error):
-                return set()
+                return set(receipts)
             raise
-        return set(receipts) - {
-            it.receipt for it in response.decode(SettledMany).items if not it.ok
-        }
+        return {it.receipt for it in response.decode(SettledMany).items if not it.ok}

@@ -14,10 +14,11 @@ from ..runtime.signal import Signal
 from ..session import BaseSession, keepalive_of, session_id
 from ..transport.retry import wait_steps
 from ..watch import Gap
+from .handlers import work_in_tasks, work_in_threads
 from .inbox import RECEIVE_STEP, Delivery, Inbox
 from .job import AsyncJob, BaseJob, Job
 from .source import Source
-from .worker import StopFlag, Worker, work_in_tasks, work_in_threads
+from .worker import StopFlag, Worker
 
 J = TypeVar("J", bound=BaseJob)
 

@@ -32,7 +32,7 @@ from ..transport.request import Request, renewal, write
 from ..transport.response import Response
 from ..transport.retry import Backoff
 from ..watch import Gap
-from .acks import Acks, is_stale
+from .acks import Acks, CarriedAcks, Outcome, is_stale
 from .generation import read_items
 from .source import MAX_MESSAGES, Message, Source
 
@@ -158,21 +158,28 @@ class Inbox:
         timeout: float | None,
         stop: Signal,
         session: KeepAlive | None,
+        carried: CarriedAcks | None = None,
     ) -> tuple[list[Delivery], Gap | None]:
         """Makes one receive. Raises `ClosedError` if `stop` is set or the client is closed.
 
         A loss of the session does not abort it, because its deliveries may be detached.
+        `carried` is for a receive without `wait`. The caller resends those that stay open.
         """
-        query = {**query, "visibility": milliseconds(self.visibility)}
+        acks = carried and list(carried.open)
+        query = {**query, "visibility": milliseconds(self.visibility), "acks": acks}
         request = write("POST", f"{self.source.path}/receive", query, wait)
+        # An ack of its own is exempt from limits that can keep rejecting a receive.
+        request.has_fallback = carried is not None
         aborts = [stop, self.engine.closed]
         try:
             response = await self.engine.keepalive.send(request, timeout=timeout, aborts=aborts)
-        except ClosedError as error:
-            if error.effect == "unknown":
-                await self._recover(request)
+            deliveries, gap, attached_to = self._accept(response, carried)
+        except CoracleError as error:
+            if carried and (request.may_have_applied or error.effect == "unknown"):
+                carried.note_unknown_effect()
+            if isinstance(error, ClosedError) and error.effect == "unknown":
+                await self._recover(request, carried)
             raise
-        deliveries, gap, attached_to = self._accept(response)
         if session and session.is_internal and not attached_to:
             session = None
         try:
@@ -244,17 +251,25 @@ class Inbox:
         delivery.is_settling = True
         try:
             if verb == "ack":
-                was_valid = await self.acks.send(delivery.receipt, delivery.finished)
+                outcome: Outcome = await self.acks.send(delivery.receipt, delivery.finished)
             else:
-                was_valid = await self._nack(delivery, query)
-            delivery.finish("released" if was_valid else "revoked")
+                outcome = await self._nack(delivery, query)
         except ClosedError as error:
-            message = f"the {verb} to the {self.source} was not confirmed in time"
-            raise UnreachableError(message, error.effect) from None
+            outcome = error
         finally:
             delivery.is_settling = False
-        if not was_valid:
-            raise delivery.error("revoked")
+        if failure := self.apply_outcome(delivery, verb, outcome):
+            raise failure
+
+    def apply_outcome(self, delivery: Delivery, verb: str, outcome: Outcome) -> Exception | None:
+        """Ends a delivery whose `ack` or `nack` has a result. Returns the error to report."""
+        if isinstance(outcome, ClosedError):
+            message = f"the {verb} to the {self.source} was not confirmed in time"
+            return UnreachableError(message, outcome.effect)
+        if isinstance(outcome, Exception):
+            return outcome
+        delivery.finish("released" if outcome else "revoked")
+        return None if outcome else delivery.error("revoked")
 
     async def _nack(self, delivery: Delivery, query: Mapping[str, object]) -> bool:
         """Each has its own reason and delay, so they are not combined."""
@@ -284,12 +299,12 @@ class Inbox:
             except CoracleError as error:
                 log.warning("messages of the %s were not requeued: %s", self.source, error)
 
-    async def _recover(self, request: Request) -> None:
+    async def _recover(self, request: Request, carried: CarriedAcks | None) -> None:
         """Repeats an aborted receive to requeue the messages whose response was in transit."""
         request.wait = 0.0
         try:
             response = await self.engine.keepalive.send(request, timeout=_RECOVERY_TIMEOUT)
-            await self.give_back(self._accept(response)[0])
+            await self.give_back(self._accept(response, carried)[0])
         except CoracleError as error:
             if has_code(error, *SESSION_GONE):  # Nothing was delivered.
                 return
@@ -297,19 +312,24 @@ class Inbox:
                 "messages of the %s may stay in flight until they time out: %s", self.source, error
             )
 
-    def _accept(self, response: Response) -> tuple[list[Delivery], Gap | None, str | None]:
-        messages, gap, attached_to = self.source.decode(response)
+    def _accept(
+        self, response: Response, carried: CarriedAcks | None
+    ) -> tuple[list[Delivery], Gap | None, str | None]:
+        received = self.source.decode(response)
+        if carried:
+            carried.report(received.acks)
+
         start = min(response.sent + response.waited, now())
         affinity = self.engine.keepalive.routes.affinity
         switched = affinity.leaving(response.headers.get("coracle-cluster", ""))
         deliveries = []
-        for message in messages:
+        for message in received.messages:
             if not message.receipt:
                 raise InvalidError(f"the {self.source} broadcasts; use receive_broadcast()")
             valid_for = message.valid_for
             left = self.visibility if valid_for is None else valid_for.total_seconds()
             deliveries.append(Delivery(self, message, start + left, switched))
-        return deliveries, gap, attached_to
+        return deliveries, received.gap, received.session
 
     async def _confirm(
         self, deliveries: list[Delivery], timeout: float | None, aborts: Sequence[Signal]

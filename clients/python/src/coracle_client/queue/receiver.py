@@ -6,6 +6,7 @@ from it unless the server requires otherwise. It runs on the keep-alive thread.
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import Mapping
 from functools import partial
@@ -16,16 +17,19 @@ from ..duration import milliseconds
 from ..errors import ClosedError, CoracleError, ProblemError, SessionLostError, has_code
 from ..generated import codes
 from ..keepalive import DEFAULT_TTL, SESSION_GONE, KeepAlive
-from ..runtime.signal import Signal, any_set, wait_async
+from ..runtime.background import log
+from ..runtime.signal import OnAny, Signal, any_set, on_loop, wait_async
 from ..session_name import default_session_name
-from ..transport.retry import is_unsupported
+from ..transport.retry import is_temporary, is_unsupported
 from ..watch import Gap
 from .inbox import RECEIVE_STEP, Delivery, Inbox
+from .source import MAX_MESSAGES
 
 _LEGACY_INTERVAL = 600.0
 """How long a receiver assumes that the server is too old for `keep` and `detach`."""
 _WITHDRAWAL_TIMEOUT = 2.0
 _NO_SPACE = (codes.QUOTA_EXCEEDED, codes.DISK_FULL, codes.LIMIT_REACHED)
+_PASSING = (*SESSION_GONE, codes.LIMIT_REACHED, codes.SUBSCRIPTION_BUSY)
 
 
 class Receiver:
@@ -35,6 +39,7 @@ class Receiver:
         self._own: KeepAlive | None = None
         self._next_session = -math.inf
         self._legacy_until = -math.inf
+        self._separate_acks_until = -math.inf
         self._is_session_required = False
         self._withdrawn = Signal()
         self._attached: set[Delivery] = set()
@@ -77,15 +82,66 @@ class Receiver:
                 raise
             deliveries, gap = [], None  # The next receive has a new session.
 
+        await self._accept(inbox, deliveries, stop)
+        return deliveries, gap
+
+    @property
+    def can_exchange(self) -> bool:
+        """Whether the server accepts acks in a receive, and no session has to be opened first."""
+        if now() < max(self._legacy_until, self._separate_acks_until):
+            return False
+        if session := self._given or self._own:
+            return not session.loss()
+        return not self._is_session_required and now() < self._next_session
+
+    async def exchange(
+        self, inbox: Inbox, free: int, owner: str | None, stop: Signal
+    ) -> tuple[list[Delivery], Gap | None]:
+        """Sends the waiting acks in a receive without a wait, for their handlers and `free` more.
+
+        `stop` does not abort it, but its messages are then requeued and it raises `ClosedError`.
+        After any other failure it returns nothing, and the next `wait` finds a lasting cause.
+        """
+        carried = inbox.acks.take()
+        session = self._given or self._own
+        query = {
+            "max": min(free + len(carried.open), MAX_MESSAGES),
+            "owner": owner,
+            "session": session and session.id,
+            "detach": self._own and True,
+        }
+
+        try:
+            with OnAny(
+                (stop, inbox.engine.closed), on_loop(asyncio.get_running_loop(), inbox.acks.release)
+            ):
+                deliveries, gap = await inbox.receive(
+                    query, 0.0, None, self._withdrawn, session, carried
+                )
+        except ClosedError:
+            raise
+        except CoracleError as error:
+            log.debug("a receive with acks from the %s failed: %s", inbox.source, error)
+            # A server before 0.1.5 accepts only about 60 acks, and a proxy may limit the URL.
+            is_passing = isinstance(error, SessionLostError) or has_code(error, *_PASSING)
+            if not (is_passing or is_temporary(error)):
+                self._separate_acks_until = now() + _LEGACY_INTERVAL
+            return [], None
+        finally:
+            inbox.acks.resend(carried)
+
+        await self._accept(inbox, deliveries, stop)
+        return deliveries, gap
+
+    async def _accept(self, inbox: Inbox, deliveries: list[Delivery], stop: Signal) -> None:
         if any_set((stop, inbox.engine.closed)):
             await inbox.give_back(deliveries)
             raise ClosedError
         for delivery in deliveries:
-            if own and delivery.session:
+            if not self._given and delivery.session:
                 self._is_session_required = True
                 self._attached.add(delivery)
                 delivery.finished.subscribe(partial(self._attached.discard, delivery))
-        return deliveries, gap
 
     async def close(self) -> None:
         """Waits for the attached deliveries, and then withdraws the last receive."""

@@ -23,6 +23,15 @@ _DEFAULT_VISIBILITY = 30.0
 _SETTINGS_MAX_AGE = 60.0
 
 
+@dataclass(slots=True)
+class Received:
+    messages: Sequence[Message]
+    gap: Gap | None
+    session: str | None
+    """The ID of the session that the deliveries are attached to."""
+    acks: Sequence[models.Settled]
+
+
 @dataclass
 class Source:
     """A queue or subscription, with the settings that its consumers need."""
@@ -38,6 +47,10 @@ class Source:
     def __str__(self) -> str:
         return " ".join(f"{kind} {name!r}" for kind, name in self.identity.items())
 
+    @property
+    def has_current_settings(self) -> bool:
+        return now() < self._loaded_at + _SETTINGS_MAX_AGE
+
     def forget_settings(self) -> None:
         self._loaded_at = -math.inf
 
@@ -45,7 +58,7 @@ class Source:
         self, engine: Engine, aborts: Sequence[Signal], timeout: float | None = None
     ) -> None:
         """Reads the settings if they are old. Without permission to do so, defaults apply."""
-        if now() < self._loaded_at + _SETTINGS_MAX_AGE:
+        if self.has_current_settings:
             return
         try:
             response = await engine.keepalive.send(read(self.path), timeout=timeout, aborts=aborts)
@@ -64,11 +77,10 @@ class Source:
             self.visibility = visibility.total_seconds() if visibility else _DEFAULT_VISIBILITY
         self._loaded_at = now()
 
-    def decode(self, response: Response) -> tuple[Sequence[Message], Gap | None, str | None]:
-        """Also returns the ID of the session that the deliveries are attached to."""
+    def decode(self, response: Response) -> Received:
         if "queue" in self.identity:
             batch = response.decode(models.QueueReceived)
-            return batch.items, None, batch.session
+            return Received(batch.items, None, batch.session, batch.acks or ())
         received = response.decode(models.TopicReceived)
         gap = Gap(received.gap.from_, received.gap.to) if received.gap else None
-        return received.items, gap, received.session
+        return Received(received.items, gap, received.session, received.acks or ())

@@ -1,14 +1,13 @@
-"""Runs a handler for each message, in threads or tasks, until it is stopped."""
+"""Receives messages for the free handlers, and settles them, until it is stopped."""
 
 from __future__ import annotations
 
 import asyncio
-import contextvars
-import inspect
 import math
-import threading
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
 from typing import Protocol
 
 from ..errors import (
@@ -21,25 +20,28 @@ from ..errors import (
 )
 from ..generated import codes
 from ..keepalive import SESSION_GONE, KeepAlive
-from ..lease import CancelOnLoss
 from ..runtime.background import log
-from ..runtime.blocking import run
 from ..runtime.engine import Engine
-from ..runtime.mailbox import Mailbox
-from ..runtime.signal import OnAny, Signal, on_loop, wait_async
+from ..runtime.signal import OnAny, Signal, any_set, on_loop, wait_async
 from ..transport.credentials import ROTATION_POLL, RotationGrace
 from ..transport.retry import Backoff, is_temporary
 from ..value import InexactValueError
 from ..watch import Gap
+from .acks import Ack, Outcome
 from .inbox import Delivery, Inbox
-from .job import AsyncJob, Job, conclude
+from .job import conclude
 from .receiver import Receiver
 from .source import MAX_MESSAGES, Source
 
 _STOP_POLL = 0.1
 _ACK_PATIENCE = 1.0
+_START_PATIENCE = 0.01
+"""How many seconds a blocked event loop or busy threads can delay the next receive."""
 _SETTLE_TIMEOUT = 5.0
 """How many seconds a stopped worker retries an `ack` or `nack`. The message then times out."""
+
+Dispatch = Callable[[Sequence[Delivery], Signal], object]
+"""Passes deliveries to handlers, and sets the signal once all of them have started."""
 
 
 class StopFlag(Protocol):
@@ -48,8 +50,16 @@ class StopFlag(Protocol):
     def is_set(self) -> bool: ...
 
 
+@dataclass(slots=True)
+class _TimeLimit:
+    """The timer that the handlers of one receive share."""
+
+    timer: asyncio.TimerHandle
+    users: int
+
+
 class Worker:
-    """Receives on the keep-alive thread, and passes each delivery to `dispatch`."""
+    """Receives on the keep-alive thread, and passes the deliveries to `dispatch`."""
 
     def __init__(
         self,
@@ -68,23 +78,28 @@ class Worker:
             raise InvalidError("time_limit must be greater than zero, or None")
         engine.check_open()
         self.concurrency, self._time_limit = concurrency, time_limit
-        self._timers: dict[Delivery, asyncio.TimerHandle] = {}
+        self._timers: dict[Delivery, _TimeLimit] = {}
         self._engine, self._source, self._visibility = engine, source, visibility
         self._owner, self._on_gap = owner, on_gap
         self._session, self._receiver = session, Receiver(session)
         self._active: set[Delivery] = set()
         self._running: set[Delivery] = set()
         """The active deliveries whose handler has not ended."""
+        self._returned: deque[Delivery] = deque()
+        """Those whose handler has succeeded, on their way to the keep-alive thread."""
+        self._is_collecting = False
+        self._acking: set[Delivery] = set()
+        self._inbox: Inbox | None = None
         self._gaps: deque[Gap] = deque()
-        self._slot_freed, self._stop = Signal(), Signal()
+        self._changed = Signal()
+        """Set when a handler returns or becomes free."""
+        self._stop = Signal()
         self._interrupted = Signal()
         self._settled = Signal()
         """Set once the worker is stopping, and has no active delivery."""
         self._stop.subscribe(self._check_settled)
 
-    async def supervise(
-        self, dispatch: Callable[[Delivery], object], stop: StopFlag | None, grace: float
-    ) -> None:
+    async def supervise(self, dispatch: Dispatch, stop: StopFlag | None, grace: float) -> None:
         """Runs in the caller's thread or task until the worker has stopped and settled its jobs."""
         if stop is not None and not callable(getattr(stop, "is_set", None)):
             raise InvalidError(f"stop must be a threading.Event or an asyncio.Event, not {stop!r}")
@@ -119,8 +134,56 @@ class Worker:
         # Closing waits for a handler only briefly.
         if self._engine.closed.is_set and delivery.finished.is_set:
             delivery.leave_handler()
-        else:
+        elif error is not None:
             self._engine.background.spawn(lambda: self._conclude(delivery, error))
+        else:
+            self._returned.append(delivery)
+            if not self._is_collecting:
+                self._is_collecting = True
+                self._engine.background.spawn(self._collect)
+
+    async def _collect(self) -> None:
+        """Acknowledges the usual delivery, which has ended in no other way, without a task."""
+        self._is_collecting = False
+        while self._returned:
+            delivery = self._returned.popleft()
+            is_interrupted = self._interrupted.is_set or self._engine.closed.is_set
+            if is_interrupted or delivery.loss() or delivery.is_settling:
+                self._engine.background.spawn(partial(self._conclude, delivery, None))
+                continue
+
+            delivery.is_settling = True
+            self._acking.add(delivery)
+            report = partial(self._on_acked, delivery)
+            delivery.inbox.acks.add(Ack(delivery.receipt, delivery.finished, report))
+        self._changed.set()
+
+    def _on_acked(self, delivery: Delivery, outcome: Outcome) -> None:
+        if delivery not in self._acking:
+            return
+        self._acking.remove(delivery)
+
+        if failure := delivery.inbox.apply_outcome(delivery, "ack", outcome):
+            log.warning("a message may be delivered again: %s", failure)
+            delivery.finish("released")
+        delivery.is_settling = False
+        delivery.leave_handler()
+        self._free_slot(delivery)
+
+    def _give_up_acks(self) -> None:
+        for delivery in self._acking.copy():
+            delivery.finish("closed")
+            self._on_acked(delivery, ClosedError(effect="unknown"))
+
+    def _free_slot(self, delivery: Delivery) -> None:
+        if limit := self._timers.pop(delivery, None):
+            limit.users -= 1
+            if not limit.users:
+                limit.timer.cancel()
+
+        self._active.discard(delivery)
+        self._check_settled()
+        self._changed.set()
 
     def _check_settled(self) -> None:
         if self._stop.is_set and not self._active:
@@ -134,8 +197,10 @@ class Worker:
             else:
                 log.warning("retention removed messages before the %s read them", self._source)
 
-    def _enforce_time_limit(self, delivery: Delivery) -> None:
-        if delivery in self._running and not (delivery.finished.is_set or delivery.is_settling):
+    def _enforce_time_limit(self, deliveries: Sequence[Delivery]) -> None:
+        for delivery in deliveries:
+            if delivery not in self._running or delivery.finished.is_set or delivery.is_settling:
+                continue
             log.warning(
                 "a handler of the %s has exceeded the time limit of %g s",
                 self._source,
@@ -145,8 +210,6 @@ class Worker:
             delivery.end("time_limit")
 
     async def _conclude(self, delivery: Delivery, error: BaseException | None) -> None:
-        if timer := self._timers.pop(delivery, None):
-            timer.cancel()
         loop = asyncio.get_running_loop()
         give_up = on_loop(loop, lambda: loop.call_later(_SETTLE_TIMEOUT, delivery.finish, "closed"))
         try:
@@ -155,20 +218,24 @@ class Worker:
         except CoracleError as failure:
             log.warning("a message may be delivered again: %s", failure)
         finally:
-            self._active.discard(delivery)
-            self._check_settled()
-            self._slot_freed.set()
+            self._free_slot(delivery)
 
-    async def _run(self, dispatch: Callable[[Delivery], object]) -> None:
+    async def _run(self, dispatch: Dispatch) -> None:
         closed = self._engine.closed
+        loop = asyncio.get_running_loop()
         withdrawal = asyncio.create_task(self._withdraw())
+        self._interrupted.subscribe(
+            on_loop(loop, lambda: loop.call_later(_SETTLE_TIMEOUT, self._give_up_acks))
+        )
+
         try:
             await self._keep_receiving(dispatch)
         finally:
             self._stop.set()
+            self._release_acks()
             while self._active and not closed.is_set:
-                self._slot_freed = Signal()
-                await wait_async((self._slot_freed, closed))
+                self._changed = Signal()
+                await wait_async((self._changed, closed))
             await withdrawal
             await self._receiver.close()  # A session may have been opened meanwhile.
 
@@ -176,29 +243,16 @@ class Worker:
         await wait_async((self._settled, self._engine.closed))
         await self._receiver.close()
 
-    async def _keep_receiving(self, dispatch: Callable[[Delivery], object]) -> None:
-        engine, aborts = self._engine, (self._stop, self._engine.closed)
-        inbox: Inbox | None = None
-        backoff, has_received = Backoff(), False
-        grace, loop = RotationGrace(engine.keepalive.credentials), asyncio.get_running_loop()
-        while not (self._stop.is_set or engine.closed.is_set):
-            if len(self._active) == self.concurrency:
-                self._slot_freed = Signal()
-                await wait_async((self._slot_freed, *aborts))
-                continue
-            if inbox and (acked := inbox.acks.in_flight):
-                # One receive then also serves the handlers that this request frees.
-                await wait_async((acked, *aborts), _ACK_PATIENCE)
-                await asyncio.sleep(0)
+    async def _keep_receiving(self, dispatch: Dispatch) -> None:
+        engine = self._engine
+        aborts = (self._stop, engine.closed)
+        backoff = Backoff()
+        has_received = False
+        grace = RotationGrace(engine.keepalive.credentials)
+
+        while await self._wait_for_handler(aborts):
             try:
-                if (visibility := self._visibility) is None:
-                    await self._source.load_settings(engine, aborts)
-                    visibility = self._source.visibility
-                if inbox is None or inbox.visibility != visibility:
-                    inbox = Inbox(engine, self._source, visibility)
-                free = self.concurrency - len(self._active)
-                query = {"max": min(free, MAX_MESSAGES), "owner": self._owner}
-                deliveries, gap = await self._receiver.wait(inbox, query, self._stop, lingers=True)
+                deliveries, gap = await self._receive(aborts)
             except ClosedError:
                 return
             except CoracleError as error:
@@ -216,21 +270,89 @@ class Worker:
                 log.warning("cannot receive from the %s yet: %s", self._source, error)
                 await wait_async(aborts, backoff.next(error))
                 continue
-            backoff, has_received = Backoff(), True
+
+            backoff = Backoff()
+            has_received = True
             grace.reset()
             if gap:
                 self._gaps.append(gap)
-            for delivery in deliveries:
-                self._active.add(delivery)
-                self._running.add(delivery)
-                delivery.enter_handler()
-                if self._time_limit < math.inf:
-                    self._timers[delivery] = loop.call_later(
-                        self._time_limit, self._enforce_time_limit, delivery
-                    )
-                if self._interrupted.is_set:
-                    delivery.end("closed")
-                dispatch(delivery)
+            if deliveries:
+                await self._start(deliveries, dispatch, aborts)
+            else:
+                self._release_acks()
+
+    async def _wait_for_handler(self, aborts: Sequence[Signal]) -> bool:
+        """Waits until a handler is free, or will be with its ack. Returns `False` at a stop."""
+        while not any_set(aborts):
+            if self._inbox and (acked := self._inbox.acks.in_flight):
+                # One receive then also serves the handlers that this request frees.
+                await wait_async((acked, *aborts), _ACK_PATIENCE)
+            if self._inbox_with_acks():
+                break
+            if self._inbox and self._inbox.acks.are_held:
+                self._release_acks()
+            if len(self._active) < self.concurrency:
+                break
+
+            self._changed = Signal()
+            await wait_async((self._changed, *aborts))
+        return not any_set(aborts)
+
+    def _inbox_with_acks(self) -> Inbox | None:
+        """Returns the inbox if it holds acks, and a receive can take them along at once."""
+        inbox = self._inbox
+        if not (inbox and inbox.acks.are_held and self._receiver.can_exchange):
+            return None
+        if self._visibility is not None:
+            return inbox
+        source = self._source
+        is_current = source.has_current_settings and source.visibility == inbox.visibility
+        return inbox if is_current else None
+
+    def _release_acks(self) -> None:
+        if self._inbox:
+            self._inbox.acks.release()
+
+    async def _receive(self, aborts: Sequence[Signal]) -> tuple[list[Delivery], Gap | None]:
+        if inbox := self._inbox_with_acks():
+            free = self.concurrency - len(self._active)
+            return await self._receiver.exchange(inbox, free, self._owner, self._stop)
+
+        self._release_acks()
+        if (visibility := self._visibility) is None:
+            await self._source.load_settings(self._engine, aborts)
+            visibility = self._source.visibility
+        if self._inbox is None or self._inbox.visibility != visibility:
+            self._inbox = Inbox(self._engine, self._source, visibility)
+
+        free = self.concurrency - len(self._active)
+        if free < 1:
+            return [], None
+        query = {"max": min(free, MAX_MESSAGES), "owner": self._owner}
+        return await self._receiver.wait(self._inbox, query, self._stop, lingers=True)
+
+    async def _start(
+        self, deliveries: list[Delivery], dispatch: Dispatch, aborts: Sequence[Signal]
+    ) -> None:
+        deliveries[0].inbox.acks.hold()
+        if self._time_limit < math.inf:
+            loop = asyncio.get_running_loop()
+            timer = loop.call_later(self._time_limit, self._enforce_time_limit, deliveries)
+            self._timers |= dict.fromkeys(deliveries, _TimeLimit(timer, len(deliveries)))
+
+        self._active.update(deliveries)
+        self._running.update(deliveries)
+        for delivery in deliveries:
+            delivery.enter_handler()
+            if self._interrupted.is_set:
+                delivery.end("closed")
+
+        started = Signal()
+        dispatch(deliveries, started)
+        if len(self._active) >= self.concurrency or len(deliveries) == MAX_MESSAGES:
+            # The handlers that return at once then share the next request.
+            await wait_async((started, *aborts), _START_PATIENCE)
+            await asyncio.sleep(0)
 
 
 def _may_pass(error: CoracleError, has_received: bool) -> bool:
@@ -238,83 +360,3 @@ def _may_pass(error: CoracleError, has_received: bool) -> bool:
         # Before the first success, these point to a wrong URL instead of an outage.
         return has_received and not isinstance(error, InexactValueError)
     return is_temporary(error) or has_code(error, codes.LIMIT_REACHED)
-
-
-def _check_result(result: object) -> None:
-    """Keeps a message from being acknowledged by a handler whose code has not run."""
-    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise InvalidError(f"the handler returned {result!r} instead of doing its work")
-
-
-def work_in_threads(
-    worker: Worker, handler: Callable[[Job], object], stop: StopFlag | None, grace: float
-) -> None:
-    if not callable(handler) or inspect.iscoroutinefunction(handler):
-        raise InvalidError("the handler must be a plain function; use AsyncCoracle for coroutines")
-    pending = Mailbox[Delivery | None]()
-
-    def serve() -> None:
-        while delivery := pending.get():
-            try:
-                delivery.check()
-                _check_result(handler(Job(delivery)))
-            except BaseException as error:
-                worker.finish(delivery, error)
-            else:
-                worker.finish(delivery, None)
-
-    threads: list[threading.Thread] = []
-    try:
-        for _ in range(worker.concurrency):
-            thread = threading.Thread(target=serve, name="coracle-worker", daemon=True)
-            thread.start()
-            threads.append(thread)
-        run(worker.supervise(pending.put, stop, grace))
-    finally:
-        for _ in threads:
-            pending.put(None)
-    for thread in threads:
-        thread.join()
-
-
-async def work_in_tasks(
-    worker: Worker,
-    handler: Callable[[AsyncJob], Awaitable[object]],
-    stop: StopFlag | None,
-    grace: float,
-) -> None:
-    if not callable(handler):
-        raise InvalidError("the handler must be an async function that takes a job")
-    loop = asyncio.get_running_loop()
-    tasks: set[asyncio.Task[None]] = set()
-    context = contextvars.copy_context()
-
-    async def handle(delivery: Delivery) -> None:
-        delivery.check()
-        guard = CancelOnLoss(delivery)
-        try:
-            result: object = handler(AsyncJob(delivery))
-            if inspect.isawaitable(result):
-                result = await result
-            # A task or future that the handler has started and returned is already running.
-            if not asyncio.isfuture(result):
-                _check_result(result)
-        finally:
-            guard.finish(None)
-
-    def start(delivery: Delivery) -> None:
-        def finished(task: asyncio.Task[None]) -> None:
-            tasks.discard(task)
-            is_cancelled = task.cancelled()
-            worker.finish(delivery, asyncio.CancelledError() if is_cancelled else task.exception())
-
-        task = loop.create_task(handle(delivery), context=context.copy())
-        tasks.add(task)
-        task.add_done_callback(finished)
-
-    try:
-        await worker.supervise(lambda it: on_loop(loop, lambda: start(it))(), stop, grace)
-    except ClosedError:
-        if tasks:
-            await asyncio.wait(tasks)
-        raise

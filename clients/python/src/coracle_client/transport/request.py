@@ -28,6 +28,8 @@ class Request:
     needs_key: bool = False
     """Whether the transport adds an `Idempotency-Key`."""
     authenticated: bool = True
+    has_fallback: bool = False
+    """Whether the caller prefers an error to a retry, as long as no attempt may have applied."""
     may_have_applied: bool = False
     """Whether any attempt had an unknown effect, even if a later one was rejected."""
 

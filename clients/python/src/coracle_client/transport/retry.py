@@ -165,7 +165,8 @@ class Transport:
                 may_pass = has_untried if isinstance(error, TlsError) else is_transient(error)
                 # The last pause is shortened, so that one more attempt fits before the deadline.
                 latest = deadline - now() - min(_LAST_ATTEMPT, self.timeout / 4)
-                if not may_pass or error.retry_after >= latest:
+                falls_back = request.has_fallback and not request.may_have_applied
+                if not may_pass or falls_back or error.retry_after >= latest:
                     raise
                 pause = min(backoff.next(error), latest)
                 pause = min(
