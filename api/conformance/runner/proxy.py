@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import parse_qsl
 
-from . import wire
+from . import sends, wire
 from .faults import Fault, Selector
 from .timeline import Timeline
 from .wire import Message
@@ -126,7 +126,8 @@ class Proxy:
     def _record(self, endpoint: str, message: Message) -> dict[str, Any]:
         method, target, _ = message.start.split(" ")
         path, _, query = target.partition("?")
-        param: dict[str, Any] = dict(parse_qsl(query, keep_blank_values=True))
+        pairs = parse_qsl(query, keep_blank_values=True)
+        param: dict[str, Any] = dict(pairs)
         param |= {
             name: message.headers[key]
             for key, name in _HEADER_PARAMETERS.items()
@@ -135,6 +136,7 @@ class Proxy:
         body = message.json()
         key = _UUID7.fullmatch(param.get("idempotency_key", ""))
         listed = body.get("receipts") if isinstance(body, dict) else None
+        is_send = method == "POST" and path.endswith("/messages")
         request = {
             "number": len(self.requests) + 1,
             "time": self._timeline.now(),
@@ -146,6 +148,8 @@ class Proxy:
             "header": dict(message.headers),
             "body": body,
             "receipts": [param["receipt"]] if "receipt" in param else listed,
+            "acks": [value for name, value in pairs if name == "acks"],
+            "texts": sends.texts_of(message, body, "batch" in param) if is_send else [],
             "key_time": int(key[1] + key[2], 16) if key else None,
         }
         self.requests.append(request)

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-DUTIES = range(1, 27)
+DUTIES = range(1, 28)
 CAPABILITIES = {
     "cancel_acquire",
     "mirror",
@@ -108,7 +108,7 @@ def load(path: Path) -> Scenario:
             scenario.steps.append(step)
     if not scenario.steps or not scenario.duties or not set(scenario.duties) <= set(DUTIES):
         raise ScenarioError(
-            f"{path}: a scenario needs steps, and a `duties` line with numbers from 1 to 26"
+            f"{path}: a scenario needs steps, and a `duties` line with numbers from 1 to 27"
         )
     if not set(scenario.needs) <= CAPABILITIES or scenario.cluster not in CLUSTERS:
         raise ScenarioError(

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from . import issuer, layouts, names
+from . import issuer, layouts, names, sends
 from .balancer import Balancer
 from .cluster import Cluster
 from .driver import Command, Driver
@@ -191,6 +191,25 @@ class Steps:
             raise Failure(f"{command} failed with an untyped error: {show(reply, 600)}")
         require(reply[outcome], expected.fields, f"the result of {command}")
         return reply[outcome]
+
+    # Concurrent sends.
+
+    async def do_sends(self, given: Clause, _: Clause) -> sends.Sends:
+        (queue,) = given.words
+        texts = [f"m{number}" for number in range(given.take("count", 1))]
+        arguments = {"queue": queue, **given.arguments()}
+        commands = {text: self.driver.send("send", arguments | {"text": text}) for text in texts}
+        return sends.Sends(queue, commands)
+
+    async def do_results(self, given: Clause, expected: Clause) -> None:
+        (started,) = given.words
+        replies = await self._timeline.wait(started.replies, "all sends to end")
+
+        path = f"/v1/queues/{started.queue}/messages"
+        stored = await self.do_admin(Clause(["GET", f"{path}?limit=1000"]), Clause([]))
+        sends.check_stored(replies, [sends.text_of(item) for item in stored["items"]])
+        sends.check_order(self._seen(Clause(["POST", path])))
+        require(sends.summarize(replies), expected.fields, "the results of the sends")
 
     # Single URLs.
 
