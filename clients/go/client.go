@@ -46,6 +46,7 @@ type Client struct {
 	log       *slog.Logger
 	releases  pendingReleases
 	losses    lossChannels
+	sendLanes sendLanes
 	tasks     taskGroup
 	// blockedSessions counts the closed sessions that are waiting for a block to return.
 	blockedSessions atomic.Int64
@@ -69,6 +70,7 @@ func New(config Config) (*Client, error) {
 	}
 	config.Logger = cmp.Or(config.Logger, slog.Default())
 	c := &Client{transport: newTransport(&config, endpoints), log: config.Logger}
+	c.sendLanes.maxHold = min(maxSendHold, config.Timeout/4)
 	c.open, c.stopOpen = context.WithCancelCause(context.Background())
 	c.cleanup, c.stopCleanup = context.WithCancelCause(context.Background())
 	c.closeOnce = sync.OnceValue(c.shutDown)

@@ -48,6 +48,7 @@ type Config struct {
 	TLS *tls.Config `json:"-"`
 
 	// InjectHeaders, if set, is called for every request. Use it to pass on the trace context of a tracing library.
+	// Concurrent sends and publishes then do not share requests.
 	InjectHeaders func(ctx context.Context, header http.Header) `json:"-"`
 	// Logger receives warnings about failures that no call can return, such as an outage that a worker is waiting
 	// out. The default is [slog.Default].

@@ -29,20 +29,37 @@ type Job struct {
 // Send sends a message. It takes [Header], [MessageGroup], [Priority], [Delay], [TTL], [DedupID] and [Replace]. A
 // barrier queue also takes [ItemID], [Generation] and [InSession], and with "self" delivery a [Wait] of at most 10
 // minutes, after which the result has a Receipt if the items were released.
+//
+// Concurrent calls share requests, so their results can have the same Revision. Each has its own result and error.
 func (q *Queue) Send(ctx context.Context, value Value, options ...Option) (*api.QueueSent, error) {
 	request := q.write("POST", "/messages")
-	if !setMessage(request, value, parseOptions(request, options, queueMessageOptions+" Replace Generation InSession Wait Fence")) {
-		return fetch[api.QueueSent](ctx, q.client, request)
+	s := parseOptions(request, options, queueMessageOptions+" Replace Generation InSession Wait Fence")
+	if isBatch := setMessage(request, value, s); isBatch {
+		return q.sendBatchOfOne(ctx, request)
 	}
+
+	result := q.sendMessage(ctx, request, value, s)
+	if result.err != nil || result.response != nil {
+		return decoded[api.QueueSent](result.response, result.err)
+	}
+	return sentOf(result.item, result.revision), nil
+}
+
+func (q *Queue) sendBatchOfOne(ctx context.Context, request *wire.Request) (*api.QueueSent, error) {
 	batch, err := fetch[api.QueueSentMany](ctx, q.client, request)
 	if err != nil {
 		return nil, err
 	}
-	sent := &api.QueueSent{Revision: batch.Revision}
-	for _, item := range batch.Items {
-		sent.ID, sent.Duplicate, sent.Generation = item.ID, item.Duplicate, item.Generation
+
+	var item api.QueueSentItem
+	if len(batch.Items) > 0 {
+		item = batch.Items[0]
 	}
-	return sent, nil
+	return sentOf(item, batch.Revision), nil
+}
+
+func sentOf(item api.QueueSentItem, revision int64) *api.QueueSent {
+	return &api.QueueSent{ID: item.ID, Revision: revision, Duplicate: item.Duplicate, Generation: item.Generation}
 }
 
 // SendAll sends several messages atomically and in order. It takes [Replace] and [Generation], which apply to all.

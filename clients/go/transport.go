@@ -55,21 +55,43 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 	}
 }
 
+// callPlan is what all attempts of one call share.
+type callPlan struct {
+	// key is the idempotency key, if any. It is replaced if the server rejects it as expired.
+	key      string
+	deadline time.Time
+	// hadUnknownEffect is set once an attempt has had an unknown effect, whatever later ones report.
+	hadUnknownEffect bool
+}
+
+// planCall returns the plan for a call whose timeout counts from started.
+func (t *transport) planCall(request *wire.Request, started time.Time) *callPlan {
+	plan := &callPlan{deadline: started.Add(t.timeout).Add(request.Wait)}
+	if request.IsKeyed {
+		plan.key = t.newKey()
+	}
+	return plan
+}
+
 // send repeats a request until it has a final result, the call's timeout has passed, or ctx is done.
 func (t *transport) send(ctx context.Context, request *wire.Request) (*response, error) {
-	var key string
-	if request.IsKeyed {
-		key = t.newKey()
-	}
-	return t.sendWithKey(ctx, request, &key)
+	return t.sendPlanned(ctx, request, t.planCall(request, time.Now()))
 }
 
 // sendWithKey is like send, for a caller that may repeat the call. It replaces a key that the server rejects as expired.
 func (t *transport) sendWithKey(ctx context.Context, request *wire.Request, key *string) (*response, error) {
+	plan := &callPlan{key: *key, deadline: time.Now().Add(t.timeout).Add(request.Wait)}
+	response, err := t.sendPlanned(ctx, request, plan)
+	*key = plan.key
+	return response, err
+}
+
+// sendPlanned is like send, and updates the plan.
+func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan *callPlan) (*response, error) {
 	if request.Err != nil {
 		return nil, invalid("%v", request.Err)
 	}
-	deadline := time.Now().Add(t.timeout).Add(request.Wait)
+	deadline := plan.deadline
 	waits := newRetriedWait(request)
 	var (
 		delays        backoff
@@ -79,19 +101,20 @@ func (t *transport) sendWithKey(ctx context.Context, request *wire.Request, key 
 	)
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
-		response, failed := t.attempt(ctx, waits.next(), *key, timeout, deadline)
+		response, failed := t.attempt(ctx, waits.next(), plan.key, timeout, deadline)
 		if failed == nil {
 			return response, nil
 		}
 		if waits.fallBack(failed) {
 			continue
 		}
-		if attempt == 1 && *key != "" && t.learnKeyExpiry(failed.err) {
+		if attempt == 1 && plan.key != "" && t.learnKeyExpiry(failed.err) {
 			// No other attempt has used the old key, so a new one cannot cause a duplicate.
-			*key = t.newKey()
+			plan.key = t.newKey()
 			continue
 		}
 		isUnknown = !request.IsRead() && (failed.err.Effect() == EffectUnknown || isUnknown && !failed.isVerdict())
+		plan.hadUnknownEffect = plan.hadUnknownEffect || isUnknown
 		if !failed.isRetryable {
 			return nil, failed.final(isUnknown)
 		}
