@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 M = TypeVar("M", bound=Model)
 
 _PROXY_CODES = {401: "unauthenticated", 403: "permission_denied", 429: "rate_limited"}
+_TOO_LARGE = (413, 414, 431)
+"""A proxy returns these instead of forwarding a request."""
 
 
 @dataclass(slots=True, repr=False)
@@ -115,4 +117,7 @@ class Response:
             return ProblemError(
                 {"code": code, "status": status, "retry": retry, "effect": "none", "detail": detail}
             )
-        return self.unexpected()
+        error = self.unexpected()
+        if status in _TOO_LARGE:
+            error.effect = "none"
+        return error
