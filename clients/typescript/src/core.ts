@@ -5,6 +5,7 @@ import { abortable, throwIfAborted } from './abort.js';
 import type { Signals } from './abort.js';
 import { checkOptions, invalid } from './arguments.js';
 import { now, settlesWithin } from './clock.js';
+import { Combiner } from './combiner.js';
 import { resolveSettings } from './config.js';
 import type { ClientOptions, Settings } from './config.js';
 import { formatDuration, timeLimit } from './duration.js';
@@ -63,6 +64,7 @@ export class Core {
   readonly endpoints: readonly string[];
   /** Starts the handlers of all workers, because they share one event loop. */
   readonly turns: Turns;
+  readonly combiner = new Combiner(this);
   readonly losses = new LossChannels(this);
   /** The releases in progress, by claimed object. A new claim waits for them. */
   readonly releases = new Map<string, Promise<unknown>>();

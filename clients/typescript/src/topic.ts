@@ -2,6 +2,7 @@
 
 import { checkOptions, integer, list } from './arguments.js';
 import { jsonBody } from './body.js';
+import { batchCall, encodeItem } from './combiner.js';
 import { CALL, READ, WRITE } from './core.js';
 import type { Core, ReadOptions, WriteOptions } from './core.js';
 import type { Duration } from './duration.js';
@@ -55,6 +56,17 @@ function startQuery({ from, after }: StartOptions): Query {
   if (after === undefined) return { from: from === undefined ? undefined : formatPosition(from) };
   if (from !== undefined) throw new InvalidError('set either from or after');
   return { after: integer(after, 'after') };
+}
+
+/** Returns the result of each message. Those of a batch have consecutive sequence numbers. */
+function splitPublished(data: object, count: number): api.Published[] {
+  const published = data as api.Published;
+  if (count === 1) return [published];
+
+  const { revision } = published;
+  const first = published.seq - count + 1;
+  if (published.first_seq !== first) return [];
+  return Array.from({ length: count }, (_, index) => ({ first_seq: first + index, seq: first + index, revision }));
 }
 
 class TopicReader implements FrameReader<TopicUpdate> {
@@ -116,7 +128,12 @@ export class Topic {
   async publish(value: ValueInput, options: TopicMessageOptions & PublishOptions = {}): Promise<api.Published> {
     checkOptions(options, [...WRITE, ...MESSAGE, 'expectLastSeq']);
     const { headers, key, ttl, ...rest } = options;
-    return this.publishAll([{ value, headers, key, ttl }], rest);
+    const fields = { value: toValue(value), headers: checkHeaders(headers), key, ttl };
+    const item = options.expectLastSeq === undefined ? encodeItem(fields) : undefined;
+    if (item === undefined) return this.publishAll([fields], rest);
+
+    const path = `${this.#path}/messages`;
+    return this.#core.combiner.send({ path, call: batchCall(path, [item]), item, split: splitPublished }, rest);
   }
 
   /** Publishes several messages atomically, with consecutive sequence numbers. */

@@ -5,11 +5,12 @@ import { jsonBody, valueBody } from '../body.js';
 import { waitEnd, waitStep } from '../claim/request.js';
 import type { WaitOptions } from '../claim/request.js';
 import { now } from '../clock.js';
+import { encodeItem } from '../combiner.js';
 import { CALL, READ, WRITE } from '../core.js';
 import type { Core, ReadOptions, WriteOptions } from '../core.js';
 import { formatDuration } from '../duration.js';
 import type { Duration } from '../duration.js';
-import { InvalidError, ProtocolError } from '../errors.js';
+import { InvalidError } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { liveId } from '../session/session.js';
 import type { Session } from '../session/session.js';
@@ -17,7 +18,7 @@ import type { Call } from '../transport/call.js';
 import { segment, withQuery } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
 import { toValue } from '../value.js';
-import type { ValueInput } from '../value.js';
+import type { Value, ValueInput } from '../value.js';
 import { watch } from '../watch.js';
 import type { Watch, WatchOptions } from '../watch.js';
 import type { Delivery } from './delivery.js';
@@ -90,8 +91,9 @@ export function checkHeaders(headers: MessageOptions['headers']): MessageOptions
 }
 
 /** Returns a message as the fields of a batch item or a transaction's operation. */
-export function messageFields(value: ValueInput, options: MessageOptions): object {
-  return { value: toValue(value), headers: checkHeaders(options.headers), ...messageQuery(options) };
+export function messageFields(value: ValueInput, options: MessageOptions): { value: Value } {
+  const fields = { value: toValue(value), headers: checkHeaders(options.headers), ...messageQuery(options) };
+  return fields;
 }
 
 function messageQuery({ group, priority, delay, ttl, dedupId, id }: MessageOptions): Query {
@@ -115,6 +117,13 @@ function sendQuery({ session, generation, replace }: SendOptions): Query {
   };
 }
 
+/** Returns the result of each message of a single call or batch. */
+function splitSent(data: object): api.QueueSent[] {
+  if (!('items' in data)) return [data as api.QueueSent];
+  const { items, revision } = data as api.QueueSentMany;
+  return Array.isArray(items) ? items.map((item) => ({ ...item, revision })) : [];
+}
+
 export class Queue {
   readonly name: string;
   readonly #core: Core;
@@ -131,15 +140,19 @@ export class Queue {
 
   async send(value: ValueInput, options: SendOptions = {}): Promise<api.QueueSent> {
     checkOptions(options, [...WRITE, ...MESSAGE, 'session', 'generation', 'replace']);
-    const path = withQuery(`${this.#path}/messages`, sendQuery(options));
-    if (options.headers === undefined) {
-      const target = withQuery(path, messageQuery(options));
-      return this.#core.fetch({ method: 'POST', target, ...valueBody(value) }, options);
-    }
+    const path = `${this.#path}/messages`;
+    const target = withQuery(path, sendQuery(options));
+    const fields = messageFields(value, options);
     // HTTP headers would change the case of names, and cannot carry all text.
-    const { items, revision } = await this.#sendBatch(path, [messageFields(value, options)], options);
-    if (!items[0]) throw new ProtocolError('the response to a send has no items', 'unknown');
-    return { ...items[0], revision };
+    const call: Call =
+      options.headers === undefined
+        ? { method: 'POST', target: withQuery(target, messageQuery(options)), ...valueBody(value) }
+        : { method: 'POST', target: withQuery(target, { batch: true }), ...jsonBody({ items: [fields] }) };
+
+    // In a barrier queue, a batch opens no session for `ttl`, and omits that of a known `id`.
+    const isAlone = target !== path || options.ttl !== undefined || options.id !== undefined;
+    const item = isAlone ? undefined : encodeItem(fields);
+    return this.#core.combiner.send({ path, call, item, split: splitSent }, options);
   }
 
   /** Sends several messages atomically and in order. */
@@ -152,7 +165,8 @@ export class Queue {
       checkOptions(message, [...MESSAGE, 'value']);
       return messageFields(message.value, message);
     });
-    return this.#sendBatch(withQuery(`${this.#path}/messages`, sendQuery(options)), items, options);
+    const target = withQuery(`${this.#path}/messages`, { ...sendQuery(options), batch: true });
+    return this.#core.fetch({ method: 'POST', target, ...jsonBody({ items }) }, options);
   }
 
   /**
@@ -334,13 +348,6 @@ export class Queue {
 
   watch(options: WatchOptions = {}): Watch<api.Queue> {
     return watch(this.#core, this.#path, options);
-  }
-
-  #sendBatch(path: string, items: object[], options: WriteOptions): Promise<api.QueueSentMany> {
-    return this.#core.fetch(
-      { method: 'POST', target: withQuery(path, { batch: true }), ...jsonBody({ items }) },
-      options,
-    );
   }
 
   async #post<T, O extends WriteOptions>(

@@ -21,6 +21,8 @@ export interface Call {
   readonly kind?: 'change' | 'renewal' | 'read' | 'once' | undefined;
   /** The idempotency key. The transport generates it if it is missing, so sending the call again is a retry. */
   key?: string | undefined;
+  /** The transport sets this once an attempt had an unknown effect, even if a later one is rejected. */
+  mayHaveApplied?: boolean | undefined;
   /** Whether a successful response has a body other than JSON. */
   readonly raw?: boolean | undefined;
   readonly stream?: boolean | undefined;

@@ -104,6 +104,7 @@ export class Transport {
         }
         if (outcome.action === 'stop' && settlesEarlierAttempts(outcome)) effect = outcome.effect;
         else if (outcome.effect === 'unknown') effect = 'unknown';
+        if (effect === 'unknown') call.mayHaveApplied = true;
 
         tlsFailures = outcome.type === 'tls' ? tlsFailures + 1 : 0;
         const isUnsafe = kind === 'once' && effect === 'unknown';
