@@ -5,8 +5,9 @@ from __future__ import annotations
 import base64
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
+from functools import cache, lru_cache
 from types import NoneType, UnionType
-from typing import Any, ClassVar, Self, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Self, cast, get_args, get_origin, get_type_hints
 
 from .duration import seconds
 from .errors import ProtocolError
@@ -36,9 +37,10 @@ class Model:
         if cls._beside_config and isinstance(config := document.get("config"), dict):
             beside = {name: document[name] for name in cls._beside_config if name in document}
             document = document | {"config": beside | config}
-        for name, wire_name, decoder, optional in _PLANS.get(cls) or _PLANS.setdefault(
-            cls, _plan(cls)
-        ):
+        absent, plan = _plan_for(cast(type, cls), tuple(document))
+        fields.update(absent)
+
+        for name, wire_name, decoder, optional in plan:
             try:
                 found = document if decoder is read_value else document.get(wire_name)
                 if found is None and name in ("key", "prefix") and f"{name}_base64" in document:
@@ -52,7 +54,9 @@ class Model:
                 fields[name] = found
             elif decoder is not read_value:
                 raise ProtocolError(f"the response lacks {cls.__name__}.{name}")
-            # An omitted value, as with `keys_only`, stays unset so that it cannot pass as empty.
+            else:
+                # An omitted value, as with `keys_only`, is unset so that it cannot pass as empty.
+                del fields[name]
         return self
 
     def __eq__(self, other: object) -> bool:
@@ -67,10 +71,20 @@ class Model:
         return f"{type(self).__name__}({', '.join(shown)})"
 
 
-_PLANS: dict[type[Model], _Plan] = {}
+@lru_cache(maxsize=512)
+def _plan_for(model: type, present: tuple[str, ...]) -> tuple[dict[str, None], _Plan]:
+    """Returns all attributes as `None`, and the steps for an object with the `present` fields."""
+    plan = _plan(model)
+    needed = [
+        (name, wire_name, decoder, optional)
+        for name, wire_name, decoder, optional in plan
+        if not optional or decoder is read_value or {wire_name, f"{name}_base64"} & set(present)
+    ]
+    return dict.fromkeys(step[0] for step in plan), needed
 
 
-def _plan(model: type[Model]) -> _Plan:
+@cache
+def _plan(model: type) -> _Plan:
     plan = []
     for name, hint in get_type_hints(model).items():
         if name not in ("raw", "_secrets", "_beside_config"):

@@ -83,12 +83,11 @@ def _as_reason(text: str) -> str:
 class BaseJob:
     def __init__(self, delivery: Delivery, message: Message | None = None) -> None:
         self._delivery = delivery
-        if message is None:
+        if message is None and not delivery.has_handler:
             # Only the application can reach this copy, so its end shows that the job was dropped.
             message = copy.copy(delivery.message)
-            if not delivery.has_handler:
-                weakref.finalize(message, delivery.abandon).atexit = False
-        self._message = message
+            weakref.finalize(message, delivery.abandon).atexit = False
+        self._message = message or delivery.message
 
     @property
     def message(self) -> Message:

@@ -26,10 +26,10 @@ class Signal:
     def set(self) -> None:
         """Sets the flag, and runs each callback once in this thread."""
         self.is_set = True
-        while True:
+        while self._callbacks:
             try:
                 callback, _ = self._callbacks.popitem()
-            except KeyError:
+            except KeyError:  # Another thread has taken the last one.
                 return
             callback()
 

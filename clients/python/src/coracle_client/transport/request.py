@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -13,6 +14,9 @@ from ..errors import InvalidError
 from ..value import JSON, ValueLike, as_value, value_fields
 
 Query = Mapping[str, object]
+
+_RECEIPT_LIKE = re.compile(r"[\w.:~-]*", re.ASCII)
+"""Text in which only colons need escaping. A busy worker sends one for each job."""
 
 
 @dataclass(slots=True)
@@ -96,6 +100,8 @@ def with_query(target: str, query: Query | None) -> str:
 def _parameter(name: str, value: object) -> str:
     if type(value) is str and value.isascii() and value.isalnum():
         return f"{name}={value}"
+    if type(value) is str and _RECEIPT_LIKE.fullmatch(value):
+        return f"{name}={value.replace(':', '%3A')}"
     if isinstance(value, str | bytes):
         return f"{name}={quote_from_bytes(utf8(value, name), safe='')}"
     if isinstance(value, bool):
