@@ -52,7 +52,8 @@ test('each job of a batched acknowledgement has its own result', async (t) => {
   const shutdown = new AbortController();
   const errors = [];
   const onError = (error, job) => (errors.push([job.text(), error.reason]), shutdown.abort());
-  const options = { concurrency: 3, visibility: '1h', signal: shutdown.signal, onError };
+  // With a free handler, a receive is waiting, so the acknowledgements travel without one.
+  const options = { concurrency: 4, visibility: '1h', signal: shutdown.signal, onError };
   await connect(t, { url })
     .queue('batched')
     .work((job) => returned.set(job.text(), job.message.id), options);

@@ -1,15 +1,20 @@
-/** Keeps one acknowledgement of a worker in flight. Those that finish meanwhile travel together in the next request. */
+/**
+ * Keeps one acknowledgement of a worker in flight. Those that finish meanwhile travel together in the next request. A
+ * busy worker holds them back instead, and takes them along in its next receive.
+ */
 
 import { jsonBody } from '../body.js';
 import type { Core } from '../core.js';
-import { ProblemError, ProtocolError } from '../errors.js';
-import type { SettledMany } from '../generated/types.js';
+import { ProblemError, ProtocolError, isProblem } from '../errors.js';
+import type { Settled, SettledMany } from '../generated/types.js';
 import type { Call } from '../transport/call.js';
 import { withQuery } from '../transport/url.js';
 import { MAX_BATCH } from './renewals.js';
 
-interface Ack {
+export interface Ack {
   readonly receipt: string;
+  /** Whether a failed receive may have acknowledged it, which makes the receipt stale. */
+  mayHaveApplied: boolean;
   resolve(): void;
   reject(error: unknown): void;
 }
@@ -19,14 +24,20 @@ function staleReceipt(): ProblemError {
   return new ProblemError({ code: 'receipt_stale', status: 409, retry: 'never', detail: 'the delivery has ended' });
 }
 
+function settle(ack: Ack, isAccepted: boolean): void {
+  if (isAccepted || ack.mayHaveApplied) ack.resolve();
+  else ack.reject(staleReceipt());
+}
+
 export class Acks {
   readonly #core: Core;
   readonly #target: string;
   readonly #onFree: (count: number) => void;
   readonly #waiting: Ack[] = [];
   #isSending = false;
+  #isHeld = false;
 
-  /** `onFree` is called with the number of handlers whose acknowledgements have ended. */
+  /** `onFree` is called with the number of handlers whose acknowledgements have ended, or 0 if one is held. */
   constructor(core: Core, path: string, onFree: (count: number) => void) {
     this.#core = core;
     this.#target = `${path}/ack`;
@@ -36,26 +47,67 @@ export class Acks {
   /** Acknowledges one delivery, with the result that a request of its own would have. */
   send(receipt: string): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ receipt, resolve, reject });
-      if (!this.#isSending) void this.#sendAll();
+      this.#waiting.push({ receipt, mayHaveApplied: false, resolve, reject });
+      if (this.#isHeld) this.#onFree(0);
+      else this.release();
     });
+  }
+
+  /** Whether acknowledgements are waiting for a receive to take them. */
+  get areHeld(): boolean {
+    return this.#isHeld && !this.#isSending && this.#waiting.length > 0;
+  }
+
+  /** Starts no more requests. The caller must soon `take` the acknowledgements or `release` them. */
+  hold(): void {
+    this.#isHeld = true;
+  }
+
+  release(): void {
+    this.#isHeld = false;
+    if (!this.#isSending && this.#waiting.length > 0) void this.#sendAll();
+  }
+
+  /** Returns acknowledgements for a receive, by their receipts. Those that `report` leaves need `resend`. */
+  take(): Map<string, Ack> {
+    return new Map(this.#waiting.splice(0, MAX_BATCH).map((ack) => [ack.receipt, ack]));
+  }
+
+  /** Settles and removes the `carried` acknowledgements that have a result. */
+  report(carried: Map<string, Ack>, results: readonly Settled[]): void {
+    const before = carried.size;
+    for (const { receipt, ok } of results) {
+      const ack = carried.get(receipt);
+      carried.delete(receipt);
+      if (ack) settle(ack, ok);
+    }
+    this.#onFree(before - carried.size);
+  }
+
+  resend(carried: Map<string, Ack>, { mayHaveApplied }: Pick<Ack, 'mayHaveApplied'>): void {
+    if (carried.size === 0) return;
+    this.#waiting.unshift(...Array.from(carried.values(), (ack) => ({ ...ack, mayHaveApplied })));
+    this.release();
   }
 
   async #sendAll(): Promise<void> {
     this.#isSending = true;
-    for (let settled = 0; this.#waiting.length > 0;) {
+    for (let settled = 0; this.#isSending;) {
       const batch = this.#waiting.splice(0, MAX_BATCH);
       await this.#sendBatch(batch).catch((error: unknown) => {
-        for (const ack of batch) ack.reject(error);
+        for (const ack of batch) {
+          if (ack.mayHaveApplied && isProblem(error, 'receipt_stale')) ack.resolve();
+          else ack.reject(error);
+        }
       });
       const hasWaited = settled > 0;
       settled += batch.length;
+      this.#isSending = this.#waiting.length > 0 && !this.#isHeld;
       // If more acks have finished, the handlers wait for that one request, so that one receive serves both batches.
-      if (this.#waiting.length > 0 && !hasWaited) continue;
+      if (this.#isSending && !hasWaited) continue;
       this.#onFree(settled);
       settled = 0;
     }
-    this.#isSending = false;
   }
 
   async #sendBatch(batch: readonly Ack[]): Promise<void> {
@@ -69,8 +121,7 @@ export class Acks {
     const results = new Map(data?.items?.map(({ receipt, ok }) => [receipt, ok]));
     for (const ack of batch) {
       const isAccepted = isLone || results.get(ack.receipt);
-      if (isAccepted) ack.resolve();
-      else if (isAccepted === false) ack.reject(staleReceipt());
+      if (isAccepted !== undefined) settle(ack, isAccepted);
       else ack.reject(new ProtocolError('the response to an ack omits a receipt', 'unknown'));
     }
   }

@@ -60,6 +60,8 @@ export interface Receive {
   readonly call: Call;
   readonly visibility: number;
   readonly own: OwnSession | undefined;
+  /** Gets the results of the acknowledgements that the request carries. */
+  readonly onAcks?: (results: readonly api.Settled[]) => void;
 }
 
 /** A session that a worker has opened. Closing it withdraws a receive, which therefore outlasts the worker's signal. */
@@ -78,12 +80,15 @@ export interface WorkerTerms {
   readonly keep?: boolean;
   /** Whether the deliveries are to outlast the session. */
   readonly detach?: boolean;
+  /** The receipts to acknowledge, in a receive that does not wait. */
+  readonly acks?: readonly string[];
 }
 
 interface Received<M> {
   items?: M[];
   gap?: api.Gap;
   session?: string;
+  acks?: api.Settled[];
 }
 
 export const RECEIVE_STEP = 20_000;
@@ -122,7 +127,7 @@ export class Inbox<M extends Message> {
 
   /** Returns the settings of the queue or subscription, or the defaults if it has none that may be read. */
   async settings(options: CallOptions, background = false): Promise<InboxSettings> {
-    if (this.#settings && now() - this.#settings.readAt < SETTINGS_LIFETIME) return this.#settings;
+    if (this.#settings && this.hasCurrentSettings) return this.#settings;
     type Source = Partial<api.QueueConfig> & { config?: api.QueueConfig };
     const source = await this.core
       .fetch<Source>({ method: 'GET', target: this.path, background }, options)
@@ -133,6 +138,10 @@ export class Inbox<M extends Message> {
     const { visibility, retry } = source.config ?? source;
     this.#settings = { visibility: parseDuration(visibility) ?? 30_000, hasRetry: Boolean(retry), readAt: now() };
     return this.#settings;
+  }
+
+  get hasCurrentSettings(): boolean {
+    return now() - (this.#settings?.readAt ?? -Infinity) < SETTINGS_LIFETIME;
   }
 
   forgetSettings(): void {
@@ -155,7 +164,8 @@ export class Inbox<M extends Message> {
     return milliseconds(options.visibility ?? (await this.settings(options)).visibility, 'visibility');
   }
 
-  async prepare(wait: number, options: ReceiveOptions, { own, keep, detach }: WorkerTerms = {}): Promise<Receive> {
+  async prepare(wait: number, options: ReceiveOptions, terms: WorkerTerms = {}): Promise<Receive> {
+    const { own, keep, detach, acks } = terms;
     const max = integer(options.max ?? 1, 'max', 1);
     const visibility = await this.visibility(options);
     const query = {
@@ -165,8 +175,11 @@ export class Inbox<M extends Message> {
       session: own?.lease.id ?? liveId(options.session),
       keep: keep || undefined,
       detach: detach || undefined,
+      acks,
     };
-    const call: Call = { method: 'POST', target: withQuery(`${this.path}/receive`, query), wait };
+    // An acknowledgement is urgent, and on its own it is exempt from limits that can keep rejecting a receive.
+    const urgency = acks && { background: true, hasFallback: true };
+    const call: Call = { method: 'POST', target: withQuery(`${this.path}/receive`, query), wait, ...urgency };
     return { call: this.core.prepare(call, options), visibility, own };
   }
 
@@ -198,7 +211,7 @@ export class Inbox<M extends Message> {
     return deliveries.filter((delivery) => !failed.has(delivery));
   }
 
-  async #send({ call, visibility, own }: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
+  async #send({ call, visibility, own, onAcks }: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
     const { core } = this;
     const lease = own?.lease ?? (options.session && leaseOf(options.session));
     // The response may have deliveries that outlast a worker's own session, so its loss does not abort the request.
@@ -208,7 +221,8 @@ export class Inbox<M extends Message> {
     let reply: Reply<Received<M> | undefined> | undefined;
     try {
       reply = await core.transport.send<Received<M> | undefined>(call, signals, timeout);
-      const { items = [], gap, session } = reply.data ?? {};
+      const { items = [], gap, session, acks } = reply.data ?? {};
+      if (Array.isArray(acks)) onAcks?.(acks);
       if (!Array.isArray(items)) throw new ProtocolError('the response to a receive has no items', 'unknown');
       if (gap) (options.onGap ?? this.#warnOfGap)(gap);
       const deadlines = await this.#deadlines(reply, items, visibility, options);
@@ -217,10 +231,11 @@ export class Inbox<M extends Message> {
       throwIfAborted(signals);
       attached?.check();
 
-      const deliveries = items.flatMap((item) => this.#open(item, deadlines, keepAlive, visibility, attached) ?? []);
+      const deliveries = this.#open(items, deadlines, keepAlive, visibility, attached);
       if (deliveries.length < items.length) this.#warnOfLate(items.length - deliveries.length);
       return deliveries;
     } catch (error) {
+      if (reply || (error instanceof CoracleError && error.effect === 'unknown')) call.mayHaveApplied = true;
       // Another session was the exclusive consumer for the whole wait.
       if (isProblem(error, 'subscription_busy')) return [];
       const isGone = isProblem(error, ...SESSION_GONE);
@@ -259,22 +274,32 @@ export class Inbox<M extends Message> {
     return deadlines;
   }
 
+  /** Starts to renew the deliveries that are still valid, until the earliest of their deadlines. */
   #open(
-    item: M,
+    items: readonly M[],
     deadlines: Map<string, number>,
     keepAlive: KeepAlive,
     visibility: number,
     lease: Lease | undefined,
-  ): Delivery<M> | undefined {
-    const { receipt } = item;
-    const until = deadlines.get(receipt ?? '') ?? -Infinity;
-    if (receipt === undefined || until <= now()) return undefined;
-    const state = new DeliveryState(this.core, this.path, this.origin, receipt, lease);
+  ): Delivery<M>[] {
+    const start = now();
+    const deliveries = [];
+    let earliest = Infinity;
+    for (const item of items) {
+      const { receipt = '' } = item;
+      const until = deadlines.get(receipt) ?? -Infinity;
+      if (until <= start) continue;
+      earliest = Math.min(earliest, until);
+      deliveries.push(new Delivery(new DeliveryState(this.core, this.path, this.origin, receipt, lease), item));
+    }
+    if (deliveries.length === 0) return deliveries;
+
+    const states = deliveries.map(({ state }) => state);
     this.#renewals = this.#renewals.filter((renewals) => renewals.size > 0);
-    let renewals = this.#renewals.find((candidate) => candidate.accepts(visibility));
+    let renewals = this.#renewals.find((candidate) => candidate.accepts(visibility, states.length));
     if (!renewals) this.#renewals.push((renewals = new DeliveryRenewals(keepAlive, this.path, visibility)));
-    renewals.add(state, until);
-    return new Delivery(state, item);
+    renewals.add(states, earliest);
+    return deliveries;
   }
 
   /** Requeues what a receive took. If its response was in transit, a replay with the same key reveals it. */

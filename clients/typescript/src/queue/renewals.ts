@@ -24,6 +24,7 @@ export class DeliveryRenewals {
   readonly #visibility: number;
   readonly #deliveries = new Map<string, DeliveryState>();
   #renewal: Renewal | undefined;
+  #isCallOutdated = false;
 
   constructor(keepAlive: KeepAlive, path: string, visibility: number) {
     this.#keepAlive = keepAlive;
@@ -35,29 +36,47 @@ export class DeliveryRenewals {
     return this.#deliveries.size;
   }
 
-  accepts(visibility: number): boolean {
-    return visibility === this.#visibility && this.size < MAX_BATCH;
+  accepts(visibility: number, count: number): boolean {
+    return visibility === this.#visibility && this.size + count <= MAX_BATCH;
   }
 
-  /** Renews a delivery, which is valid `until` a time on the client's clock, until it ends. */
-  add(delivery: DeliveryState, until: number): void {
-    const { receipt } = delivery;
-    const validity = new Validity(this.#keepAlive, this.#visibility, until, delivery.lose.bind(delivery));
-    const stop = (): void => {
-      validity.stop();
-      if (!this.#deliveries.delete(receipt)) return;
-      if (this.size > 0) {
-        this.#renewal?.update(this.#call());
-      } else {
-        this.#renewal?.stop();
-        this.#renewal = undefined;
-      }
-    };
-    delivery.renewal = { validity, stop };
-    this.#deliveries.set(receipt, delivery);
+  /**
+   * Renews the deliveries of one receive, which are valid `until` a time on the client's clock, until each ends. They
+   * are always in the same requests, so they share one validity.
+   */
+  add(deliveries: readonly DeliveryState[], until: number): void {
+    const open = new Set(deliveries);
+    const validity = new Validity(this.#keepAlive, this.#visibility, until, (loss) => {
+      for (const delivery of open) delivery.lose(loss);
+    });
+    for (const delivery of deliveries) {
+      const stop = (): void => {
+        if (!open.delete(delivery)) return;
+        if (open.size === 0) validity.stop();
+        this.#remove(delivery);
+      };
+      delivery.renewal = { validity, stop };
+      this.#deliveries.set(delivery.receipt, delivery);
+    }
+
     const delay = until - (this.#visibility * 2) / 3 - now();
     if (this.#renewal) this.#renewal.update(this.#call(), delay);
     else this.#renewal = this.#keepAlive.start(this.#call(), this.#visibility, delay, this.#onRenewal);
+  }
+
+  #remove({ receipt }: DeliveryState): void {
+    this.#deliveries.delete(receipt);
+    if (this.size === 0) {
+      this.#renewal?.stop();
+      this.#renewal = undefined;
+    } else if (!this.#isCallOutdated) {
+      // One update serves all deliveries that a response has settled.
+      this.#isCallOutdated = true;
+      void Promise.resolve().then(() => {
+        this.#isCallOutdated = false;
+        this.#renewal?.update(this.#call());
+      });
+    }
   }
 
   #call(): Call {
@@ -66,12 +85,15 @@ export class DeliveryRenewals {
 
   readonly #onRenewal = ({ call, outcome, received }: RenewalResult): void => {
     if (outcome.ok) {
+      const renewed = new Map<Validity, number>();
       for (const item of (outcome.data as Partial<SettledMany> | undefined)?.items ?? []) {
         const delivery = this.#deliveries.get(item.receipt);
+        const validity = delivery?.renewal?.validity;
         const until = outcome.sent + (parseDuration(item.valid_for) ?? this.#visibility);
-        if (item.ok) delivery?.renewal?.validity.extend(until, received);
-        else delivery?.lose(STALE);
+        if (!item.ok) delivery?.lose(STALE);
+        else if (validity) renewed.set(validity, Math.min(until, renewed.get(validity) ?? Infinity));
       }
+      for (const [validity, until] of renewed) validity.extend(until, received);
       return;
     }
     // Only a request with a single receipt is rejected as stale. A 404 means that the source was deleted.

@@ -5,12 +5,14 @@
  */
 
 import { now, settlesWithin } from '../clock.js';
-import { isProblem } from '../errors.js';
-import { Lease } from '../session/lease.js';
+import { CoracleError, SessionLostError, isProblem, isTemporary } from '../errors.js';
+import { Lease, SESSION_GONE } from '../session/lease.js';
 import { defaultSessionName } from '../session/name.js';
+import type { Acks } from './acks.js';
 import type { Delivery, Message } from './delivery.js';
 import { RECEIVE_STEP } from './inbox.js';
-import type { Inbox, InboxOptions, Receive } from './inbox.js';
+import type { Inbox, InboxOptions, OwnSession, Receive } from './inbox.js';
+import { MAX_BATCH } from './renewals.js';
 
 const TTL = 15_000;
 /** How long a worker assumes that the server is too old for `keep` and `detach`. */
@@ -25,6 +27,7 @@ export class WorkerWait<M extends Message> {
   #lease: Lease | undefined;
   #nextSession = 0;
   #legacyUntil = 0;
+  #separateAcksUntil = 0;
   #hasSentFlags = false;
   #isSessionRequired = false;
 
@@ -41,11 +44,46 @@ export class WorkerWait<M extends Message> {
     const detach = lease !== undefined && !isLegacy;
     this.#hasSentFlags = keep || detach;
 
+    return this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max }, { own: this.#own(lease), keep, detach });
+  }
+
+  /** Whether the server accepts acknowledgements in a receive, and that needs no other request first. */
+  get canExchange(): boolean {
+    if (now() < Math.max(this.#legacyUntil, this.#separateAcksUntil)) return false;
+    if (this.#options.visibility === undefined && !this.#inbox.hasCurrentSettings) return false;
+    if (this.#lease) return this.#lease.remaining() > 0;
+    return this.#options.session !== undefined || (!this.#isSessionRequired && now() < this.#nextSession);
+  }
+
+  /**
+   * Sends the held acknowledgements in a receive without a wait, for their handlers and `free` more. If that fails,
+   * they are sent alone and there are no deliveries. The next receive then finds a cause that lasts.
+   */
+  async exchange(acks: Acks, free: number): Promise<Delivery<M>[]> {
+    const carried = acks.take();
+    const max = Math.min(free + carried.size, MAX_BATCH);
+    const terms = { own: this.#own(this.#lease), detach: this.#lease !== undefined, acks: [...carried.keys()] };
+    let receive: Receive | undefined;
+
+    try {
+      receive = await this.#inbox.prepare(0, { ...this.#options, max }, terms);
+      return await this.#inbox.send({ ...receive, onAcks: acks.report.bind(acks, carried) }, this.#options);
+    } catch (error) {
+      if (!(error instanceof CoracleError)) throw error;
+      // A server before 0.1.5 accepts only about 60 acknowledgements, and a proxy may limit the URL.
+      const isPassing = error instanceof SessionLostError || isProblem(error, 'limit_reached', ...SESSION_GONE);
+      if (!isPassing && !isTemporary(error)) this.#separateAcksUntil = now() + LEGACY_INTERVAL;
+      return [];
+    } finally {
+      acks.resend(carried, { mayHaveApplied: receive?.call.mayHaveApplied ?? false });
+    }
+  }
+
+  #own(lease: Lease | undefined): OwnSession | undefined {
     const onAttached = (): void => {
       this.#isSessionRequired = true;
     };
-    const own = lease && { lease, withdrawn: this.#withdrawer.signal, onAttached };
-    return this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max }, { own, keep, detach });
+    return lease && { lease, withdrawn: this.#withdrawer.signal, onAttached };
   }
 
   /** Sends a finished receive again as a new request, also after the worker's signal has been aborted. */

@@ -1,5 +1,6 @@
 /** Runs a handler for each message of a queue or subscription, and outlasts outages of the cluster. */
 
+import { platform } from '#platform';
 import { abortable, isAborted, throwIfAborted, unwrapSessionLoss } from '../abort.js';
 import { callable, checkOptions, integer } from '../arguments.js';
 import { Alarm, inForeground, now, settlesWithin, sleep } from '../clock.js';
@@ -41,6 +42,8 @@ const SHUTDOWN: Loss = { reason: 'closed', detail: 'the worker was shut down' };
 const STOP_TIMEOUT = 5000;
 /** How long a shutdown waits for the cluster to withdraw the last receive, which then continues in the background. */
 const WITHDRAWAL_TIMEOUT = 2000;
+/** How long acknowledgements wait for the handlers that have just received a message to start. */
+const START_PATIENCE = 10;
 
 function logError(error: unknown): void {
   console.error('coracle: a worker continues after an error:', error);
@@ -79,6 +82,8 @@ class Worker<M extends Message> {
   /** How many more deliveries the worker may take. */
   #free = 0;
   #onFreeSlot: (() => void) | undefined;
+  /** How many handlers are waiting for their turn. */
+  #unstarted = 0;
   #isStopping = false;
   #lastReceive: Promise<void> | undefined;
 
@@ -107,6 +112,7 @@ class Worker<M extends Message> {
   async #shutDown(grace: number): Promise<void> {
     const { core } = this.#inbox;
     this.#isStopping = true;
+    this.#acks.release();
     const finished = this.#finished();
     // Closing the session can end the open deliveries. Until they are settled, its receive requeues what it gets.
     const closed = core.track(finished.then(() => this.#withdraw()));
@@ -135,10 +141,17 @@ class Worker<M extends Message> {
     let receive: Receive | undefined;
     for (;;) {
       throwIfAborted(signals);
-      if (this.#free === 0) {
+      if (this.#acks.areHeld && this.#wait.canExchange) {
+        this.#lastReceive = this.#wait.exchange(this.#acks, this.#free).then((jobs) => this.#start(jobs));
+        await abortable(this.#lastReceive, signals);
+        continue;
+      }
+      if (this.#free > 0 || this.#acks.areHeld) this.#acks.release();
+      if (this.#free <= 0) {
         await abortable(new Promise<void>((resolve) => (this.#onFreeSlot = resolve)), signals);
         continue;
       }
+
       try {
         receive ??= await this.#wait.prepare(Math.min(this.#free, MAX_BATCH));
         const started = this.#receiveAndStart(receive);
@@ -170,8 +183,21 @@ class Worker<M extends Message> {
     while (jobs.length === 0 && this.#isStopping && receive.own && 'queue' in this.#inbox.origin) {
       jobs = await this.#wait.repeat(receive);
     }
+    await this.#start(jobs);
+  }
+
+  async #start(jobs: readonly Delivery<M>[]): Promise<void> {
+    if (jobs.length > 0 && !this.#isStopping) this.#acks.hold();
+    else this.#acks.release();
+
     this.#free -= jobs.length;
+    this.#unstarted += jobs.length;
     for (const job of jobs) this.#running.set(job, job.state.handleWith(this.#process(job)));
+
+    // In a backlog, the handlers that return at once then share the next request.
+    const hasBacklog = this.#free <= 0 || jobs.length === MAX_BATCH;
+    const end = now() + START_PATIENCE;
+    while (hasBacklog && this.#unstarted > 0 && now() < end) await platform.nextTurn();
   }
 
   #release(slots: number): void {
@@ -187,6 +213,7 @@ class Worker<M extends Message> {
     const slot = { isHeld: true };
     try {
       await core.turns.take();
+      this.#unstarted--;
       if (this.#isStopping || this.#options.signal?.aborted) state.interrupt(SHUTDOWN);
       job.check();
       if (this.#timeLimit < Infinity) limit.set(now() + this.#timeLimit);

@@ -23,6 +23,8 @@ export interface Call {
   key?: string | undefined;
   /** The transport sets this once an attempt had an unknown effect, even if a later one is rejected. */
   mayHaveApplied?: boolean | undefined;
+  /** Whether the caller prefers an error to a retry, as long as no attempt may have been applied. */
+  readonly hasFallback?: boolean | undefined;
   /** Whether a successful response has a body other than JSON. */
   readonly raw?: boolean | undefined;
   readonly stream?: boolean | undefined;

@@ -107,10 +107,10 @@ export class Transport {
         if (effect === 'unknown') call.mayHaveApplied = true;
 
         tlsFailures = outcome.type === 'tls' ? tlsFailures + 1 : 0;
-        const isUnsafe = kind === 'once' && effect === 'unknown';
+        const isFinal = call.mayHaveApplied ? kind === 'once' : call.hasFallback;
         // An acknowledgement or release that gave up during a rotation would repeat work, or leave a lock held.
         const awaitsCredentials = call.background && problem?.status === 401 && this.rejections.mayPass;
-        if ((outcome.action === 'stop' && !awaitsCredentials) || isUnsafe || tlsFailures >= this.endpointCount) {
+        if ((outcome.action === 'stop' && !awaitsCredentials) || isFinal || tlsFailures >= this.endpointCount) {
           throw toError(outcome, effect);
         }
         const delay = backoff.next(outcome.retryAfter);

@@ -8,11 +8,14 @@ type Scalar = string | number | boolean | Uint8Array;
 export type Query = Readonly<Record<string, Scalar | readonly Scalar[] | undefined>>;
 
 const UNRESERVED = /^[\w.~-]*$/;
+/** Text in which only colons need escaping. A busy worker sends one such receipt for each job. */
+const RECEIPT_LIKE = /^[\w.:~-]*$/;
 const encoder = new TextEncoder();
 
 /** Percent-encodes everything except `A-Za-z0-9-._~`. */
 export function encode(value: string | Uint8Array, what: string): string {
   if (typeof value === 'string' && UNRESERVED.test(value)) return value;
+  if (typeof value === 'string' && RECEIPT_LIKE.test(value)) return value.replaceAll(':', '%3A');
   let encoded = '';
   for (const byte of isBytes(value) ? value : encoder.encode(text(value, what))) {
     const character = String.fromCharCode(byte);
