@@ -27,5 +27,5 @@ func decodeJobs(response *response, err error) (*batch[Job], error) {
 		item.Value = Value{Bytes: item.Base64, ContentType: item.ContentType}
 		jobs[i] = &Job{QueueMessage: api.QueueMessage(item.plainQueueMessage)}
 	}
-	return &batch[Job]{Items: jobs, Gap: received.Gap, Session: received.Session}, nil
+	return &batch[Job]{Items: jobs, Acks: received.Acks, Gap: received.Gap, Session: received.Session}, nil
 }

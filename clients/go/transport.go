@@ -60,6 +60,8 @@ type callPlan struct {
 	// key is the idempotency key, if any. It is replaced if the server rejects it as expired.
 	key      string
 	deadline time.Time
+	// retriesOnlyUnknown ends the call after a failed attempt, unless it may have been applied.
+	retriesOnlyUnknown bool
 	// hadUnknownEffect is set once an attempt has had an unknown effect, whatever later ones report.
 	hadUnknownEffect bool
 }
@@ -76,14 +78,6 @@ func (t *transport) planCall(request *wire.Request, started time.Time) *callPlan
 // send repeats a request until it has a final result, the call's timeout has passed, or ctx is done.
 func (t *transport) send(ctx context.Context, request *wire.Request) (*response, error) {
 	return t.sendPlanned(ctx, request, t.planCall(request, time.Now()))
-}
-
-// sendWithKey is like send, for a caller that may repeat the call. It replaces a key that the server rejects as expired.
-func (t *transport) sendWithKey(ctx context.Context, request *wire.Request, key *string) (*response, error) {
-	plan := &callPlan{key: *key, deadline: time.Now().Add(t.timeout).Add(request.Wait)}
-	response, err := t.sendPlanned(ctx, request, plan)
-	*key = plan.key
-	return response, err
 }
 
 // sendPlanned is like send, and updates the plan.
@@ -115,7 +109,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		}
 		isUnknown = !request.IsRead() && (failed.err.Effect() == EffectUnknown || isUnknown && !failed.isVerdict())
 		plan.hadUnknownEffect = plan.hadUnknownEffect || isUnknown
-		if !failed.isRetryable {
+		if !failed.isRetryable || plan.retriesOnlyUnknown && !isUnknown {
 			return nil, failed.final(isUnknown)
 		}
 		if misconfigured++; !failed.isMisconfigured {

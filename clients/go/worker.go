@@ -87,13 +87,15 @@ type worker[M any] struct {
 	nextSession time.Time
 	// legacyUntil is when to try "keep" and "detach" again after an older server has rejected them.
 	legacyUntil time.Time
+	// separateAcksUntil is when to put acks into a receive again after a server or proxy has rejected that.
+	separateAcksUntil time.Time
 	// isSessionRequired is set once the server has shown that it identifies its one consumer by a session.
 	isSessionRequired bool
-	// wasEmpty is whether the last receive succeeded without a message.
+	// wasEmpty is whether the last receive has waited, and succeeded without a message.
 	wasEmpty bool
-	// busy counts the open deliveries, and freed is signaled when that falls.
+	// busy counts the open deliveries. wake is signaled when that falls, or an ack waits for the next receive.
 	busy     atomic.Int64
-	freed    chan struct{}
+	wake     chan struct{}
 	handlers taskGroup
 	acks     pendingAcks
 }
@@ -116,7 +118,7 @@ func work[M any](
 	case s.visibility != nil && *s.visibility < time.Second:
 		return invalid("a worker needs a visibility of at least 1s, not %s", *s.visibility)
 	}
-	w := &worker[M]{deliverySource: source, settings: s, client: c, handle: handle, freed: make(chan struct{}, 1)}
+	w := &worker[M]{deliverySource: source, settings: s, client: c, handle: handle, wake: make(chan struct{}, 1)}
 	w.uncountedNack = w.request("/nack").Param("count", false).Param("delay", time.Duration(0))
 	var stopReceiving, stopHandling, unlink context.CancelFunc
 	w.receiving, stopReceiving = either(ctx, c.open)
@@ -135,12 +137,14 @@ func work[M any](
 	w.withdrawing, stopWithdrawing = outlasting(context.Background(), w.waiting, withdrawalTimeout)
 	defer stopWithdrawing()
 	context.AfterFunc(w.receiving, func() {
+		w.releaseAcks()
 		w.handlers.waitUntil(context.Background())
 		stopWaiting()
 	})
 
 	err := w.receiveAll()
 	stopReceiving()
+	w.releaseAcks()
 	w.attendPosition()
 	w.handlers.waitUntil(context.Background())
 	w.closeOwnSession()
@@ -154,9 +158,9 @@ func (w *worker[M]) receiveAll() error {
 	var delays backoff
 	for {
 		// Only this goroutine raises the count, so the handlers stay free.
-		for w.freeHandlers() == 0 && w.receiving.Err() == nil {
+		for w.freeHandlers() <= 0 && w.acks.held() == 0 && w.receiving.Err() == nil {
 			select {
-			case <-w.freed:
+			case <-w.wake:
 			case <-w.receiving.Done():
 			}
 		}
@@ -166,8 +170,10 @@ func (w *worker[M]) receiveAll() error {
 		var err error
 		if w.leases == nil {
 			err = w.prepareLeases()
-		} else {
-			err = w.receive(min(w.freeHandlers(), maxBatch))
+		} else if acks, session := w.takeAcks(); len(acks) > 0 {
+			err = w.receiveWithAcks(acks, session)
+		} else if free := w.freeHandlers(); free > 0 {
+			err = w.receive(min(free, maxBatch))
 		}
 		switch {
 		case w.receiving.Err() != nil:
@@ -190,7 +196,7 @@ func (w *worker[M]) freeHandlers() int { return w.concurrency - int(w.busy.Load(
 
 func (w *worker[M]) free(handlers int) {
 	w.busy.Add(-int64(handlers))
-	signal(w.freed)
+	signal(w.wake)
 }
 
 func (w *worker[M]) prepareLeases() error {
@@ -209,22 +215,26 @@ func (w *worker[M]) prepareLeases() error {
 
 // batch is the response to a receive.
 type batch[M any] struct {
-	Items []*M     `json:"items"`
-	Gap   *api.Gap `json:"gap"`
+	Items []*M          `json:"items"`
+	Acks  []api.Settled `json:"acks"`
+	Gap   *api.Gap      `json:"gap"`
 	// Session is set if the deliveries end with the session of the receive.
 	Session string `json:"session"`
 }
 
-// receive makes one call, and starts a handler for each message.
+func (w *worker[M]) receiveRequest(limit int) *wire.Request {
+	request := w.request("/receive").Param("max", limit).Param("visibility", w.leases.visibility)
+	w.applyParams(request)
+	return request
+}
+
+// receive makes one call that waits, and starts a handler for each message.
 func (w *worker[M]) receive(limit int) error {
 	// Closing the client waits until the messages in transit are requeued.
 	defer w.client.tasks.enter()()
 
 	w.wasEmpty = false
-	visibility := w.leases.visibility
-	request := w.request("/receive").Param("max", limit).Param("visibility", visibility)
-	w.applyParams(request)
-	response, session, err := w.wait(request)
+	response, session, err := w.wait(w.receiveRequest(limit))
 	received, err := w.decode(response, err)
 	if isAny(err, ErrSubscriptionBusy) {
 		// Another session was the exclusive consumer for the whole wait.
@@ -233,12 +243,18 @@ func (w *worker[M]) receive(limit int) error {
 		return err
 	}
 
+	w.wasEmpty = len(received.Items) == 0
+	return w.startHandlers(received, response, session)
+}
+
+// startHandlers starts a handler for each message that a receive in the given session has returned.
+func (w *worker[M]) startHandlers(received *batch[M], response *response, session *Session) error {
 	if received.Session == "" {
 		session = w.session
 	} else {
 		w.isSessionRequired = true
 	}
-	w.wasEmpty = len(received.Items) == 0
+	visibility := w.leases.visibility
 	waited, _ := time.ParseDuration(response.header.Get("Coracle-Waited"))
 	since := min(response.sent.Add(waited), clock.Now())
 	isReplay := response.header.Get("Idempotency-Replayed") == "true"
@@ -255,7 +271,15 @@ func (w *worker[M]) receive(limit int) error {
 			doubtful = append(doubtful, leases[i])
 		}
 	}
-	err = w.leases.confirm(w.receiving, doubtful)
+
+	// After an empty result, the next receive has to wait. A renewal or OnGap could delay it.
+	if len(leases) > 0 && len(doubtful) == 0 && received.Gap == nil && w.receiving.Err() == nil {
+		w.acks.hold()
+	} else {
+		w.releaseAcks()
+	}
+
+	err := w.leases.confirm(w.receiving, doubtful)
 	late := 0
 	for i, lease := range leases {
 		w.busy.Add(1)
@@ -292,6 +316,7 @@ func (w *worker[M]) process(message *M, lease *lease) {
 	defer func() {
 		if isDone {
 			w.acknowledge(lease)
+			<-lease.finished
 			return
 		}
 		if nack != nil {

@@ -26,11 +26,13 @@ type lease struct {
 	expiry     *clock.Timer
 	// isAbandoned stops the renewals. The delivery lasts until validUntil.
 	isAbandoned atomic.Bool
+	// finished is closed when the delivery is settled or given up.
+	finished chan struct{}
 }
 
 func newLease(d delivered, session *Session, validUntil clock.Instant) *lease {
 	valid, end := context.WithCancelCause(context.Background())
-	return &lease{delivered: d, session: session, valid: valid, end: end, validUntil: validUntil}
+	return &lease{delivered: d, session: session, valid: valid, end: end, validUntil: validUntil, finished: make(chan struct{})}
 }
 
 // leases renews all open deliveries of a worker together.

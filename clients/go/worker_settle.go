@@ -9,44 +9,101 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
-// pendingAcks are the acknowledgements that wait for the one request that is in flight.
+// pendingAcks are the acknowledgements that wait for the one ack request in flight, or for the next receive.
 type pendingAcks struct {
 	mu        sync.Mutex
-	waiting   []pendingAck
+	waiting   []*lease
 	isSending bool
+	// isHeld leaves the acks to the receive loop. It is set only while that loop is about to take them, or has a receive
+	// with acks in flight.
+	isHeld bool
 }
 
-type pendingAck struct {
-	lease *lease
-	done  chan struct{}
-}
-
-// add reports whether the caller has to start sending.
-func (p *pendingAcks) add(ack pendingAck) (isFirst bool) {
+// add reports whether the ack is left to the receive loop, and otherwise whether the caller has to start sending.
+func (p *pendingAcks) add(ack *lease) (isHeld, mustSend bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.waiting = append(p.waiting, ack)
-	isFirst, p.isSending = !p.isSending, true
-	return isFirst
+	return p.isHeld, p.startSending()
 }
 
-// take returns the next batch. If it is empty, the caller has to stop sending.
-func (p *pendingAcks) take() []pendingAck {
+func (p *pendingAcks) hold() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	batch := slices.Clone(p.waiting[:min(len(p.waiting), maxBatch)])
-	p.waiting = slices.Delete(p.waiting, 0, len(batch))
+	p.isHeld = true
+}
+
+// release ends a hold, and puts acks back that a receive has not settled. It reports whether the caller has to start
+// sending.
+func (p *pendingAcks) release(unsettled []*lease) (mustSend bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.isHeld = false
+	p.waiting = slices.Insert(p.waiting, 0, unsettled...)
+	return p.startSending()
+}
+
+func (p *pendingAcks) startSending() bool {
+	if p.isHeld || p.isSending || len(p.waiting) == 0 {
+		return false
+	}
+	p.isSending = true
+	return true
+}
+
+// held returns the number of acks that wait for the receive loop.
+func (p *pendingAcks) held() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.isHeld {
+		return 0
+	}
+	return len(p.waiting)
+}
+
+// takeHeld returns the batch for the next receive.
+func (p *pendingAcks) takeHeld() []*lease {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.isHeld {
+		return nil
+	}
+	return p.oldest()
+}
+
+// take returns the batch for the next ack request. If it is empty, the caller has to stop sending.
+func (p *pendingAcks) take() (batch []*lease) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.isHeld {
+		batch = p.oldest()
+	}
 	p.isSending = len(batch) > 0
 	return batch
 }
 
-// acknowledge acks a delivery and frees its handler. The ack is sent at once, unless another one is in flight.
+func (p *pendingAcks) oldest() []*lease {
+	batch := slices.Clone(p.waiting[:min(len(p.waiting), maxBatch)])
+	p.waiting = slices.Delete(p.waiting, 0, len(batch))
+	return batch
+}
+
+// acknowledge acks a delivery in the background, and then frees its handler. The ack is sent at once, alone or in a
+// receive, unless another one is in flight.
 func (w *worker[M]) acknowledge(lease *lease) {
-	done := make(chan struct{})
-	if w.acks.add(pendingAck{lease, done}) {
+	isHeld, mustSend := w.acks.add(lease)
+	if isHeld {
+		signal(w.wake)
+	} else if mustSend {
 		w.client.tasks.start(w.sendAcks)
 	}
-	<-done
+}
+
+// releaseAcks sends the given acks, the waiting ones and later ones in requests of their own.
+func (w *worker[M]) releaseAcks(unsettled ...*lease) {
+	if w.acks.release(unsettled) {
+		w.client.tasks.start(w.sendAcks)
+	}
 }
 
 func (w *worker[M]) sendAcks() {
@@ -54,15 +111,8 @@ func (w *worker[M]) sendAcks() {
 	defer cancel()
 	settled := 0
 	for batch := w.acks.take(); len(batch) > 0; {
-		leases := make([]*lease, len(batch))
-		for i, ack := range batch {
-			leases[i] = ack.lease
-		}
-		w.settle(ctx, w.request("/ack"), leases)
-		for _, ack := range batch {
-			w.leases.remove(ack.lease)
-			close(ack.done)
-		}
+		w.settle(ctx, w.request("/ack"), slices.Clone(batch))
+		w.finish(batch)
 		hasWaited := settled > 0
 		settled += len(batch)
 		// If more acks have finished, the handlers wait for that one request, so that one receive serves both batches.
@@ -70,6 +120,14 @@ func (w *worker[M]) sendAcks() {
 			w.free(settled)
 			settled = 0
 		}
+	}
+}
+
+// finish ends the worker's responsibility for deliveries that it has settled or given up.
+func (w *worker[M]) finish(batch []*lease) {
+	for _, lease := range batch {
+		w.leases.remove(lease)
+		close(lease.finished)
 	}
 }
 

@@ -98,17 +98,28 @@ func (w *worker[M]) waitInSession(request *wire.Request, session *Session) (*res
 	return response, err
 }
 
-// waitUntil sends a receive, and withdraws it when stop is done.
+// waitUntil sends a receive that waits until stop is done.
 func (w *worker[M]) waitUntil(stop context.Context, request *wire.Request) (*response, error) {
-	key := w.client.transport.newKey()
-	response, err := w.client.transport.sendWithKey(stop, request, &key)
-	if failed, ok := as[Error](err); ok && failed.Effect() == EffectUnknown && w.receiving.Err() != nil {
-		// The response may have been in transit. The same key without the wait returns its messages, which are requeued.
-		ctx, cancel := context.WithTimeout(w.client.cleanup, withdrawalTimeout)
-		defer cancel()
-		if response, err = w.client.transport.sendWithKey(ctx, request.WithWait(0), &key); isOutage(err) || ctx.Err() != nil {
-			w.client.log.Warn("coracle: any messages of a canceled receive are left to time out", "from", w.label, "error", err)
-		}
+	return w.sendReceive(stop, request, w.client.transport.planCall(request, time.Now()))
+}
+
+// sendReceive sends a receive, and withdraws it when stop is done.
+func (w *worker[M]) sendReceive(stop context.Context, request *wire.Request, plan *callPlan) (*response, error) {
+	transport := w.client.transport
+	response, err := transport.sendPlanned(stop, request, plan)
+	if failed, ok := as[Error](err); !ok || failed.Effect() != EffectUnknown || w.receiving.Err() == nil {
+		return response, err
+	}
+
+	// The response may have been in transit. The same key without the wait returns its messages, which are requeued.
+	if request.Wait > 0 {
+		request = request.WithWait(0)
+	}
+	ctx, cancel := context.WithTimeout(w.client.cleanup, withdrawalTimeout)
+	defer cancel()
+	response, err = transport.sendPlanned(ctx, request, &callPlan{key: plan.key, deadline: time.Now().Add(transport.timeout)})
+	if isOutage(err) || ctx.Err() != nil {
+		w.client.log.Warn("coracle: any messages of a canceled receive are left to time out", "from", w.label, "error", err)
 	}
 	return response, err
 }

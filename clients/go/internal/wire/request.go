@@ -88,6 +88,21 @@ func (r *Request) Param(name string, value any) *Request {
 	return r
 }
 
+// Repeated adds a query parameter once for each value.
+func (r *Request) Repeated(name string, values []string) *Request {
+	pairs := make([]string, 0, 1+len(values))
+	if r.Query != "" {
+		pairs = append(pairs, r.Query)
+	}
+
+	prefix := Escape(name) + "="
+	for _, value := range values {
+		pairs = append(pairs, prefix+Escape(value))
+	}
+	r.Query = strings.Join(pairs, "&")
+	return r
+}
+
 // WithWait returns a copy whose wait parameter is replaced.
 func (r *Request) WithWait(wait time.Duration) *Request {
 	return r.without("wait").Param("wait", wait)
