@@ -46,7 +46,7 @@ func (s *Subscription) Work(
 	source := deliverySource[Delivery]{
 		label:   s.topic.label() + "/subscriptions/" + s.name,
 		request: func(action string) *wire.Request { return s.write("POST", action) },
-		decode:  decoded[batch[Delivery]],
+		decode:  decodeDeliveries,
 		prepare: func(delivery *Delivery) delivered {
 			delivery.subscription = s
 			return delivered{delivery.Receipt, delivery.Deliveries, time.Duration(delivery.ValidFor)}

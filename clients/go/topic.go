@@ -2,7 +2,6 @@ package coracle
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"iter"
 
@@ -107,9 +106,11 @@ func (r *topicReader) handle(frame *frame) error {
 	update := TopicUpdate{Type: UpdateType(frame.Type)}
 	switch frame.Type {
 	case "change":
-		if err := json.Unmarshal(frame.Events, &update.Messages); err != nil {
+		messages, err := decodeTopicMessages(frame.Events)
+		if err != nil {
 			return err
 		}
+		update.Messages = messages
 		fallthrough
 	case "synced", "progress":
 		if frame.After == nil {
