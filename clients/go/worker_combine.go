@@ -63,7 +63,7 @@ func (w *worker[M]) receiveWithAcks(acks []*lease, session *Session) error {
 	}
 
 	if hasResults(received.Acks, acks) {
-		w.finish(acks)
+		w.finish(acks...)
 		w.free(len(acks))
 	} else {
 		w.releaseAcks(acks...)

@@ -3,7 +3,9 @@ package coracle
 import (
 	"context"
 	"errors"
+	"iter"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,37 +16,47 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
-// lease is the time for which a delivery belongs to this worker. The mutex of its leases guards validUntil and expiry.
+const never = clock.Instant(math.MaxInt64)
+
+// lease is the time for which a delivery belongs to this worker. The mutex of its leases guards validUntil.
 type lease struct {
 	delivered
-	// session is the one that the delivery is attached to, or nil.
-	session *Session
-	// valid is done when the delivery is lost.
-	valid      context.Context
-	end        context.CancelCauseFunc
+	group      *receivedGroup
 	validUntil clock.Instant
-	expiry     *clock.Timer
+	// ctx is the handler's context.
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	isLost atomic.Bool
+	// isHandled is set once the handler has returned or was skipped.
+	isHandled atomic.Bool
 	// isAbandoned stops the renewals. The delivery lasts until validUntil.
 	isAbandoned atomic.Bool
-	// finished is closed when the delivery is settled or given up.
-	finished chan struct{}
 }
 
-func newLease(d delivered, session *Session, validUntil clock.Instant) *lease {
-	valid, end := context.WithCancelCause(context.Background())
-	return &lease{delivered: d, session: session, valid: valid, end: end, validUntil: validUntil, finished: make(chan struct{})}
+func newLease(handling context.Context, d delivered, group *receivedGroup, validUntil clock.Instant) *lease {
+	ctx, cancel := context.WithCancelCause(handling)
+	return &lease{delivered: d, group: group, validUntil: validUntil, ctx: ctx, cancel: cancel}
 }
 
-// leases renews all open deliveries of a worker together.
+// lose cancels the handler of a delivery that no longer belongs to this worker.
+func (l *lease) lose(cause error) {
+	l.isLost.Store(true)
+	l.cancel(cause)
+}
+
+// leases renews all open deliveries of a worker together, and ends those that expire with one timer.
 type leases struct {
-	client     *Client
-	label      string
-	request    *wire.Request
-	visibility time.Duration
-	stop       context.CancelFunc
+	client       *Client
+	label        string
+	request      *wire.Request
+	visibility   time.Duration
+	stopRenewing context.CancelFunc
 
 	mu   sync.Mutex
 	open map[*lease]struct{}
+	// expiry is nil, or fires at expiryAt, which is no later than the end of any open lease.
+	expiry   *clock.Timer
+	expiryAt clock.Instant
 }
 
 // startLeases keeps renewing during the worker's shutdown, until stop is called.
@@ -56,7 +68,7 @@ func startLeases(c *Client, label string, renewal *wire.Request, visibility time
 		visibility: visibility, open: map[*lease]struct{}{},
 	}
 	var ctx context.Context
-	ctx, l.stop = context.WithCancel(c.cleanup)
+	ctx, l.stopRenewing = context.WithCancel(c.cleanup)
 	c.tasks.start(func() { l.keepAlive(ctx) })
 	return l
 }
@@ -100,7 +112,7 @@ func (l *leases) renew(ctx context.Context, batch []*lease) error {
 	return l.apply(batch, response, err)
 }
 
-func (l *lease) needsNoRenewal() bool { return l.valid.Err() != nil || l.isAbandoned.Load() }
+func (l *lease) needsNoRenewal() bool { return l.isLost.Load() || l.isAbandoned.Load() }
 
 func (l *leases) renewal(batch []*lease) *wire.Request {
 	return l.request.Clone().JSON(receiptsOf(batch))
@@ -121,7 +133,7 @@ func (l *leases) apply(batch []*lease, response *response, err error) error {
 	// A single stale receipt is an error response. Among several, it is an item that is not ok.
 	if isAny(err, ErrReceiptStale, ErrQueueNotFound, ErrSubscriptionNotFound, ErrEpochChanged) {
 		for _, lease := range batch {
-			lease.end(claimLost(l.label, err))
+			lease.lose(claimLost(l.label, err))
 		}
 		return nil
 	} else if err != nil {
@@ -135,7 +147,7 @@ func (l *leases) apply(batch []*lease, response *response, err error) error {
 			continue
 		}
 		if lease := batch[i]; !item.OK {
-			lease.end(claimLost(l.label, ErrReceiptStale))
+			lease.lose(claimLost(l.label, ErrReceiptStale))
 		} else {
 			lease.validUntil = max(lease.validUntil, response.sent.Add(l.visibility))
 		}
@@ -143,32 +155,66 @@ func (l *leases) apply(batch []*lease, response *response, err error) error {
 	return nil
 }
 
-func (l *leases) add(lease *lease) {
-	l.mu.Lock()
-	l.open[lease] = struct{}{}
-	l.mu.Unlock()
-	l.expireWhenDue(lease)
-}
-
-// expireWhenDue ends a lease whose time has run out, or checks again when it would.
-func (l *leases) expireWhenDue(lease *lease) {
+// add starts to renew leases, and returns how many of them are already lost.
+func (l *leases) add(batch []*lease) (lost int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, isOpen := l.open[lease]; !isOpen {
-		return
+	for _, lease := range batch {
+		l.open[lease] = struct{}{}
 	}
-	if lease.validUntil.Remaining() <= 0 {
-		lease.end(claimLost(l.label, errors.New("it was not renewed in time")))
-		return
-	}
-	lease.expiry = clock.AfterFunc(lease.validUntil, func() { l.expireWhenDue(lease) })
+	return l.expire(slices.Values(batch))
 }
 
-func (l *leases) remove(lease *lease) {
+// expire ends the leases whose time has run out, and makes the timer cover the others. It returns how many are lost, and
+// needs the mutex.
+func (l *leases) expire(leases iter.Seq[*lease]) (lost int) {
+	now := clock.Now()
+	earliest := never
+	for lease := range leases {
+		if lease.validUntil <= now && !lease.isLost.Load() {
+			lease.lose(claimLost(l.label, errors.New("it was not renewed in time")))
+		}
+		if lease.isLost.Load() {
+			lost++
+		} else {
+			earliest = min(earliest, lease.validUntil)
+		}
+	}
+
+	if earliest != never && (l.expiry == nil || earliest < l.expiryAt) {
+		l.stopTimer()
+		l.expiry = clock.AfterFunc(earliest, l.expireAll)
+		l.expiryAt = earliest
+	}
+	return lost
+}
+
+func (l *leases) expireAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.open, lease)
-	if lease.expiry != nil {
-		lease.expiry.Stop()
+	l.stopTimer()
+	l.expire(maps.Keys(l.open))
+}
+
+func (l *leases) stopTimer() {
+	if l.expiry != nil {
+		l.expiry.Stop()
+		l.expiry = nil
 	}
+}
+
+func (l *leases) remove(batch []*lease) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, lease := range batch {
+		delete(l.open, lease)
+	}
+}
+
+// stop ends the renewals and the timer, once no lease is open.
+func (l *leases) stop() {
+	l.stopRenewing()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stopTimer()
 }

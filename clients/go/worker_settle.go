@@ -112,7 +112,7 @@ func (w *worker[M]) sendAcks() {
 	settled := 0
 	for batch := w.acks.take(); len(batch) > 0; {
 		w.settle(ctx, w.request("/ack"), slices.Clone(batch))
-		w.finish(batch)
+		w.finish(batch...)
 		hasWaited := settled > 0
 		settled += len(batch)
 		// If more acks have finished, the handlers wait for that one request, so that one receive serves both batches.
@@ -120,14 +120,6 @@ func (w *worker[M]) sendAcks() {
 			w.free(settled)
 			settled = 0
 		}
-	}
-}
-
-// finish ends the worker's responsibility for deliveries that it has settled or given up.
-func (w *worker[M]) finish(batch []*lease) {
-	for _, lease := range batch {
-		w.leases.remove(lease)
-		close(lease.finished)
 	}
 }
 
@@ -147,7 +139,7 @@ func (w *worker[M]) settle(ctx context.Context, request *wire.Request, open []*l
 		if err == nil || isAny(err, ErrReceiptStale) {
 			return
 		}
-		isValid := func(l *lease) bool { return l.valid.Err() == nil }
+		isValid := func(l *lease) bool { return !l.isLost.Load() }
 		isFinal := !w.client.transport.mayPass(err) || !slices.ContainsFunc(open, isValid) || !sleep(ctx, delays.after(err))
 		open = slices.DeleteFunc(open, func(l *lease) bool {
 			if isValid(l) && !isFinal {
