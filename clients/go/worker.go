@@ -3,16 +3,11 @@ package coracle
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"runtime/debug"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"coracle.invalid/client/api"
-	"coracle.invalid/client/internal/clock"
 	"coracle.invalid/client/internal/wire"
 )
 
@@ -87,13 +82,15 @@ type worker[M any] struct {
 	nextSession time.Time
 	// legacyUntil is when to try "keep" and "detach" again after an older server has rejected them.
 	legacyUntil time.Time
+	// separateAcksUntil is when to put acks into a receive again after a server or proxy has rejected that.
+	separateAcksUntil time.Time
 	// isSessionRequired is set once the server has shown that it identifies its one consumer by a session.
 	isSessionRequired bool
-	// wasEmpty is whether the last receive succeeded without a message.
+	// wasEmpty is whether the last receive has waited, and succeeded without a message.
 	wasEmpty bool
-	// busy counts the open deliveries, and freed is signaled when that falls.
+	// busy counts the open deliveries. wake is signaled when that falls, or an ack waits for the next receive.
 	busy     atomic.Int64
-	freed    chan struct{}
+	wake     chan struct{}
 	handlers taskGroup
 	acks     pendingAcks
 }
@@ -116,7 +113,7 @@ func work[M any](
 	case s.visibility != nil && *s.visibility < time.Second:
 		return invalid("a worker needs a visibility of at least 1s, not %s", *s.visibility)
 	}
-	w := &worker[M]{deliverySource: source, settings: s, client: c, handle: handle, freed: make(chan struct{}, 1)}
+	w := &worker[M]{deliverySource: source, settings: s, client: c, handle: handle, wake: make(chan struct{}, 1)}
 	w.uncountedNack = w.request("/nack").Param("count", false).Param("delay", time.Duration(0))
 	var stopReceiving, stopHandling, unlink context.CancelFunc
 	w.receiving, stopReceiving = either(ctx, c.open)
@@ -135,12 +132,14 @@ func work[M any](
 	w.withdrawing, stopWithdrawing = outlasting(context.Background(), w.waiting, withdrawalTimeout)
 	defer stopWithdrawing()
 	context.AfterFunc(w.receiving, func() {
+		w.releaseAcks()
 		w.handlers.waitUntil(context.Background())
 		stopWaiting()
 	})
 
 	err := w.receiveAll()
 	stopReceiving()
+	w.releaseAcks()
 	w.attendPosition()
 	w.handlers.waitUntil(context.Background())
 	w.closeOwnSession()
@@ -154,9 +153,9 @@ func (w *worker[M]) receiveAll() error {
 	var delays backoff
 	for {
 		// Only this goroutine raises the count, so the handlers stay free.
-		for w.freeHandlers() == 0 && w.receiving.Err() == nil {
+		for w.freeHandlers() <= 0 && w.acks.held() == 0 && w.receiving.Err() == nil {
 			select {
-			case <-w.freed:
+			case <-w.wake:
 			case <-w.receiving.Done():
 			}
 		}
@@ -166,8 +165,10 @@ func (w *worker[M]) receiveAll() error {
 		var err error
 		if w.leases == nil {
 			err = w.prepareLeases()
-		} else {
-			err = w.receive(min(w.freeHandlers(), maxBatch))
+		} else if acks, session := w.takeAcks(); len(acks) > 0 {
+			err = w.receiveWithAcks(acks, session)
+		} else if free := w.freeHandlers(); free > 0 {
+			err = w.receive(min(free, maxBatch))
 		}
 		switch {
 		case w.receiving.Err() != nil:
@@ -190,7 +191,7 @@ func (w *worker[M]) freeHandlers() int { return w.concurrency - int(w.busy.Load(
 
 func (w *worker[M]) free(handlers int) {
 	w.busy.Add(-int64(handlers))
-	signal(w.freed)
+	signal(w.wake)
 }
 
 func (w *worker[M]) prepareLeases() error {
@@ -209,22 +210,26 @@ func (w *worker[M]) prepareLeases() error {
 
 // batch is the response to a receive.
 type batch[M any] struct {
-	Items []*M     `json:"items"`
-	Gap   *api.Gap `json:"gap"`
+	Items []*M          `json:"items"`
+	Acks  []api.Settled `json:"acks"`
+	Gap   *api.Gap      `json:"gap"`
 	// Session is set if the deliveries end with the session of the receive.
 	Session string `json:"session"`
 }
 
-// receive makes one call, and starts a handler for each message.
+func (w *worker[M]) receiveRequest(limit int) *wire.Request {
+	request := w.request("/receive").Param("max", limit).Param("visibility", w.leases.visibility)
+	w.applyParams(request)
+	return request
+}
+
+// receive makes one call that waits, and starts a handler for each message.
 func (w *worker[M]) receive(limit int) error {
 	// Closing the client waits until the messages in transit are requeued.
 	defer w.client.tasks.enter()()
 
 	w.wasEmpty = false
-	visibility := w.leases.visibility
-	request := w.request("/receive").Param("max", limit).Param("visibility", visibility)
-	w.applyParams(request)
-	response, session, err := w.wait(request)
+	response, session, err := w.wait(w.receiveRequest(limit))
 	received, err := w.decode(response, err)
 	if isAny(err, ErrSubscriptionBusy) {
 		// Another session was the exclusive consumer for the whole wait.
@@ -233,152 +238,6 @@ func (w *worker[M]) receive(limit int) error {
 		return err
 	}
 
-	if received.Session == "" {
-		session = w.session
-	} else {
-		w.isSessionRequired = true
-	}
 	w.wasEmpty = len(received.Items) == 0
-	waited, _ := time.ParseDuration(response.header.Get("Coracle-Waited"))
-	since := min(response.sent.Add(waited), clock.Now())
-	isReplay := response.header.Get("Idempotency-Replayed") == "true"
-	leases := make([]*lease, len(received.Items))
-	var doubtful []*lease
-	for i, message := range received.Items {
-		d := w.prepare(message)
-		if d.validFor == 0 && !isReplay {
-			d.validFor = visibility
-		}
-		// Without valid_for, a replayed delivery is of unknown age, so it counts as expired until it is renewed.
-		leases[i] = newLease(d, session, since.Add(d.validFor))
-		if leases[i].validUntil.Remaining() < visibility/2 {
-			doubtful = append(doubtful, leases[i])
-		}
-	}
-	err = w.leases.confirm(w.receiving, doubtful)
-	late := 0
-	for i, lease := range leases {
-		w.busy.Add(1)
-		finish := w.handlers.enter()
-		w.leases.add(lease)
-		if lease.valid.Err() != nil {
-			late++
-		}
-		w.client.tasks.start(func() {
-			defer finish()
-			w.process(received.Items[i], lease)
-		})
-	}
-	if late > 0 && w.receiving.Err() == nil {
-		w.client.log.Warn("coracle: messages arrived after their delivery had ended, and are skipped; raise the visibility "+
-			"timeout above the time that a response takes, or they become dead letters", "from", w.label, "count", late)
-	}
-	if gap := received.Gap; gap != nil && w.onGap != nil {
-		w.onGap(*gap)
-	} else if gap != nil {
-		w.client.log.Warn("coracle: retention removed undelivered messages", "from", w.label, "after", gap.From, "to", gap.To)
-	}
-	return err
-}
-
-// process runs the handler and settles the delivery, however the handler ends.
-func (w *worker[M]) process(message *M, lease *lease) {
-	session := lease.session
-	if session != nil {
-		// Closing the session ends its deliveries, so it has to wait for their handlers.
-		defer session.blocks.enter()()
-	}
-	nack, isDone := w.uncountedNack, false
-	defer func() {
-		if isDone {
-			w.acknowledge(lease)
-			return
-		}
-		if nack != nil {
-			w.requeue(lease, nack)
-		}
-		w.leases.remove(lease)
-		w.free(1)
-	}()
-	if w.receiving.Err() != nil || lease.valid.Err() != nil || session != nil && session.Check() != nil {
-		return
-	}
-	if session != nil {
-		defer context.AfterFunc(session.alive, func() {
-			// Closing the client is a shutdown of the worker, and not a loss.
-			if session == w.session || !isClosed(session.alive) {
-				lease.end(claimLost(w.leases.label, context.Cause(session.alive)))
-			}
-		})()
-	}
-	ctx, cancel := either(w.handling, lease.valid)
-	defer cancel()
-	ctx, endLimit := w.limitTime(ctx, lease)
-	err := errors.New("the handler called runtime.Goexit")
-	defer func() {
-		overrun := endLimit()
-		if value := recover(); value != nil {
-			err = fmt.Errorf("panic: %v", value)
-			w.client.log.Error("coracle: a handler panicked", "from", w.label, "error", err, "stack", string(debug.Stack()))
-		}
-		switch {
-		case err == nil:
-			isDone = true
-		case lease.valid.Err() != nil:
-			// The server counts the timeout itself.
-			nack = nil
-		case overrun != nil:
-			nack = w.requeueFailed(lease, fmt.Errorf("%w: %w", overrun, err))
-		case !w.isCuttingOff():
-			nack = w.requeueFailed(lease, err)
-		}
-	}()
-	err = w.handle(ctx, message)
-}
-
-// limitTime applies the [TimeLimit] to one handler. When the handler has returned, end reports whether it was exceeded.
-func (w *worker[M]) limitTime(ctx context.Context, lease *lease) (_ context.Context, end func() error) {
-	if w.timeLimit == 0 {
-		return ctx, func() error { return nil }
-	}
-	deadline, overrun := time.Now().Add(w.timeLimit), timeLimitError(w.timeLimit)
-	report := sync.OnceFunc(func() {
-		lease.isAbandoned.Store(true)
-		w.client.log.Warn("coracle: a handler has exceeded its time limit", "from", w.label, "limit", w.timeLimit)
-	})
-	timer := time.AfterFunc(w.timeLimit, report)
-	ctx, cancel := context.WithDeadlineCause(ctx, deadline, overrun)
-	return ctx, func() error {
-		timer.Stop()
-		cancel()
-		// A handler can notice its deadline before either timer has fired.
-		if time.Now().Before(deadline) {
-			return nil
-		}
-		report()
-		return overrun
-	}
-}
-
-// isCuttingOff reports whether the shutdown is interrupting handlers. A handler can notice that through another context
-// or a closed client before its own context is canceled.
-func (w *worker[M]) isCuttingOff() bool {
-	return w.handling.Err() != nil || w.client.open.Err() != nil || w.grace <= 0 && w.receiving.Err() != nil
-}
-
-func (w *worker[M]) requeueFailed(lease *lease, cause error) *wire.Request {
-	reason := strings.Join(strings.Fields(cause.Error()), " ")
-	request := w.request("/nack").Param("reason", strings.ToValidUTF8(reason[:min(len(reason), maxReasonBytes)], ""))
-	if _, isPermanent := as[permanentError](cause); isPermanent {
-		return request.Param("fatal", true)
-	}
-	// A full quota or disk is not the message's fault, and would turn the whole backlog into dead letters.
-	if errors.Is(cause, ErrQuotaExceeded) || errors.Is(cause, ErrDiskFull) {
-		return request.Param("count", false).Param("delay", 5*time.Second)
-	}
-	// Without a delay, all attempts would be used up within a second.
-	if w.hasRetryPolicy == nil || !w.hasRetryPolicy(w.handling) {
-		request.Param("delay", min(time.Second<<min(max(lease.deliveries-1, 0), 6), time.Minute))
-	}
-	return request
+	return w.startHandlers(received, response, session)
 }
