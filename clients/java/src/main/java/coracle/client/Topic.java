@@ -25,7 +25,10 @@ public final class Topic {
         path = "/v1/topics/" + Text.segment(name);
     }
 
-    /** Stores a message exactly once, however often the call is retried. The topic is created if necessary. */
+    /**
+     * Stores a message exactly once, however often the call is retried. The topic is created if necessary. Concurrent
+     * publishes without options share requests, and each has its own result.
+     */
     public Model.Published publish(Message message, WriteOption... options) {
         return await(() -> async().publish(message, options));
     }
@@ -73,9 +76,12 @@ public final class Topic {
         private Async() {}
 
         public CompletableFuture<Model.Published> publish(Message message, WriteOption... options) {
-            return context.call(
-                    WriteOption.apply(Arguments.required("the message", message).toCall(path + "/messages"), options),
-                    Model.Published::fromJson);
+            String messages = path + "/messages";
+            Call call =
+                    WriteOption.apply(Arguments.required("the message", message).toCall(messages), options);
+            return message.canCombine(context, options)
+                    ? context.engine().publishes().send(context, messages, message.toOutgoing(call))
+                    : context.call(call, Model.Published::fromJson);
         }
 
         public CompletableFuture<Model.Published> publish(String text, WriteOption... options) {

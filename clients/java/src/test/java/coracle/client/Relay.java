@@ -11,6 +11,9 @@ import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -19,13 +22,24 @@ import java.util.function.UnaryOperator;
 
 /** A proxy whose target can change while earlier requests stay open. It removes credentials. */
 final class Relay implements AutoCloseable {
+    private record Rejection(String pattern, int status, String code, String retry) {}
+
+    /** Delays one request. */
+    record Hold(String pattern, CompletableFuture<Void> arrived, CompletableFuture<Void> released) {
+        void release() {
+            released.complete(null);
+        }
+    }
+
     private final HttpServer server =
             HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 512);
     private final ExecutorService threads = Executors.newCachedThreadPool();
     private volatile String target;
     private final List<String> requests = new CopyOnWriteArrayList<>();
     private final AtomicLong responseBytes = new AtomicLong();
-    private volatile boolean isDenying;
+    private final Set<String> losses = ConcurrentHashMap.newKeySet();
+    private final List<Hold> holds = new CopyOnWriteArrayList<>();
+    private volatile Rejection rejection = new Rejection("", 0, "", "");
     private volatile boolean isBuffering;
     private volatile String droppedHeader = "";
     private volatile UnaryOperator<String> targets = UnaryOperator.identity();
@@ -47,7 +61,24 @@ final class Relay implements AutoCloseable {
 
     /** Responds to all further requests with 403. */
     void deny() {
-        isDenying = true;
+        reject(".*", 403, "permission_denied", "never");
+    }
+
+    /** Responds to all further requests that match a pattern with a problem that has no effect. */
+    void reject(String pattern, int status, String code, String retry) {
+        rejection = new Rejection(pattern, status, code, retry);
+    }
+
+    /** Passes on the next request that matches a pattern, but responds with 502. */
+    void loseResponse(String pattern) {
+        losses.add(pattern);
+    }
+
+    /** Delays the next request that matches a pattern, until it is released. */
+    Hold hold(String pattern) {
+        var hold = new Hold(pattern, new CompletableFuture<>(), new CompletableFuture<>());
+        holds.add(hold);
+        return hold;
     }
 
     /** Passes on only complete responses. */
@@ -78,13 +109,27 @@ final class Relay implements AutoCloseable {
         return new Coracle(new Config().url(url()));
     }
 
+    private void awaitRelease(String request) {
+        for (Hold hold : holds) {
+            if (request.matches(hold.pattern()) && hold.arrived().complete(null)) {
+                hold.released().join();
+                return;
+            }
+        }
+    }
+
     private void forward(HttpExchange exchange) throws IOException {
-        requests.add(exchange.getRequestMethod() + " " + exchange.getRequestURI());
+        String request = exchange.getRequestMethod() + " " + exchange.getRequestURI();
+        Rejection rejected = rejection;
+        requests.add(request);
+        awaitRelease(request);
+
         try (exchange) {
-            if (isDenying) {
+            if (request.matches(rejected.pattern())) {
                 exchange.getResponseHeaders().add("Content-Type", "application/problem+json");
-                exchange.sendResponseHeaders(403, 0);
-                String problem = "{'code':'permission_denied','status':403,'retry':'never','effect':'none'}";
+                exchange.sendResponseHeaders(rejected.status(), 0);
+                String problem = "{'code':'%s','status':%d,'retry':'%s','effect':'none'}"
+                        .formatted(rejected.code(), rejected.status(), rejected.retry());
                 exchange.getResponseBody().write(problem.replace('\'', '"').getBytes(UTF_8));
                 return;
             }
@@ -103,6 +148,11 @@ final class Relay implements AutoCloseable {
                 exchange.getRequestBody().transferTo(node.getOutputStream());
             }
             int status = node.getResponseCode();
+            if (losses.removeIf(request::matches)) {
+                exchange.sendResponseHeaders(502, -1);
+                return;
+            }
+
             node.getHeaderFields().forEach((name, values) -> {
                 if (name != null && !name.equalsIgnoreCase("Content-Length") && !name.equalsIgnoreCase(droppedHeader)) {
                     exchange.getResponseHeaders().put(name, values);
@@ -123,6 +173,7 @@ final class Relay implements AutoCloseable {
 
     @Override
     public void close() {
+        holds.forEach(Hold::release);
         server.stop(0);
         threads.shutdownNow();
     }

@@ -4,9 +4,12 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
+import coracle.client.generated.Model;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Scheduler;
+import coracle.client.internal.send.SendFormat;
+import coracle.client.internal.send.SendLanes;
 import coracle.client.internal.stream.LossChannels;
 import coracle.client.internal.transport.Credentials;
 import coracle.client.internal.transport.Tls;
@@ -31,6 +34,8 @@ public final class Engine {
     private final Scheduler scheduler;
     private final Transport transport;
     private final LossChannels losses;
+    private final SendLanes<Model.QueueSentItem> sends = new SendLanes<>(SendFormat.QUEUE);
+    private final SendLanes<Model.Published> publishes = new SendLanes<>(SendFormat.TOPIC);
     private final Cancellation calls = new Cancellation();
     private final Cancellation background = new Cancellation();
     private final Map<CompletableFuture<?>, List<String>> cleanups = new ConcurrentHashMap<>();
@@ -46,6 +51,14 @@ public final class Engine {
 
     public LossChannels losses() {
         return losses;
+    }
+
+    public SendLanes<Model.QueueSentItem> sends() {
+        return sends;
+    }
+
+    public SendLanes<Model.Published> publishes() {
+        return publishes;
     }
 
     public Scheduler scheduler() {

@@ -27,7 +27,8 @@ public final class Blocking {
             Thread.currentThread().interrupt();
             // If the result won the race, return it: it may be a lock that the caller has to release.
             if (future.cancel(true)) {
-                throw new InterruptedCallException(Effect.UNKNOWN);
+                throw new InterruptedCallException(
+                        future instanceof CallFuture<T> own ? own.cancelledEffect() : Effect.UNKNOWN);
             }
             return join(future);
         } catch (ExecutionException failure) {

@@ -1,5 +1,7 @@
 package coracle.client.internal.concurrent;
 
+import coracle.client.errors.Effect;
+import coracle.client.errors.InterruptedCallException;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
@@ -12,6 +14,7 @@ import java.util.function.Function;
  */
 public final class CallFuture<T> extends CompletableFuture<T> {
     private volatile boolean hasNoCallbacks;
+    private volatile Effect cancelledEffect = Effect.UNKNOWN;
 
     private CallFuture() {}
 
@@ -42,6 +45,10 @@ public final class CallFuture<T> extends CompletableFuture<T> {
         future.hasNoCallbacks = running.isDone();
         running.whenComplete((value, error) -> {
             detach.run();
+            if (error != null && Futures.cause(error) instanceof InterruptedCallException cancelled) {
+                future.cancelledEffect = cancelled.effect();
+            }
+
             Runnable finish = () -> {
                 if (error != null) {
                     future.completeExceptionally(Futures.cause(error));
@@ -57,6 +64,11 @@ public final class CallFuture<T> extends CompletableFuture<T> {
             }
         });
         return future;
+    }
+
+    /** After a cancellation, returns whether the operation may have taken effect. Few operations know that it has not. */
+    Effect cancelledEffect() {
+        return cancelledEffect;
     }
 
     /** Declares that only a blocked thread waits for this future, which saves a thread switch. */

@@ -29,6 +29,7 @@ public final class Scheduler implements Executor {
     private final ScheduledThreadPoolExecutor timer = new ScheduledThreadPoolExecutor(1, daemons("coracle-timer"));
     private final ThreadPoolExecutor pool = new ThreadPoolExecutor(
             0, Integer.MAX_VALUE, IDLE_SECONDS, TimeUnit.SECONDS, new SynchronousQueue<>(), daemons("coracle-worker"));
+    private final Executor bursts = new BurstExecutor(this::startThread);
     private final Set<Alarm> alarms = ConcurrentHashMap.newKeySet();
     private final AtomicBoolean isTicking = new AtomicBoolean();
 
@@ -55,6 +56,19 @@ public final class Scheduler implements Executor {
     @Override
     public void execute(Runnable task) {
         pool.execute(task);
+    }
+
+    /** Returns the executor for tasks that may block and arrive many at a time, such as the handlers of one receive. */
+    public Executor bursts() {
+        return bursts;
+    }
+
+    private void startThread(Runnable task) {
+        if (pool.isShutdown()) {
+            new PoolThread(task, "coracle-worker-closed").start();
+        } else {
+            pool.execute(task);
+        }
     }
 
     /** Runs a short task after {@code delay} on the monotonic clock. Returns the action that cancels it. */

@@ -28,6 +28,7 @@ public final class Call {
     private boolean isKeyed;
     private boolean isAnonymous;
     private volatile @Nullable String idempotencyKey;
+    private volatile boolean mayHaveApplied;
 
     /** Creates a call for a path that is already percent-encoded. */
     public Call(String method, String path) {
@@ -160,6 +161,15 @@ public final class Call {
     /** Returns the effect of an attempt that may have reached a node. */
     Effect effectIfSent() {
         return isRead() ? Effect.NONE : Effect.UNKNOWN;
+    }
+
+    /** Whether any failed attempt had an unknown effect, even if the call's error says that there was none. */
+    public boolean mayHaveApplied() {
+        return mayHaveApplied;
+    }
+
+    void noteUnknownEffect() {
+        mayHaveApplied = true;
     }
 
     boolean isAnonymous() {

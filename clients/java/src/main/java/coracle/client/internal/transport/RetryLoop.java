@@ -84,7 +84,10 @@ final class RetryLoop {
             call.setIdempotencyKey(keys.next(scheduler.now()));
             return completedFuture(Optional.empty());
         }
-        mayHaveApplied |= failure.effect() == Effect.UNKNOWN;
+        if (failure.effect() == Effect.UNKNOWN) {
+            mayHaveApplied = true;
+            call.noteUnknownEffect();
+        }
         misconfigured = failure.isMisconfiguration() ? misconfigured + 1 : 0;
         if (failure.next() == AttemptFailure.Next.GIVE_UP
                 || misconfigured >= transport.routes().size()) {
