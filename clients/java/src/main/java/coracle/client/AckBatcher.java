@@ -1,27 +1,55 @@
 package coracle.client;
 
 import coracle.client.errors.ClaimLostException;
+import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.transport.Failures;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Deque;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.IntConsumer;
 import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 
-/** Sends a worker's acknowledgements. A lone one leaves at once, and those that finish meanwhile travel together. */
+/**
+ * Sends a worker's acknowledgements. A lone one leaves at once, and those that finish meanwhile travel together.
+ *
+ * <p>A busy worker holds them instead, and takes them along in its next receive. It must release them before it waits for
+ * anything other than such a receive or a free handler.
+ */
 final class AckBatcher {
-    private record Ack(Delivery delivery, CompletableFuture<Void> result) {}
+    /** {@code mayBeApplied} is true after a receive with an unknown effect, which can itself have made the receipt stale. */
+    record Ack(Delivery delivery, CompletableFuture<Void> result, boolean mayBeApplied) {
+        private void end(@Nullable RuntimeException error) {
+            delivery.endSettling(true);
+            if (error == null) {
+                result.complete(null);
+            } else {
+                result.completeExceptionally(error);
+            }
+        }
+
+        private void endStale() {
+            end(mayBeApplied ? null : new ClaimLostException("its receipt is stale", null));
+        }
+    }
 
     private final Source<?> source;
     private final IntConsumer freeHandlers;
     private final Deque<Ack> waiting = new ArrayDeque<>();
     private boolean isSending;
+    private boolean isHeld;
+    private boolean isClosed;
 
-    /** {@code freeHandlers} receives the number of acknowledgements that have ended in any way. */
+    /**
+     * {@code freeHandlers} receives the number of acknowledgements that have ended in any way, or 0 when there is a new one
+     * to {@link #take}.
+     */
     AckBatcher(Source<?> source, IntConsumer freeHandlers) {
         this.source = source;
         this.freeHandlers = freeHandlers;
@@ -29,60 +57,133 @@ final class AckBatcher {
 
     /** Acknowledges a delivery. Renewals stop even if that fails, so the message then times out. */
     CompletableFuture<Void> acknowledge(Delivery delivery) {
-        var ack = new Ack(delivery, new CompletableFuture<>());
+        var ack = new Ack(delivery, new CompletableFuture<>(), false);
         delivery.beginSettling();
-        boolean isLone;
+        boolean isForReceive;
         synchronized (this) {
-            isLone = !isSending;
-            isSending = true;
-            if (!isLone) {
-                waiting.add(ack);
-            }
+            waiting.add(ack);
+            isForReceive = isHeld;
         }
-        if (isLone) {
-            send(List.of(ack), 0);
+
+        if (isForReceive) {
+            freeHandlers.accept(0);
+        } else {
+            startSending();
         }
         return ack.result();
     }
 
+    /** Keeps acknowledgements for {@link #take}, unless this is closed. */
+    synchronized void hold() {
+        isHeld = !isClosed;
+    }
+
+    /** Sends the waiting acknowledgements, and later ones, in requests of their own. */
+    void release() {
+        synchronized (this) {
+            isHeld = false;
+        }
+        startSending();
+    }
+
+    /** Releases the acknowledgements for good. */
+    void close() {
+        synchronized (this) {
+            isClosed = true;
+        }
+        release();
+    }
+
+    /** Returns held acknowledgements for one receive. Pass them to {@link #settle} afterwards. */
+    synchronized List<Ack> take() {
+        return isHeld ? removeBatch() : List.of();
+    }
+
+    /**
+     * Ends the acknowledgements for which a receive has a result, and sends the others alone.
+     *
+     * @param mayBeApplied whether the receive failed with an unknown effect
+     */
+    void settle(List<Ack> taken, List<Model.Settled> results, boolean mayBeApplied) {
+        var currentByReceipt = new HashMap<String, Boolean>();
+        results.forEach(result -> currentByReceipt.put(result.receipt(), result.ok()));
+
+        var unsettled = new ArrayList<Ack>();
+        for (Ack ack : taken) {
+            Boolean isCurrent = currentByReceipt.get(ack.delivery().receipt());
+            if (isCurrent == null) {
+                unsettled.add(new Ack(ack.delivery(), ack.result(), mayBeApplied));
+            } else if (isCurrent) {
+                ack.end(null);
+            } else {
+                ack.endStale();
+            }
+        }
+
+        freeHandlers.accept(taken.size() - unsettled.size());
+        if (!unsettled.isEmpty()) {
+            send(unsettled).thenRun(() -> freeHandlers.accept(unsettled.size()));
+        }
+    }
+
+    private void startSending() {
+        List<Ack> batch;
+        synchronized (this) {
+            batch = isSending ? List.of() : nextBatch();
+        }
+        sendInTurn(batch, 0);
+    }
+
     /** {@code heldBack} is the number of handlers from the previous request that are not free yet. */
-    private void send(List<Ack> batch, int heldBack) {
+    private void sendInTurn(List<Ack> batch, int heldBack) {
+        if (batch.isEmpty()) {
+            return;
+        }
+
+        send(batch).thenRun(() -> {
+            List<Ack> next = nextBatch();
+            // If more acks are waiting, the handlers wait for that one request, so that one receive serves both
+            // batches.
+            boolean holdsBack = !next.isEmpty() && heldBack == 0;
+            if (!holdsBack) {
+                freeHandlers.accept(batch.size() + heldBack);
+            }
+            sendInTurn(next, holdsBack ? batch.size() : 0);
+        });
+    }
+
+    /** Returns a future that succeeds when all acknowledgements of the request have ended in any way. */
+    private CompletableFuture<Void> send(List<Ack> batch) {
         var receipts = batch.stream().map(ack -> ack.delivery().receipt()).toList();
-        Futures.attempt(() -> source.context().cleanUp(source.settle("ack", receipts)))
+        return Futures.attempt(() -> source.context().cleanUp(source.settle("ack", receipts)))
                 .thenApply(response -> stale(response.decode(Model.SettledMany::fromJson)))
-                .whenComplete((stale, error) -> {
+                .handle((stale, failure) -> {
+                    RuntimeException error = failure == null ? null : Futures.cause(failure);
                     for (Ack ack : batch) {
-                        ack.delivery().endSettling(true);
-                        if (error != null) {
-                            ack.result().completeExceptionally(Futures.cause(error));
-                        } else if (stale.contains(ack.delivery().receipt())) {
-                            ack.result().completeExceptionally(new ClaimLostException("its receipt is stale", null));
+                        boolean isStale = error == null
+                                ? stale.contains(ack.delivery().receipt())
+                                : ack.mayBeApplied() && Failures.hasCode(error, ErrorCode.RECEIPT_STALE);
+                        if (isStale) {
+                            ack.endStale();
                         } else {
-                            ack.result().complete(null);
+                            ack.end(error);
                         }
                     }
-                    sendNext(batch.size(), heldBack);
+                    return null;
                 });
     }
 
-    private void sendNext(int ended, int heldBack) {
-        List<Ack> next = take();
-        // If more acks are waiting, the handlers wait for that one request, so that one receive serves both batches.
-        boolean holdsBack = !next.isEmpty() && heldBack == 0;
-        if (!holdsBack) {
-            freeHandlers.accept(ended + heldBack);
-        }
-        if (!next.isEmpty()) {
-            send(next, holdsBack ? ended : 0);
-        }
+    private synchronized List<Ack> nextBatch() {
+        List<Ack> batch = isHeld ? List.of() : removeBatch();
+        isSending = !batch.isEmpty();
+        return batch;
     }
 
-    private synchronized List<Ack> take() {
+    private List<Ack> removeBatch() {
         var batch = new ArrayList<Ack>();
         while (!waiting.isEmpty() && batch.size() < Receiver.MAX_MESSAGES) {
             batch.add(waiting.remove());
         }
-        isSending = !batch.isEmpty();
         return batch;
     }
 

@@ -92,7 +92,7 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
                                 interruption.leave();
                             }
                         },
-                        context.scheduler()));
+                        context.scheduler().bursts()));
     }
 
     /**
@@ -139,6 +139,7 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
                                         receiver.call(max, deadline.step(Receiver.WAIT_STEP), timeout),
                                         timeout,
                                         cancellation)
+                                .thenApply(Receiver.Received::jobs)
                                 .thenApply(jobs -> {
                                     jobs.forEach(this::requeueOnClose);
                                     return jobs.isEmpty() && !deadline.hasPassed()

@@ -211,7 +211,7 @@ public final class Job<M> implements AutoCloseable {
             delivery.ended().onCancel(giveUp::cancel);
         });
         Runnable detach = engine.background().onCancel(reason -> delivery.lose(reason.getMessage()));
-        return Futures.<Object>cancellable(engine.scheduler(), stop, giveUp, () -> handler.apply(this))
+        return Futures.<Object>cancellable(engine.scheduler().bursts(), stop, giveUp, () -> handler.apply(this))
                 .whenComplete((value, error) -> detach.run())
                 .thenRun(() -> {
                     // A handler that saw the request may have stopped early.

@@ -21,19 +21,27 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import org.jspecify.annotations.Nullable;
 
 /** Turns receive requests into jobs that are being renewed. What it cannot hand out, it requeues. */
 final class Receiver<M> {
     static final Duration WAIT_STEP = Duration.ofSeconds(20);
     static final int MAX_MESSAGES = 100;
 
-    private record Body(List<Map<?, ?>> items, boolean isAttached) {}
+    private record Body(List<Map<?, ?>> items, boolean isAttached, List<Model.Settled> acks, @Nullable Map<?, ?> gap) {}
+
+    /**
+     * The result of one receive.
+     *
+     * @param isAttached whether the deliveries end with the session of the request
+     * @param acks the results for the receipts that the request acknowledged
+     */
+    record Received<M>(List<Job<M>> jobs, boolean isAttached, List<Model.Settled> acks) {}
 
     private final Source<M> source;
     private final Context context;
     private final DeliveryRenewer renewer;
     private volatile CompletableFuture<Void> unseenRequeued = completedFuture(null);
-    private volatile boolean wasAttached;
 
     Receiver(Source<M> source) {
         this.source = source;
@@ -53,7 +61,7 @@ final class Receiver<M> {
     }
 
     /** Sends a request. If it is cancelled, its deliveries are requeued. */
-    CompletableFuture<List<Job<M>>> receive(Call call, Duration visibility, Cancellation cancellation) {
+    CompletableFuture<Received<M>> receive(Call call, Duration visibility, Cancellation cancellation) {
         cancellation.check();
         // Closing the client waits for this, so that the deliveries are either jobs or on their way back.
         return context.engine()
@@ -83,42 +91,34 @@ final class Receiver<M> {
         return unseenRequeued;
     }
 
-    /** Whether the deliveries of the last response end with the session of its request. */
-    boolean wasAttached() {
-        return wasAttached;
-    }
-
     private CompletableFuture<Void> requeue(List<String> receipts) {
         return receipts.isEmpty() ? completedFuture(null) : Futures.ended(context.cleanUp(source.requeue(receipts)));
     }
 
-    private CompletableFuture<List<Job<M>>> accept(Response response, Duration visibility, Cancellation cancellation) {
+    private CompletableFuture<Received<M>> accept(Response response, Duration visibility, Cancellation cancellation) {
         Body body = body(response);
-        wasAttached = body.isAttached();
         List<Map<?, ?>> items = body.items();
         List<String> receipts = receipts(items);
         if (receipts.size() < items.size()) {
             throw source.broadcastError();
         }
         var jobs = Futures.attempt(() -> {
-            reportGap(response);
+            reportGap(body.gap());
             return validity(response, items, visibility, cancellation)
                     .thenCompose(valid -> toJobs(items, valid, visibility, cancellation));
         });
         return jobs.whenComplete((value, error) -> {
-            if (error != null) {
-                requeue(receipts);
-            }
-        });
+                    if (error != null) {
+                        requeue(receipts);
+                    }
+                })
+                .thenApply(accepted -> new Received<>(accepted, body.isAttached(), body.acks()));
     }
 
-    private void reportGap(Response response) {
-        if (!source.isQueue()) {
-            response.decodeIfPresent(json ->
-                            Optional.ofNullable(new Fields(json).optional("gap", Fields.struct(Model.Gap::fromJson))))
-                    .flatMap(gap -> gap)
-                    .ifPresent(gap ->
-                            context.scheduler().execute(() -> source.onGap().accept(gap)));
+    private void reportGap(@Nullable Map<?, ?> json) {
+        if (json != null && !source.isQueue()) {
+            Model.Gap gap = Model.Gap.fromJson(json);
+            context.scheduler().execute(() -> source.onGap().accept(gap));
         }
     }
 
@@ -178,9 +178,13 @@ final class Receiver<M> {
         return response.decodeIfPresent(json -> {
                     var fields = new Fields(json);
                     List<Map<?, ?>> items = fields.list("items", Fields.struct(item -> item));
-                    return new Body(items, fields.optional("session", Fields.STRING) != null);
+                    return new Body(
+                            items,
+                            fields.optional("session", Fields.STRING) != null,
+                            fields.list("acks", Fields.struct(Model.Settled::fromJson)),
+                            fields.optional("gap", Fields.struct(gap -> gap)));
                 })
-                .orElse(new Body(List.of(), false));
+                .orElse(new Body(List.of(), false, List.of(), null));
     }
 
     private static List<String> receipts(List<Map<?, ?>> items) {

@@ -4,6 +4,7 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import coracle.client.errors.ClosedException;
+import coracle.client.errors.CoracleException;
 import coracle.client.errors.Effect;
 import coracle.client.errors.ProblemException;
 import coracle.client.errors.ProtocolException;
@@ -18,6 +19,7 @@ import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Rotation;
 import java.lang.System.Logger.Level;
@@ -74,6 +76,8 @@ final class WorkLoop<M> {
     private volatile CompletableFuture<Void> slotFreed = new CompletableFuture<>();
     private volatile Source.@Nullable Settings settings;
     private Moment settingsExpire;
+    /** Whether the last receive returned jobs, so that the next one may find some without waiting. */
+    private boolean hasReceivedJobs;
 
     private WorkLoop(
             Source<M> source, int concurrency, BiFunction<Job<M>, Cancellation, CompletableFuture<?>> handler) {
@@ -115,7 +119,10 @@ final class WorkLoop<M> {
         var receiving = Futures.<Void>repeat(
                         () -> Futures.recover(Futures.again(Futures.attempt(this::step)), this::afterFailure))
                 .whenComplete((value, error) -> stopReceiving.cancel(Futures.cause(error)));
-        stopReceiving.onCancel(reason -> finish(receiving, reason));
+        stopReceiving.onCancel(reason -> {
+            acks.close();
+            finish(receiving, reason);
+        });
     }
 
     private CompletableFuture<?> step() {
@@ -123,22 +130,73 @@ final class WorkLoop<M> {
         // Replace the signal before counting, so that a job that ends in between is not missed.
         var freed = new CompletableFuture<Void>();
         slotFreed = freed;
+
+        var known = settingsExpire.hasPassed() ? null : settings;
+        if (known != null && hasReceivedJobs && waits.canCarryAcks()) {
+            List<AckBatcher.Ack> finished = acks.take();
+            if (!finished.isEmpty()) {
+                return acknowledgeAndReceive(finished, known.visibility());
+            }
+            if (busy.get() >= concurrency) {
+                return stopReceiving.bind(freed);
+            }
+        }
+
+        acks.release();
+        hasReceivedJobs = false;
         int free = concurrency - busy.get();
         if (free <= 0) {
             return stopReceiving.bind(freed);
         }
-        var known = settings;
-        if (known == null || settingsExpire.hasPassed()) {
+        if (known == null) {
             return source.settings(stopReceiving).thenAccept(loaded -> {
                 settings = loaded;
                 settingsExpire = context.scheduler().now().plus(SETTINGS_LIFETIME);
             });
         }
         return waits.receive(Math.min(free, Receiver.MAX_MESSAGES), known.visibility())
-                .thenAccept(jobs -> {
-                    backoff.reset();
-                    jobs.forEach(this::handle);
+                .thenAccept(this::handleAll)
+                .thenCompose(ignored -> handlersStarted());
+    }
+
+    /** Never fails. If the cause of an error lasts, the ordinary receive that follows reports it. */
+    private CompletableFuture<?> acknowledgeAndReceive(List<AckBatcher.Ack> finished, Duration visibility) {
+        int max = Math.min(concurrency - busy.get() + finished.size(), Receiver.MAX_MESSAGES);
+        var receipts = finished.stream().map(ack -> ack.delivery().receipt()).toList();
+        Call call = waits.acknowledgingCall(max, visibility, receipts);
+
+        return Futures.then(
+                waits.acknowledgeAndReceive(call, visibility),
+                received -> {
+                    // The new jobs come first, because a stopping worker closes its session once it has none.
+                    handleAll(received.jobs());
+                    acks.settle(finished, received.acks(), false);
+                    return handlersStarted();
+                },
+                error -> {
+                    hasReceivedJobs = false;
+                    boolean mayBeApplied = call.mayHaveApplied()
+                            || (error instanceof CoracleException known && known.effect() == Effect.UNKNOWN);
+                    if (mayBeApplied) {
+                        warnOfFailedReceive(error);
+                    }
+                    acks.settle(finished, List.of(), mayBeApplied);
+                    return completedFuture(null);
                 });
+    }
+
+    private void handleAll(List<Job<M>> jobs) {
+        backoff.reset();
+        hasReceivedJobs = !jobs.isEmpty();
+        acks.hold();
+        jobs.forEach(this::handle);
+    }
+
+    /** Queues the next step behind the handlers, so that those that return at once share one receive. */
+    private CompletableFuture<Void> handlersStarted() {
+        return hasReceivedJobs
+                ? CompletableFuture.runAsync(() -> {}, context.scheduler().bursts())
+                : completedFuture(null);
     }
 
     private CompletableFuture<Optional<Void>> afterFailure(RuntimeException error) {
@@ -162,11 +220,15 @@ final class WorkLoop<M> {
             Engine.LOG.log(Level.ERROR, "the worker for " + source.path() + " has stopped", error);
             return failedFuture(error);
         }
+        warnOfFailedReceive(error);
+        return Futures.again(
+                context.scheduler().sleep(Failures.isDenied(error) ? Rotation.POLL : backoff.next(), stopReceiving));
+    }
+
+    private void warnOfFailedReceive(RuntimeException error) {
         Engine.LOG.log(
                 Level.WARNING,
                 "the worker cannot receive from " + source.path() + " and keeps trying: " + error.getMessage());
-        return Futures.again(
-                context.scheduler().sleep(Failures.isDenied(error) ? Rotation.POLL : backoff.next(), stopReceiving));
     }
 
     private void handle(Job<M> job) {

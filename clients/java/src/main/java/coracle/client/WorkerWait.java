@@ -23,7 +23,7 @@ import org.jspecify.annotations.Nullable;
  * deliveries are detached from it unless the server requires otherwise.
  */
 final class WorkerWait<M> {
-    /** How long a worker assumes that the server is too old for {@code keep} and {@code detach}. */
+    /** How long a worker assumes that the server is too old for {@code keep} and {@code detach}, or rejects {@code acks}. */
     private static final Duration LEGACY_INTERVAL = Duration.ofMinutes(10);
 
     private static final Duration WITHDRAWAL_TIMEOUT = Duration.ofSeconds(2);
@@ -36,6 +36,7 @@ final class WorkerWait<M> {
     private volatile @Nullable Session ownSession;
     private volatile Moment nextSession;
     private volatile Moment legacyUntil;
+    private volatile Moment separateAcksUntil;
     private volatile boolean isSessionRequired;
 
     /** {@code stopping} is cancelled when the shutdown starts, and {@code drained} when it awaits no more deliveries. */
@@ -46,6 +47,7 @@ final class WorkerWait<M> {
         receiver = new Receiver<>(source);
         nextSession = context.scheduler().now();
         legacyUntil = nextSession;
+        separateAcksUntil = nextSession;
         drained.onCancel(reason -> context.scheduler()
                 .endedWithin(WITHDRAWAL_TIMEOUT, closeSession())
                 .whenComplete((value, error) -> withdrawn.cancel(reason)));
@@ -53,7 +55,7 @@ final class WorkerWait<M> {
 
     CompletableFuture<List<Job<M>>> receive(int max, Duration visibility) {
         boolean isLegacy = !legacyUntil.hasPassed();
-        boolean wantsOwn = source.session() == null && (isSessionRequired || (!isLegacy && nextSession.hasPassed()));
+        boolean wantsOwn = wantsOwnSession(isLegacy);
         CompletableFuture<Void> prepared = wantsOwn ? prepareSession() : completedFuture(null);
         return prepared.thenCompose(ignored -> {
             stopping.check();
@@ -64,7 +66,9 @@ final class WorkerWait<M> {
                     .flag("keep", keeps)
                     .flag("detach", detaches);
 
-            var jobs = own == null ? receiver.receive(call, visibility, stopping) : receiveAs(own, call, visibility);
+            var jobs = own == null
+                    ? receiver.receive(call, visibility, stopping).thenApply(Receiver.Received::jobs)
+                    : waitAs(own, call.query("session", own.id()), visibility);
             return Futures.recover(jobs, error -> {
                 if ((keeps || detaches) && Failures.hasCode(error, ErrorCode.UNKNOWN_PARAMETER)) {
                     legacyUntil = context.scheduler().now().plus(LEGACY_INTERVAL);
@@ -76,6 +80,46 @@ final class WorkerWait<M> {
                 return receive(max, visibility);
             });
         });
+    }
+
+    private boolean wantsOwnSession(boolean isLegacy) {
+        return source.session() == null && (isSessionRequired || (!isLegacy && nextSession.hasPassed()));
+    }
+
+    /** Whether a receive may carry acknowledgements, which must not wait for a new session. */
+    boolean canCarryAcks() {
+        Session own = ownSession;
+        boolean lacksSession =
+                wantsOwnSession(false) && (own == null || own.keepAlive().hasEnded());
+        return legacyUntil.hasPassed() && separateAcksUntil.hasPassed() && !lacksSession;
+    }
+
+    /** Builds a receive that acknowledges deliveries. It does not wait, which would delay their results. */
+    Call acknowledgingCall(int max, Duration visibility, List<String> receipts) {
+        Session own = ownSession;
+        // Separate acknowledgements are exempt from overload and limits, so a rejection is not worth retrying.
+        Call call = receiver.call(max, Duration.ZERO, visibility)
+                .query("acks", receipts)
+                .failingFast();
+        return own == null ? call : call.query("session", own.id()).flag("detach", true);
+    }
+
+    /** Sends an {@link #acknowledgingCall}. A shutdown does not cancel it, so that its acknowledgements arrive. */
+    CompletableFuture<Receiver.Received<M>> acknowledgeAndReceive(Call call, Duration visibility) {
+        Session own = ownSession;
+        Cancellation closed = context.engine().background();
+        var received = Futures.attempt(() ->
+                own == null ? receiver.receive(call, visibility, closed) : receiveAs(own, call, visibility, closed));
+        return received.whenComplete((value, error) -> {
+            if (error != null && isLasting(Futures.cause(error))) {
+                separateAcksUntil = context.scheduler().now().plus(LEGACY_INTERVAL);
+            }
+        });
+    }
+
+    /** Whether the next such request would fail too, as when a proxy or an older server limits the query. */
+    private static boolean isLasting(RuntimeException error) {
+        return !Failures.isTemporary(error) && !Failures.isSessionGone(error);
     }
 
     /** Waits until the last receive is withdrawn. That can end the open deliveries, so they have to be settled first. */
@@ -97,24 +141,30 @@ final class WorkerWait<M> {
         return own == null ? completedFuture(null) : own.end();
     }
 
-    private CompletableFuture<List<Job<M>>> receiveAs(Session own, Call call, Duration visibility) {
+    private CompletableFuture<List<Job<M>>> waitAs(Session own, Call call, Duration visibility) {
+        // A loss of the session does not cancel this, because its deliveries may outlast the session.
+        return receiveAs(own, call, visibility, withdrawn).thenCompose(received -> {
+            if (received.jobs().isEmpty() && source.isQueue() && stopping.isCancelled()) {
+                // A kept position without a receive would delay the next message.
+                call.forgetIdempotencyKey();
+                return waitAs(own, call, visibility);
+            }
+            return completedFuture(received.jobs());
+        });
+    }
+
+    private CompletableFuture<Receiver.Received<M>> receiveAs(
+            Session own, Call call, Duration visibility, Cancellation cancellation) {
         Cancellation sessionEnded = own.keepAlive().ended();
-        call.query("session", own.id());
         return Futures.then(
-                // A loss of the session does not cancel this, because its deliveries may outlast the session.
-                receiver.receive(call, visibility, withdrawn),
-                jobs -> {
-                    if (jobs.isEmpty() && source.isQueue() && stopping.isCancelled()) {
-                        // A kept position without a receive would delay the next message.
-                        call.forgetIdempotencyKey();
-                        return receiveAs(own, call, visibility);
-                    }
-                    if (!receiver.wasAttached()) {
-                        return completedFuture(jobs);
+                receiver.receive(call, visibility, cancellation),
+                received -> {
+                    if (!received.isAttached()) {
+                        return completedFuture(received);
                     }
 
                     isSessionRequired = true;
-                    for (Job<M> job : jobs) {
+                    for (Job<M> job : received.jobs()) {
                         Runnable detach = sessionEnded.onCancel(reason -> {
                             if (reason instanceof SessionLostException) {
                                 job.delivery().lose(reason.getMessage());
@@ -122,7 +172,7 @@ final class WorkerWait<M> {
                         });
                         job.delivery().ended().onCancel(reason -> detach.run());
                     }
-                    return completedFuture(jobs);
+                    return completedFuture(received);
                 },
                 error -> {
                     if (Failures.isSessionGone(error)) {

@@ -27,6 +27,7 @@ public final class Call {
     private Duration headDelay = Duration.ZERO;
     private boolean isKeyed;
     private boolean isAnonymous;
+    private boolean failsFast;
     private volatile @Nullable String idempotencyKey;
     private volatile boolean mayHaveApplied;
 
@@ -146,6 +147,16 @@ public final class Call {
     public Call anonymous() {
         isAnonymous = true;
         return this;
+    }
+
+    /** Allows a retry only after an attempt with an unknown effect, because the caller has another way to proceed. */
+    public Call failingFast() {
+        failsFast = true;
+        return this;
+    }
+
+    boolean failsFast() {
+        return failsFast;
     }
 
     /** Allows a stream's response to start this much later, because a proxy holds it back until it is complete. */

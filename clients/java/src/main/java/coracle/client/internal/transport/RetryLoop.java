@@ -90,6 +90,7 @@ final class RetryLoop {
         }
         misconfigured = failure.isMisconfiguration() ? misconfigured + 1 : 0;
         if (failure.next() == AttemptFailure.Next.GIVE_UP
+                || (call.failsFast() && !mayHaveApplied)
                 || misconfigured >= transport.routes().size()) {
             throw failure.finalError(mayHaveApplied);
         }
