@@ -3,17 +3,20 @@ package coracle.client;
 import coracle.client.errors.ClaimLostException;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Moment;
-import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
-/** The state of one receipt: how long it is valid, and whether it has been settled or lost. */
+/**
+ * The state of one receipt: how long it is valid, and whether it has been settled or lost. Its {@link DeliveryRenewer} has
+ * the timer that ends it.
+ */
 final class Delivery {
-    private final Scheduler scheduler;
+    /** The application gets only its message, and a stack trace per job would cost more than the rest of its bookkeeping. */
+    private static final ClaimLostException SETTLED = new ClaimLostException("the job has already been settled", null);
+
     private final String receipt;
     private final Cancellation ended = new Cancellation();
     private Moment validUntil;
-    private Runnable cancelExpiry = () -> {};
     private int settling;
     private boolean isSettled;
     private @Nullable ClaimLostException deferredLoss;
@@ -21,16 +24,9 @@ final class Delivery {
     private volatile boolean isShared;
     private volatile Runnable beforeRenewal = () -> {};
 
-    Delivery(Scheduler scheduler, String receipt, Moment validUntil) {
-        this.scheduler = scheduler;
+    Delivery(String receipt, Moment validUntil) {
         this.receipt = receipt;
         this.validUntil = validUntil;
-        extend(validUntil);
-        ended.onCancel(reason -> {
-            synchronized (this) {
-                cancelExpiry.run();
-            }
-        });
     }
 
     String receipt() {
@@ -80,6 +76,10 @@ final class Delivery {
         return ended.isCancelled() ? Duration.ZERO : validUntil.remaining();
     }
 
+    synchronized Moment validUntil() {
+        return validUntil;
+    }
+
     /** Reads the clock, because the timer may not have run yet after a pause of the process. */
     boolean isOpen() {
         if (validFor().isZero()) {
@@ -89,12 +89,8 @@ final class Delivery {
     }
 
     synchronized void extend(Moment until) {
-        if (!ended.isCancelled()) {
-            cancelExpiry.run();
-            // A late response must not revive a delivery that the application may have seen expire.
-            validUntil = validUntil.hasPassed() ? validUntil : until;
-            cancelExpiry = scheduler.at(validUntil, this::expire);
-        }
+        // A late response must not revive a delivery that the application may have seen expire.
+        validUntil = validUntil.hasPassed() ? validUntil : until;
     }
 
     private void expire() {
@@ -123,9 +119,7 @@ final class Delivery {
         synchronized (this) {
             settling--;
             isSettled |= hasSettled;
-            reason = isSettled
-                    ? new ClaimLostException("the job has already been settled", null)
-                    : settling == 0 ? deferredLoss : null;
+            reason = isSettled ? SETTLED : settling == 0 ? deferredLoss : null;
         }
         if (reason != null) {
             ended.cancel(reason);

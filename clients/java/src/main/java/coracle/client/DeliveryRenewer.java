@@ -30,9 +30,16 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 
-/** Renews open deliveries together, every third of their visibility timeout. It is idle while there are none. */
+/**
+ * Renews open deliveries together, every third of their visibility timeout, and ends each one whose validity has passed.
+ * All share two timers, which stop while there are no deliveries.
+ */
 final class DeliveryRenewer {
     private static final int MAX_RECEIPTS = 1000;
+    private static final CancellationException IDLE = new CancellationException("no delivery is open");
+
+    /** The timers of a period with open deliveries. Cancelling {@code period} stops them. */
+    private record Timers(Cancellation period, Recurring renewal, Recurring expiry) {}
 
     private final Source<?> source;
     private final Context context;
@@ -40,46 +47,84 @@ final class DeliveryRenewer {
     private final Backoff backoff = new Backoff();
     private volatile Duration visibility = Duration.ZERO;
     private volatile boolean isFailing;
-    private @Nullable Recurring rounds;
-    private Cancellation idle = new Cancellation();
+    private @Nullable Timers timers;
 
     DeliveryRenewer(Source<?> source) {
         this.source = source;
         context = source.context();
     }
 
-    /** Renews a delivery until it ends. Its first renewal is due when two thirds of {@code timeout} are left. */
-    void add(Delivery delivery, Duration timeout) {
+    /** Renews the deliveries of one receive until they end, first when two thirds of {@code timeout} are left. */
+    void add(List<Delivery> deliveries, Duration timeout) {
+        if (deliveries.isEmpty()) {
+            return;
+        }
+
+        Moment firstEnd = deliveries.stream()
+                .map(Delivery::validUntil)
+                .reduce(Moment::orEarlier)
+                .orElseThrow();
+        Duration due = firstEnd.remaining().minus(timeout.multipliedBy(2).dividedBy(3));
         synchronized (this) {
             visibility = timeout;
-            open.add(delivery);
-            if (rounds == null) {
-                var period = new Cancellation();
-                idle = period;
-                var started = new Recurring(context.scheduler(), period, () -> renewAll(period));
-                rounds = started;
-                // Another cluster does not know the receipts, so a renewal there ends the deliveries.
-                Runnable detach = context.transport()
-                        .onSwitch(() -> started.runBy(context.scheduler().now()));
-                period.onCancel(reason -> detach.run());
+            open.addAll(deliveries);
+            if (timers == null) {
+                timers = startTimers();
             }
-            Duration due = delivery.validFor().minus(timeout.multipliedBy(2).dividedBy(3));
-            rounds.runBy(context.scheduler().now().plus(Durations.max(due, Duration.ZERO)));
+            timers.renewal().runBy(context.scheduler().now().plus(Durations.max(due, Duration.ZERO)));
+            timers.expiry().runBy(firstEnd);
         }
-        delivery.ended().onCancel(reason -> remove(delivery));
+
+        for (Delivery delivery : deliveries) {
+            delivery.ended().onCancel(reason -> remove(delivery));
+        }
+    }
+
+    private Timers startTimers() {
+        var period = new Cancellation();
+        var renewal = new Recurring(context.scheduler(), period, () -> renewAll(period));
+        var expiry = new Recurring(context.scheduler(), period, () -> completedFuture(expireOverdue()));
+
+        // Another cluster does not know the receipts, so a renewal there ends the deliveries.
+        Runnable detach = context.transport()
+                .onSwitch(() -> renewal.runBy(context.scheduler().now()));
+        period.onCancel(reason -> detach.run());
+        return new Timers(period, renewal, expiry);
+    }
+
+    /** Ends the deliveries whose validity has passed, and returns when the next one will. */
+    private Moment expireOverdue() {
+        Moment next = context.scheduler().now().plus(Moment.FOREVER);
+        for (Delivery delivery : open) {
+            Moment end = delivery.validUntil();
+            if (!end.hasPassed()) {
+                next = next.orEarlier(end);
+            } else {
+                // This ends it, unless a renewal has just extended it and sets the timer again.
+                delivery.isOpen();
+            }
+        }
+        return next;
+    }
+
+    /** A renewal can also shorten a validity. */
+    private synchronized void expireBy(Moment end) {
+        if (timers != null) {
+            timers.expiry().runBy(end);
+        }
     }
 
     private void remove(Delivery delivery) {
         Cancellation period;
         synchronized (this) {
             open.remove(delivery);
-            if (!open.isEmpty()) {
+            if (!open.isEmpty() || timers == null) {
                 return;
             }
-            rounds = null;
-            period = idle;
+            period = timers.period();
+            timers = null;
         }
-        period.cancel(new CancellationException("no delivery is open"));
+        period.cancel(IDLE);
     }
 
     private CompletableFuture<Moment> renewAll(Cancellation period) {
@@ -129,6 +174,7 @@ final class DeliveryRenewer {
                             delivery.extend(until);
                         }
                     }
+                    valid.values().stream().reduce(Moment::orEarlier).ifPresent(this::expireBy);
                     return completedFuture(null);
                 },
                 error -> {

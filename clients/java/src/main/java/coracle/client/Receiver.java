@@ -16,6 +16,7 @@ import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -125,12 +126,13 @@ final class Receiver<M> {
     /** Returns until when each receipt is valid. Deliveries of unknown age, or that are nearly over, are renewed first. */
     private CompletableFuture<Map<String, Moment>> validity(
             Response response, List<Map<?, ?>> items, Duration visibility, Cancellation cancellation) {
+        Moment built = response.built();
+        Duration enough = visibility.dividedBy(3);
         var valid = new HashMap<String, Moment>();
         for (Map<?, ?> item : items) {
             Duration validFor = new Fields(item).optional("valid_for", Fields.DURATION);
-            Moment until = response.built().plus(validFor == null ? visibility : validFor);
-            if ((validFor == null && response.isReplayed())
-                    || until.remaining().compareTo(visibility.dividedBy(3)) < 0) {
+            Moment until = built.plus(validFor == null ? visibility : validFor);
+            if ((validFor == null && response.isReplayed()) || until.remaining().compareTo(enough) < 0) {
                 Call renew = source.settle("renew", receipts(items))
                         .query("visibility", visibility)
                         .unkeyed();
@@ -150,17 +152,21 @@ final class Receiver<M> {
         var contents = items.stream()
                 .map(item -> Job.Content.of(item, source.decoder()))
                 .toList();
-        var jobs = new ArrayList<CompletableFuture<Optional<Job<M>>>>();
+        var deliveries = new LinkedHashMap<Integer, Delivery>();
         for (int index = 0; index < contents.size(); index++) {
-            Job.Content<M> content = contents.get(index);
-            Moment until = valid.get(content.receipt());
+            String receipt = contents.get(index).receipt();
+            Moment until = valid.get(receipt);
             if (until != null) {
-                var delivery = new Delivery(context.scheduler(), content.receipt(), until);
-                renewer.add(delivery, visibility);
-                var job = new Job<>(source, delivery, content);
-                jobs.add(Generations.complete(source, job, items.get(index), cancellation));
+                deliveries.put(index, new Delivery(receipt, until));
             }
         }
+        renewer.add(List.copyOf(deliveries.values()), visibility);
+
+        var jobs = new ArrayList<CompletableFuture<Optional<Job<M>>>>();
+        deliveries.forEach((index, delivery) -> {
+            var job = new Job<>(source, delivery, contents.get(index));
+            jobs.add(Generations.complete(source, job, items.get(index), cancellation));
+        });
 
         if (jobs.size() < items.size()) {
             Engine.LOG.log(

@@ -33,6 +33,12 @@ public record Moment(InstantSource wallClock, long nanos, long wallMillis) {
         return remaining().isZero();
     }
 
+    /** Returns the moment that is the earlier of the two on each clock, so it passes as soon as either does. */
+    public Moment orEarlier(Moment other) {
+        long earlier = other.nanos - nanos < 0 ? other.nanos : nanos;
+        return new Moment(wallClock, earlier, Math.min(wallMillis, other.wallMillis));
+    }
+
     public Moment orLater(Moment other) {
         return other.remaining().compareTo(remaining()) > 0 ? other : this;
     }

@@ -32,8 +32,8 @@ public final class Fields {
     public static final Reader<Long> LONG = json -> json instanceof Long number ? number : null;
     public static final Reader<Double> DOUBLE = json -> json instanceof Number number ? number.doubleValue() : null;
     public static final Reader<Boolean> BOOLEAN = json -> json instanceof Boolean flag ? flag : null;
-    public static final Reader<Duration> DURATION = parsed(Durations::parse);
-    public static final Reader<Instant> INSTANT = parsed(Instant::parse);
+    public static final Reader<Duration> DURATION = parsed(new RecentTexts<>(Durations::parse));
+    public static final Reader<Instant> INSTANT = parsed(new RecentTexts<>(Instant::parse));
     public static final Reader<byte[]> BYTES = parsed(Base64.getDecoder()::decode);
 
     private final Map<?, ?> object;
