@@ -36,6 +36,8 @@ pub(crate) struct ApiCall {
     pub(crate) is_repeatable: bool,
     /// Whether the response has no size limit, so that it may take any time for as long as it keeps arriving.
     pub(crate) has_large_response: bool,
+    /// Whether the effect stays unknown after an attempt with an unknown effect, even if the state machine rejects a retry.
+    pub(crate) keeps_unknown_effect: bool,
     /// A flag in the query that a cleanup omits if the server does not know it.
     pub(crate) optional_flag: Option<&'static str>,
 }
@@ -57,6 +59,7 @@ impl ApiCall {
             wait: Duration::ZERO,
             is_repeatable: false,
             has_large_response: false,
+            keeps_unknown_effect: false,
             optional_flag: None,
         }
     }
@@ -76,6 +79,12 @@ impl ApiCall {
 
     pub(crate) fn large_response(self) -> Self {
         Self { has_large_response: true, ..self }
+    }
+
+    /// For a caller that repeats a rejected write with another idempotency key. After a rejection such as `queue_full`, a
+    /// delayed earlier attempt can still succeed.
+    pub(crate) fn keeping_unknown_effect(self) -> Self {
+        Self { keeps_unknown_effect: true, ..self }
     }
 
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {

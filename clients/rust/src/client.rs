@@ -23,11 +23,12 @@ use crate::cleanup::{PendingCleanups, ShutdownCleanup};
 use crate::keepalive::LossChannels;
 use crate::recipes::lock::LOCKS;
 use crate::recipes::semaphore::SEMAPHORES;
+use crate::send_lanes::SendLanes;
 use crate::transport::{CredentialSource, Credentials, SharedTransport, Transport};
 use crate::{
     Acquire, All, Auth, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv,
-    Latch, Locks, OpenSession, Queue, Semaphores, Service, Services, Sessions, TlsOptions, Topic, TxnBuilder,
-    WatchBuilder,
+    Latch, Locks, OpenSession, Publish, Queue, Semaphores, SendMessage, Service, Services, Sessions,
+    TlsOptions, Topic, TxnBuilder, WatchBuilder,
 };
 
 /// A client of one cluster. Cloning is cheap, and all clones share connections and the current endpoint.
@@ -39,6 +40,8 @@ pub struct Coracle {
     pub(crate) shutdown_cleanup: Arc<ShutdownCleanup>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) loss_channels: Arc<LossChannels>,
+    pub(crate) sends: Arc<SendLanes<SendMessage>>,
+    pub(crate) publishes: Arc<SendLanes<Publish>>,
     pub(crate) warnings: warnings::Warnings,
     deadline: Duration,
     trace: Option<TraceParent>,
@@ -122,6 +125,8 @@ impl Coracle {
             shutdown_cleanup: Arc::default(),
             lifecycle: Arc::default(),
             loss_channels: Arc::default(),
+            sends: Arc::default(),
+            publishes: Arc::default(),
             warnings: self.warnings.clone(),
             ..*self
         })
@@ -355,6 +360,10 @@ impl Coracle {
             None => ApiCall::get(path).flag("recursive", true).flag("quorum", true),
         };
         Ok(self.send(call).await?.body)
+    }
+
+    pub(crate) fn is_traced(&self) -> bool {
+        self.trace.is_some()
     }
 
     pub(crate) fn traced(&self, call: ApiCall) -> ApiCall {

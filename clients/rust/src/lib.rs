@@ -48,6 +48,7 @@ mod kv;
 mod list_query;
 mod recipes;
 mod resumable_stream;
+mod send_lanes;
 mod session;
 mod session_name;
 mod session_status;

@@ -167,7 +167,8 @@ impl Transport {
             }
 
             if !failure.retry().0 {
-                let is_open = unknown && !call.is_read() && !failure.is_from_state_machine();
+                let is_decided = failure.is_from_state_machine() && !call.keeps_unknown_effect;
+                let is_open = unknown && !call.is_read() && !is_decided;
                 let effect = if is_open { Effect::Unknown } else { failure.effect() };
                 return Err(failure.into_error(effect));
             }

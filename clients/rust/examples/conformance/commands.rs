@@ -130,10 +130,14 @@ impl Driver {
             "check" => lock(&target.claim).as_ref().context("the target has no claim")?.check()?,
             "finish" => target.finish(command)?,
             "send" => {
-                // Only a batch keeps the case of header names.
-                let message = Outgoing { headers: command.headers.clone(), ..command.value()?.into() };
                 let queue = self.client()?.queue(command.queue.clone().context("queue is missing")?);
-                queue.send_all(vec![message]).await?;
+                if command.headers.is_empty() {
+                    queue.send(command.value()?).await?;
+                } else {
+                    // Only a batch keeps the case of header names.
+                    let message = Outgoing { headers: command.headers.clone(), ..command.value()?.into() };
+                    queue.send_all(vec![message]).await?;
+                }
             }
             "register" => {
                 let mut instance =

@@ -168,6 +168,8 @@ impl Builder {
             shutdown_cleanup: Arc::default(),
             lifecycle: Arc::default(),
             loss_channels: Arc::default(),
+            sends: Arc::default(),
+            publishes: Arc::default(),
             warnings: super::warnings::Warnings::default(),
             deadline: self.deadline,
             trace: None,

@@ -16,6 +16,7 @@ mod lists;
 mod locks;
 mod renewals;
 mod retry;
+mod sends;
 mod services;
 mod sessions;
 mod tls;
