@@ -36,10 +36,21 @@ pub(crate) struct ApiCall {
     pub(crate) is_repeatable: bool,
     /// Whether the response has no size limit, so that it may take any time for as long as it keeps arriving.
     pub(crate) has_large_response: bool,
-    /// Whether the effect stays unknown after an attempt with an unknown effect, even if the state machine rejects a retry.
-    pub(crate) keeps_unknown_effect: bool,
+    pub(crate) fallback: Fallback,
     /// A flag in the query that a cleanup omits if the server does not know it.
     pub(crate) optional_flag: Option<&'static str>,
+}
+
+/// When the caller repeats a failed write in another form, and so with another idempotency key.
+///
+/// With a fallback, the effect stays unknown after any attempt with an unknown effect. That attempt can still succeed
+/// after its retry was rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fallback {
+    None,
+    AfterRetries,
+    /// The call is retried only after an attempt with an unknown effect.
+    Immediate,
 }
 
 /// Omits the headers and body, which may contain secrets.
@@ -59,7 +70,7 @@ impl ApiCall {
             wait: Duration::ZERO,
             is_repeatable: false,
             has_large_response: false,
-            keeps_unknown_effect: false,
+            fallback: Fallback::None,
             optional_flag: None,
         }
     }
@@ -81,10 +92,8 @@ impl ApiCall {
         Self { has_large_response: true, ..self }
     }
 
-    /// For a caller that repeats a rejected write with another idempotency key. After a rejection such as `queue_full`, a
-    /// delayed earlier attempt can still succeed.
-    pub(crate) fn keeping_unknown_effect(self) -> Self {
-        Self { keeps_unknown_effect: true, ..self }
+    pub(crate) fn with_fallback(self, fallback: Fallback) -> Self {
+        Self { fallback, ..self }
     }
 
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {

@@ -40,7 +40,7 @@ pub(crate) use self::rotation::{CredentialRotation, ROTATION_POLL};
 pub(crate) use self::route::{Route, Routes};
 use crate::Error;
 use crate::backoff::Backoff;
-use crate::call::{ApiCall, MAX_DURATION};
+use crate::call::{ApiCall, Fallback, MAX_DURATION};
 use crate::clock::BootInstant;
 
 const DECODED_SLASH_HINT: &str = "; the name contains a /, which was sent as %2F, and a proxy has probably decoded it. \
@@ -166,8 +166,8 @@ impl Transport {
                 }
             }
 
-            if !failure.retry().0 {
-                let is_decided = failure.is_from_state_machine() && !call.keeps_unknown_effect;
+            if !failure.retry().0 || (call.fallback == Fallback::Immediate && !unknown) {
+                let is_decided = failure.is_from_state_machine() && call.fallback == Fallback::None;
                 let is_open = unknown && !call.is_read() && !is_decided;
                 let effect = if is_open { Effect::Unknown } else { failure.effect() };
                 return Err(failure.into_error(effect));

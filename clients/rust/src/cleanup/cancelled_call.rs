@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::CleanupTask;
-use crate::call::ApiCall;
+use crate::call::{ApiCall, Fallback};
 use crate::transport::ApiResponse;
 use crate::{Coracle, Error};
 
@@ -19,7 +19,7 @@ pub(crate) const LINGER: Duration = Duration::from_secs(2);
 /// then, it is passed to `undo`, and the cleanup task that `undo` returns is run. Closing the client has the same effect.
 ///
 /// The response to a waiting call can be in transit at any time. Such a call is then repeated with its idempotency key and
-/// almost no wait, which returns that response again.
+/// almost no wait, which returns that response again. So is a worker's receive that carries acknowledgements.
 pub(crate) async fn send_or_undo(
     client: &Coracle,
     call: ApiCall,
@@ -71,7 +71,7 @@ impl Drop for UndoOnCancel<'_> {
         self.runtime.spawn(async move {
             // Even after `end`, this returns a response that has already arrived.
             let mut response = tokio::time::timeout_at(end, response).await;
-            if response.is_err() && !call.wait.is_zero() {
+            if response.is_err() && (!call.wait.is_zero() || call.fallback == Fallback::Immediate) {
                 call.end_wait();
                 response = tokio::time::timeout(LINGER, client.send_cleanup(call)).await;
             }

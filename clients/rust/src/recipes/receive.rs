@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::call::{ApiCall, truncate_text};
+use crate::call::{ApiCall, Fallback, truncate_text};
 use crate::cleanup::{
     CleanupTask, DEFAULT_CLEANUP_TIMEOUT, LINGER, RetryLimit, send_or_undo, wait_for_pending_cleanups,
 };
@@ -177,6 +177,7 @@ impl DeliverySource {
         let mut call = self
             .write_call("receive")
             .large_response()
+            .with_fallback(options.fallback)
             .query("max", options.max.to_string())
             .query_some("visibility", options.visibility.map(Span::from))
             .query_some("session", options.session)
@@ -233,6 +234,7 @@ pub(crate) struct ReceiveOptions {
     pub(crate) keeps_position: bool,
     /// Whether the deliveries are to outlast the session.
     pub(crate) detaches: bool,
+    pub(crate) fallback: Fallback,
 }
 
 /// A request to receive from a [`crate::Queue`] or [`crate::Subscription`]. Awaiting it returns one batch, which is
@@ -255,6 +257,7 @@ impl<S> Receive<S> {
             owner: None,
             keeps_position: false,
             detaches: false,
+            fallback: Fallback::None,
         };
         Self { source, options }
     }

@@ -5,13 +5,16 @@
 
 mod acks;
 mod position;
+mod receiving;
 mod renewal;
 mod source;
 
 use std::fmt::{self, Display};
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use coracle_api::queue::{Message, MessageInfo, ReceivedBatch};
@@ -21,13 +24,12 @@ use futures::future::{Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use self::position::WorkerPosition;
+use self::receiving::WorkerReceiver;
 use self::renewal::{OpenDelivery, Renewer};
 use self::source::{Settings, WorkBatch};
 use crate::backoff::Backoff;
 use crate::cleanup::wait_for_pending_cleanups;
-use crate::clock::BootInstant;
-use crate::recipes::queue::generation::complete_batch;
-use crate::recipes::receive::{DeliverySource, ReceiveOptions};
+use crate::recipes::receive::DeliverySource;
 use crate::{Error, Nack, Queue, Session, Subscription};
 
 /// The most messages in one receive, and the most receipts in one renewal.
@@ -271,11 +273,16 @@ impl<M> Worker<M> {
 
         let renewer = Renewer::start(self.source.clone(), settings.visibility);
         let position = WorkerPosition::new(&self.source);
+        let receiver = WorkerReceiver { worker: self, renewer: &renewer, position: &position };
+        let acks = renewer.acks();
         let mut running = FuturesUnordered::new();
         let mut receiving = pin!(Fuse::terminated());
 
         let mut result = loop {
             let free = self.concurrency.saturating_sub(running.len());
+            // This needs no waker, because acknowledgements are added only while `running` is polled, just before it.
+            let has_room =
+                poll_fn(|_| if free > 0 || acks.has_held() { Poll::Ready(()) } else { Poll::Pending });
             tokio::select! {
                 biased;
                 _ = &mut stop => break Ok(()),
@@ -283,8 +290,8 @@ impl<M> Worker<M> {
                     break Err(error);
                 },
                 // This comes after the handlers, so that one receive serves all that are freed together.
-                () = std::future::ready(()), if receiving.is_terminated() && free > 0 => {
-                    receiving.set(Box::pin(self.receive::<B>(free.min(MAX_BATCH), &renewer, &position)).fuse());
+                () = has_room, if receiving.is_terminated() => {
+                    receiving.set(Box::pin(receiver.receive::<B>(free)).fuse());
                 }
                 received = &mut receiving, if !receiving.is_terminated() => match received {
                     Ok(deliveries) => running.extend(deliveries.into_iter().map(|(message, delivery)| {
@@ -297,9 +304,10 @@ impl<M> Worker<M> {
             }
         };
 
+        acks.close();
         // Only closing the session withdraws the receive for certain, and that can end the open deliveries. Until then
         // the receive continues, and dropping its deliveries requeues them.
-        if !position.has_own_session() {
+        if !position.has_own_session() && !acks.is_carrying() {
             receiving.set(Fuse::terminated());
         }
         let finish = finish_running(&mut running, &mut receiving, &mut result);
@@ -313,74 +321,6 @@ impl<M> Worker<M> {
         // The receive can get nothing more, so dropping it now requeues all that is in transit.
         receiving.set(Fuse::terminated());
         result
-    }
-
-    /// Waits for up to `max` messages, and starts to renew their deliveries.
-    async fn receive<B: WorkBatch>(
-        &self,
-        max: usize,
-        renewer: &Renewer,
-        position: &WorkerPosition,
-    ) -> Result<Vec<(B::Message, OpenDelivery)>, Error> {
-        self.outlast(|| async {
-            let is_legacy = position.is_legacy();
-            let own = if self.session.is_some() { None } else { position.own_session().await? };
-            let session = self.session.as_ref().or(own.as_ref()).map(Session::id);
-            let options = ReceiveOptions {
-                max: u32::try_from(max).unwrap_or(1),
-                wait: Duration::MAX,
-                visibility: Some(renewer.visibility()),
-                session,
-                owner: self.owner.clone(),
-                keeps_position: B::KEEPS_POSITION && session.is_some() && !is_legacy,
-                detaches: own.is_some() && !is_legacy,
-            };
-
-            // A loss of the session does not cancel this, because the response may have deliveries that outlast it.
-            let received = self.receive_batch::<B>(&options).await;
-            match received.as_ref().err().and_then(Error::error_code) {
-                Some(ErrorCode::UnknownParameter) if options.keeps_position || options.detaches => {
-                    position.note_legacy();
-                    return Ok(Vec::new());
-                }
-                Some(ErrorCode::SessionRequired) if session.is_none() => {
-                    position.require_session();
-                    return Ok(Vec::new());
-                }
-                Some(ErrorCode::SessionExpired | ErrorCode::EpochChanged) => position.discard_own_session(),
-                _ => {}
-            }
-
-            let (batch, since) = received?;
-            let own = own.filter(|_| batch.is_attached());
-            if own.is_some() {
-                position.require_session();
-            }
-
-            let open = |(message, terms)| (message, renewer.open(terms, since, own.clone()));
-            let mut deliveries: Vec<_> = batch.into_items()?.into_iter().map(open).collect();
-            for (message, _) in &mut deliveries {
-                if let Some(message) = B::queue_message(message) {
-                    complete_batch(&self.source, message).await?;
-                }
-            }
-            Ok(deliveries)
-        })
-        .await
-    }
-
-    async fn receive_batch<B: WorkBatch>(&self, options: &ReceiveOptions) -> Result<(B, BootInstant), Error> {
-        let on_gap = self.on_gap.clone();
-        let report_gap = move |batch: &B| {
-            if let Some(gap) = batch.gap()
-                && let Some(callback) = &on_gap
-            {
-                callback(&gap);
-            }
-        };
-        let (batch, since) = self.source.receive(options, Vec::new(), report_gap.clone()).await?;
-        report_gap(&batch);
-        Ok((batch, since))
     }
 
     /// Runs one handler, and settles its delivery.

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Combinable;
-use crate::call::ApiCall;
+use crate::call::{ApiCall, Fallback};
 use crate::{Coracle, Error};
 
 type Outcome<M> = Result<<M as Combinable>::Output, Error>;
@@ -93,7 +93,7 @@ fn batch_call<M: Combinable>(path: &str, sends: &[PendingSend<M>]) -> ApiCall {
     ApiCall::write(Method::POST, path)
         .flag("batch", true)
         .body(body.into(), "application/json")
-        .keeping_unknown_effect()
+        .with_fallback(Fallback::AfterRetries)
 }
 
 /// Returns whether the batch is certain never to be stored, for a reason that may not apply to each message.

@@ -5,6 +5,7 @@ mod batches;
 mod calls;
 mod claims;
 mod close;
+mod combined_acks;
 mod compat;
 mod contact;
 mod dropped;

@@ -113,7 +113,7 @@ async fn a_dropped_worker_closes_its_session_only_after_its_acknowledgement() {
     let queue = Coracle::builder().endpoints([&fake.url]).build().unwrap().queue("mail");
     tokio::select! {
         result = queue.worker().run(async |_| Ok::<_, Error>(())) => panic!("the worker ended: {result:?}"),
-        () = wait::until("the first ack", async || !settled(&fake).is_empty()) => {}
+        () = wait::until("the first ack", async || fake.lines().iter().any(|line| line.contains("acks="))) => {}
     }
     wait::until("the close", async || fake.lines().iter().any(|line| line.starts_with("DELETE"))).await;
     assert_eq!(settled(&fake), ["ack"; 4]);

@@ -1,14 +1,17 @@
 //! Sends a worker's acknowledgements, one request at a time. A lone one is sent at once, and those that finish meanwhile
 //! travel together.
+//!
+//! A busy worker holds them instead, and carries them in its next receive. It must release them before it waits for
+//! anything other than such a receive or a handler.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use coracle_api::{Effect, ErrorCode, Problem, ReceiptResults};
+use coracle_api::{Effect, ErrorCode, Problem, ReceiptResult, ReceiptResults};
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use super::MAX_BATCH;
-use crate::cleanup::CleanupTask;
 use crate::client::CloseGuard;
 use crate::recipes::receive::DeliverySource;
 use crate::{Error, Session};
@@ -17,24 +20,51 @@ type Reply = oneshot::Sender<Result<(), Error>>;
 
 /// The acknowledgements of one worker. They are sent even if the worker is dropped.
 #[derive(Clone)]
-pub(super) struct AckSender {
+pub(super) struct AckSender(Arc<AckShared>);
+
+struct AckShared {
     source: DeliverySource,
-    /// Those that wait for the request in flight. `None` while there is no request.
-    waiting: Arc<Mutex<Option<VecDeque<PendingAck>>>>,
+    runtime: Handle,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    waiting: VecDeque<PendingAck>,
+    /// Those in the receive that is in flight.
+    carried: Vec<PendingAck>,
+    /// Whether a task is sending the waiting ones.
+    is_sending: bool,
+    mode: Mode,
+}
+
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    #[default]
+    Separate,
+    Held,
+    /// Separate for good, because the worker is stopping.
+    Closed,
 }
 
 struct PendingAck {
     receipt: String,
     reply: Reply,
-    /// Sends this acknowledgement alone if the runtime shuts down first.
-    fallback: Option<CleanupTask>,
+    /// Whether a receive with an unknown effect has carried it, and can itself have made the receipt stale.
+    may_be_applied: bool,
     /// Closing the delivery's session would requeue the message, so this keeps it open.
-    session: Option<(Session, watch::Receiver<()>)>,
+    _session: Option<(Session, watch::Receiver<()>)>,
+}
+
+/// The acknowledgements in one receive. Dropping this before they are settled sends them separately.
+pub(super) struct CarriedAcks<'a> {
+    sender: &'a AckSender,
+    pub receipts: Vec<String>,
 }
 
 impl AckSender {
     pub fn new(source: DeliverySource) -> Self {
-        Self { source, waiting: Arc::default() }
+        Self(Arc::new(AckShared { source, runtime: Handle::current(), state: Mutex::default() }))
     }
 
     /// Acknowledges a delivery. If no node responds, that continues in the background.
@@ -45,35 +75,82 @@ impl AckSender {
         guard: CloseGuard,
     ) -> Result<(), Error> {
         let (reply, result) = oneshot::channel();
-        let fallback = self.source.ack_later(vec![receipt.clone()]);
         let session = session.map(|session| (session.clone(), session.enter_block()));
+        let ack = PendingAck { receipt, reply, may_be_applied: false, _session: session };
+        self.update(|state| state.waiting.push_back(ack));
 
-        if self.enqueue(PendingAck { receipt, reply, fallback, session }) {
-            let sender = self.clone();
-            tokio::spawn(async move {
-                sender.send_all().await;
-                drop(guard);
-            });
-        } else {
-            // The task that is sending has a guard, and ends only after this acknowledgement.
-            drop(guard);
-        }
-
+        // The task that sends has a guard. So has the renewer, which releases held acknowledgements when the client closes.
+        drop(guard);
         result.await.unwrap_or(Err(Error::Closed { effect: Effect::Unknown }))
     }
 
-    /// Returns whether no request is in flight, so that the caller has to start one.
-    fn enqueue(&self, ack: PendingAck) -> bool {
-        let mut waiting = self.waiting();
-        let is_first = waiting.is_none();
-        waiting.get_or_insert_default().push_back(ack);
-        is_first
+    /// Keeps acknowledgements for [`Self::carry`], unless the worker is stopping.
+    pub fn hold(&self) {
+        self.update(|state| state.switch(Mode::Separate, Mode::Held));
+    }
+
+    /// Sends the waiting acknowledgements, and later ones, in requests of their own.
+    pub fn release(&self) {
+        self.update(|state| state.switch(Mode::Held, Mode::Separate));
+    }
+
+    /// Releases the acknowledgements for good.
+    pub fn close(&self) {
+        self.update(|state| state.mode = Mode::Closed);
+    }
+
+    /// Like [`Self::close`], and also sends the carried ones, because nothing will read their receive's response.
+    pub fn abandon(&self) {
+        self.update(|state| {
+            state.mode = Mode::Closed;
+            state.resend_carried(true);
+        });
+    }
+
+    pub fn has_held(&self) -> bool {
+        self.state().has_held()
+    }
+
+    pub fn is_carrying(&self) -> bool {
+        !self.state().carried.is_empty()
+    }
+
+    /// Takes held acknowledgements for a receive, if there are any.
+    pub fn carry(&self) -> Option<CarriedAcks<'_>> {
+        let mut state = self.state();
+        if !state.has_held() {
+            return None;
+        }
+
+        state.carried = state.take_batch();
+        let receipts = state.carried.iter().map(|ack| ack.receipt.clone()).collect();
+        Some(CarriedAcks { sender: self, receipts })
+    }
+
+    /// Changes the state, and starts to send if that has become necessary.
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state();
+        change(&mut state);
+        if state.is_sending || state.mode == Mode::Held || state.waiting.is_empty() {
+            return;
+        }
+
+        state.is_sending = true;
+        let guard = self.0.source.client.lifecycle.guard();
+        drop(state);
+
+        let sender = self.clone();
+        self.0.runtime.spawn(async move {
+            sender.send_all().await;
+            drop(guard);
+        });
     }
 
     fn next_batch(&self) -> Vec<PendingAck> {
-        let mut waiting = self.waiting();
-        waiting.take_if(|acks| acks.is_empty());
-        waiting.iter_mut().flat_map(|acks| acks.drain(..acks.len().min(MAX_BATCH))).collect()
+        let mut state = self.state();
+        let batch = if state.mode == Mode::Held { Vec::new() } else { state.take_batch() };
+        state.is_sending = !batch.is_empty();
+        batch
     }
 
     async fn send_all(&self) {
@@ -94,11 +171,11 @@ impl AckSender {
 
     /// Sends one request. A failure of the whole request becomes the result of its first delivery only, so that it is
     /// reported once.
-    async fn send(&self, mut batch: Vec<PendingAck>) -> Vec<(Reply, Result<(), Error>)> {
-        let Some(task) = self.source.ack_later(batch.iter().map(|ack| ack.receipt.clone()).collect()) else {
+    async fn send(&self, batch: Vec<PendingAck>) -> Vec<(Reply, Result<(), Error>)> {
+        let Some(task) = self.0.source.ack_later(batch.iter().map(|ack| ack.receipt.clone()).collect())
+        else {
             return Vec::new();
         };
-        batch.iter_mut().filter_map(|ack| ack.fallback.take()).for_each(CleanupTask::cancel);
 
         let (items, mut failure) = match task.run_for_response().await {
             Ok(response) => {
@@ -107,21 +184,95 @@ impl AckSender {
             Err(error) => (Vec::new(), Some(error)),
         };
 
-        let result_of = |PendingAck { receipt, reply, session, .. }| {
-            drop(session);
-            let is_stale = items.iter().any(|item| !item.ok && item.receipt == receipt);
-            let stale = || {
-                Problem::from_code(
-                    ErrorCode::ReceiptStale,
-                    format!("the delivery has ended receipt={receipt}"),
-                )
+        let is_current = by_receipt(&items);
+        let result_of = |ack: PendingAck| {
+            let result = match failure.take() {
+                Some(error) if ack.may_be_applied && error.error_code() == Some(ErrorCode::ReceiptStale) => {
+                    Ok(())
+                }
+                Some(error) => Err(error),
+                None => ack.result(is_current.get(&*ack.receipt) != Some(&false)),
             };
-            (reply, failure.take().or_else(|| is_stale.then(|| stale().into())).map_or(Ok(()), Err))
+            (ack.reply, result)
         };
         batch.into_iter().map(result_of).collect()
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Option<VecDeque<PendingAck>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+impl CarriedAcks<'_> {
+    /// Ends the acknowledgements for which the receive has a result, and sends the others separately.
+    pub fn settle(self, results: &[ReceiptResult]) {
+        let is_current = by_receipt(results);
+        self.sender.update(|state| {
+            for ack in std::mem::take(&mut state.carried) {
+                if let Some(is_current) = is_current.get(&*ack.receipt) {
+                    let result = ack.result(*is_current);
+                    let _ = ack.reply.send(result);
+                } else {
+                    state.carried.push(ack);
+                }
+            }
+            state.resend_carried(false);
+        });
+    }
+}
+
+impl Drop for CarriedAcks<'_> {
+    fn drop(&mut self) {
+        self.sender.update(|state| state.resend_carried(true));
+    }
+}
+
+impl State {
+    fn switch(&mut self, from: Mode, to: Mode) {
+        if self.mode == from {
+            self.mode = to;
+        }
+    }
+
+    fn has_held(&self) -> bool {
+        self.mode == Mode::Held && !self.waiting.is_empty()
+    }
+
+    fn take_batch(&mut self) -> Vec<PendingAck> {
+        self.waiting.drain(..self.waiting.len().min(MAX_BATCH)).collect()
+    }
+
+    fn resend_carried(&mut self, may_be_applied: bool) {
+        while let Some(mut ack) = self.carried.pop() {
+            ack.may_be_applied |= may_be_applied;
+            self.waiting.push_front(ack);
+            self.switch(Mode::Held, Mode::Separate);
+        }
+    }
+}
+
+impl PendingAck {
+    fn result(&self, is_current: bool) -> Result<(), Error> {
+        if is_current || self.may_be_applied {
+            return Ok(());
+        }
+        let detail = format!("the delivery has ended receipt={}", self.receipt);
+        Err(Problem::from_code(ErrorCode::ReceiptStale, detail).into())
+    }
+}
+
+impl Drop for AckShared {
+    /// Acknowledgements are left only if the runtime has shut down before their task could send them.
+    fn drop(&mut self) {
+        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        while !state.waiting.is_empty() {
+            let batch = state.take_batch();
+            let task = self.source.ack_later(batch.iter().map(|ack| ack.receipt.clone()).collect());
+            drop(task.map(|task| task.on_runtime(&self.runtime)));
+        }
+    }
+}
+
+fn by_receipt(results: &[ReceiptResult]) -> HashMap<&str, bool> {
+    results.iter().map(|result| (&*result.receipt, result.ok)).collect()
 }

@@ -15,7 +15,7 @@ use crate::{Coracle, Error, Session, SessionState};
 const TTL: Duration = Duration::from_secs(15);
 /// How long a worker does without a session after the cluster had no room for one.
 const SESSION_RETRY_INTERVAL: Duration = Duration::from_secs(20);
-/// How long a worker assumes that the server is too old for `keep` and `detach`.
+/// How long a worker assumes that the server is too old for `keep` and `detach`, or rejects `acks`.
 const LEGACY_INTERVAL: Duration = Duration::from_mins(10);
 /// How long a shutdown waits for the cluster to close the session. That then continues in the background.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,6 +31,7 @@ struct State {
     own_session: Option<Session>,
     next_session: Instant,
     legacy_until: Instant,
+    separate_acks_until: Instant,
     /// Whether the server has shown that it identifies its one consumer by a session.
     is_session_required: bool,
 }
@@ -41,8 +42,13 @@ impl WorkerPosition {
         let session_name = crate::default_session_name(&purpose.decode_utf8_lossy());
 
         let now = Instant::now();
-        let state =
-            State { own_session: None, next_session: now, legacy_until: now, is_session_required: false };
+        let state = State {
+            own_session: None,
+            next_session: now,
+            legacy_until: now,
+            separate_acks_until: now,
+            is_session_required: false,
+        };
         Self { client: source.client.clone(), session_name, state: Mutex::new(state) }
     }
 
@@ -100,6 +106,22 @@ impl WorkerPosition {
 
     pub fn note_legacy(&self) {
         self.state().legacy_until = Instant::now() + LEGACY_INTERVAL;
+    }
+
+    /// Whether a receive may carry acknowledgements, which must not wait for a new session.
+    pub fn can_carry_acks(&self, is_session_given: bool) -> bool {
+        let state = self.state();
+        let now = Instant::now();
+        let is_session_ready = match &state.own_session {
+            Some(session) => !matches!(session.state(), SessionState::Lost(_)),
+            None => is_session_given || (!state.is_session_required && state.next_session > now),
+        };
+        is_session_ready && state.legacy_until <= now && state.separate_acks_until <= now
+    }
+
+    /// Keeps acknowledgements out of receives for a while.
+    pub fn separate_acks(&self) {
+        self.state().separate_acks_until = Instant::now() + LEGACY_INTERVAL;
     }
 
     pub fn is_session_required(&self) -> bool {

@@ -65,7 +65,10 @@ impl Renewer {
         let task = tokio::spawn(async move {
             tokio::select! {
                 biased;
-                () = renewer.source.client.lifecycle.closing() => renewer.requeue_all(),
+                () = renewer.source.client.lifecycle.closing() => {
+                    renewer.requeue_all();
+                    renewer.acks.abandon();
+                }
                 () = renewer.renew_loop() => {}
             }
             drop(guard);
@@ -76,6 +79,10 @@ impl Renewer {
 
     pub fn visibility(&self) -> Duration {
         self.shared.visibility
+    }
+
+    pub fn acks(&self) -> &AckSender {
+        &self.shared.acks
     }
 
     /// Starts to renew a delivery whose validity counts from `since`.
@@ -91,6 +98,7 @@ impl Renewer {
 
 impl Drop for Renewer {
     fn drop(&mut self) {
+        self.shared.acks.abandon();
         self.task.abort();
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coracle_api::queue::{Message, MessageInfo, ReceivedBatch};
-use coracle_api::{Gap, Span, TopicBatch, TopicDelivery, TopicDeliveryInfo};
+use coracle_api::{Gap, ReceiptResult, Span, TopicBatch, TopicDelivery, TopicDeliveryInfo};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -85,6 +85,9 @@ pub(super) trait WorkBatch: DeliveryBatch + 'static {
 
     fn gap(&self) -> Option<Gap>;
 
+    /// Returns the results for the receipts that the receive acknowledged.
+    fn ack_results(&self) -> &[ReceiptResult];
+
     /// Whether the deliveries end with the session.
     fn is_attached(&self) -> bool;
 
@@ -107,6 +110,10 @@ impl WorkBatch for ReceivedBatch {
             config: StoredSettings,
         }
         Ok(response.json::<Queue>()?.config.into())
+    }
+
+    fn ack_results(&self) -> &[ReceiptResult] {
+        &self.acks
     }
 
     fn is_attached(&self) -> bool {
@@ -144,6 +151,10 @@ impl WorkBatch for TopicBatch {
 
     fn settings(response: &ApiResponse) -> Result<Settings, Error> {
         Ok(response.json::<StoredSettings>()?.into())
+    }
+
+    fn ack_results(&self) -> &[ReceiptResult] {
+        &self.acks
     }
 
     fn is_attached(&self) -> bool {
