@@ -7,6 +7,7 @@ import coracle.client.internal.transport.UsualSlots;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.IntStream;
@@ -24,9 +25,8 @@ class RenewalBacklogTest {
         queue.send("job");
         String receipt = queue.receive(1, hour).get(0).message().receipt();
         var left = Duration.ofSeconds(12);
-        var delivery = new Delivery(
-                context.scheduler(), receipt, context.scheduler().now().plus(left));
-        new DeliveryRenewer(queue.source).add(delivery, hour);
+        var delivery = new Delivery(receipt, context.scheduler().now().plus(left));
+        new DeliveryRenewer(queue.source).add(List.of(delivery), hour);
         eventually("the delivery is renewed", () -> delivery.validFor().compareTo(left) > 0);
     }
 
