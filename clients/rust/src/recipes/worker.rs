@@ -8,6 +8,7 @@ mod position;
 mod receiving;
 mod renewal;
 mod source;
+mod validity;
 
 use std::fmt::{self, Display};
 use std::future::poll_fn;
@@ -327,7 +328,7 @@ impl<M> Worker<M> {
     async fn handle<E: Display>(
         &self,
         work: impl Future<Output = Result<(), E>>,
-        mut delivery: OpenDelivery,
+        delivery: OpenDelivery,
         settings: Settings,
     ) -> Result<(), Error> {
         let failure = tokio::select! {
@@ -340,7 +341,7 @@ impl<M> Worker<M> {
                 Ok(result) => result.err().map(|error| format!("{error:#}")),
                 Err(_) => Some("the handler panicked".to_owned()),
             },
-            () = tokio::time::sleep(self.time_limit) => {
+            () = tokio::time::sleep(self.time_limit), if self.time_limit != Duration::MAX => {
                 let reason = format!("the handler exceeded its time limit of {}", Span::from(self.time_limit));
                 tracing::warn!(source = self.source.path, "{reason}");
                 Some(reason)

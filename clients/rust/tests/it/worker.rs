@@ -5,8 +5,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
-use coracle_client::{Coracle, Error, Queue};
+use coracle_client::{Coracle, Error, LossReason, Queue};
 use coracle_test_support::wait;
+use serde_json::json;
 use tokio::sync::Notify;
 
 use crate::fake::{Fake, Reply};
@@ -164,4 +165,36 @@ async fn close_requeues_the_messages_of_a_worker_that_is_no_longer_polled() {
         assert_eq!(settled(&fake), ["nack?delay=0s&count=false"]);
         assert!(matches!(worker.await, Err(Error::Closed { .. })));
     }
+}
+
+#[tokio::test]
+async fn each_delivery_of_a_receive_is_lost_by_itself() {
+    let item = |receipt| json!({ "id": receipt, "receipt": receipt, "value": "x", "deliveries": 1, "sent": "2026-11-22T05:40:11Z" });
+    let mut messages = Some(json!({ "items": [item("a"), item("b")], "revision": 9 }).to_string());
+    let mut renewal =
+        Some(r#"{"items":[{"receipt":"a","ok":false},{"receipt":"b","ok":true}],"revision":9}"#);
+    let fake = Fake::start(move |request| match request.target.rsplit('/').next().unwrap() {
+        "mail" => Reply::problem(ErrorCode::QueueNotFound),
+        "sessions" => Reply::problem(ErrorCode::QuotaExceeded),
+        action if action.starts_with("receive") => {
+            messages.take().map_or(Reply::Hang, |it| Reply::json(200, it))
+        }
+        _ => renewal.take().map_or(Reply::Hang, |it| Reply::json(200, it)),
+    })
+    .await;
+
+    let (report, mut losses) = tokio::sync::mpsc::unbounded_channel();
+    let queue = Coracle::builder().endpoints([&fake.url]).build().unwrap().queue("mail");
+    let worker = queue.worker().concurrency(2).visibility(Duration::from_secs(3)).on_error(move |error| {
+        if let Error::ClaimLost { reason, .. } = error {
+            report.send(*reason).unwrap();
+        }
+    });
+    let stop = async {
+        assert_eq!(losses.recv().await, Some(LossReason::Expired));
+        assert_eq!(losses.recv().await, Some(LossReason::OutOfTime));
+    };
+    let run = worker.run_until(stop, |_| pending::<Result<(), Error>>());
+    tokio::time::timeout(Duration::from_mins(1), run).await.unwrap().unwrap();
+    assert_eq!(settled(&fake), Vec::<String>::new());
 }

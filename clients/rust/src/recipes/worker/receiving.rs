@@ -169,8 +169,7 @@ impl<M> WorkerReceiver<'_, M> {
             self.position.require_session();
         }
 
-        let open = |(message, terms)| (message, self.renewer.open(terms, since, own.clone()));
-        let mut deliveries: Vec<_> = batch.into_items()?.into_iter().map(open).collect();
+        let mut deliveries = self.renewer.open(batch.into_items()?, since, own.as_ref());
         for (message, _) in &mut deliveries {
             if let Some(message) = B::queue_message(message) {
                 complete_batch(&self.worker.source, message).await?;

@@ -1,22 +1,23 @@
 //! Renews all open deliveries of a worker together, and tracks by the local clock how long each remains valid.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coracle_api::{ReceiptResults, Span};
 use futures::future::OptionFuture;
-use tokio::sync::{Notify, watch};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use super::MAX_BATCH;
 use super::acks::AckSender;
 use super::source::DeliveryTerms;
+use super::validity::Validity;
 use crate::backoff::Backoff;
-use crate::cleanup::CleanupTask;
 use crate::clock::{self, BootInstant};
 use crate::recipes::receive::DeliverySource;
-use crate::{Error, LossReason, Nack, Session};
+use crate::{Error, Nack, Session};
 
 /// Runs the task that renews a worker's deliveries, until it is dropped. When the client closes, the task requeues
 /// them, even if the worker is no longer polled.
@@ -31,13 +32,15 @@ struct RenewerShared {
     /// The open deliveries by receipt.
     open: Mutex<BTreeMap<String, DeliveryState>>,
     opened: Notify,
+    validity_changed: Notify,
+    runtime: Handle,
     acks: AckSender,
 }
 
 struct DeliveryState {
-    /// When the delivery ends, or `None` once the server has reported the receipt as stale.
-    end: watch::Sender<Option<BootInstant>>,
-    requeue: Option<CleanupTask>,
+    validity: Arc<Validity>,
+    /// Whether the message is neither settled, lost nor requeued.
+    needs_requeue: bool,
 }
 
 /// A delivery that is being renewed. Dropping it before it is settled or lost requeues its message, uncounted.
@@ -46,7 +49,7 @@ pub(super) struct OpenDelivery {
     terms: DeliveryTerms,
     /// The worker's own session, if the delivery is attached to it.
     session: Option<Session>,
-    valid_until: watch::Receiver<Option<BootInstant>>,
+    validity: Arc<Validity>,
 }
 
 impl Renewer {
@@ -57,6 +60,8 @@ impl Renewer {
             visibility,
             open: Mutex::default(),
             opened: Notify::new(),
+            validity_changed: Notify::new(),
+            runtime: Handle::current(),
             acks,
         });
 
@@ -70,6 +75,7 @@ impl Renewer {
                     renewer.acks.abandon();
                 }
                 () = renewer.renew_loop() => {}
+                () = renewer.expiry_loop() => {}
             }
             drop(guard);
         });
@@ -85,14 +91,28 @@ impl Renewer {
         &self.shared.acks
     }
 
-    /// Starts to renew a delivery whose validity counts from `since`.
-    pub fn open(&self, terms: DeliveryTerms, since: BootInstant, session: Option<Session>) -> OpenDelivery {
-        let shared = Arc::clone(&self.shared);
-        let (end, valid_until) = watch::channel(Some(shared.end(since, terms.valid_for)));
-        let requeue = shared.source.requeue(vec![terms.receipt.clone()]);
-        shared.open().insert(terms.receipt.clone(), DeliveryState { end, requeue });
-        shared.opened.notify_one();
-        OpenDelivery { shared, terms, session, valid_until }
+    /// Starts to renew the deliveries of one receive, whose validity counts from `since`.
+    pub fn open<M>(
+        &self,
+        items: Vec<(M, DeliveryTerms)>,
+        since: BootInstant,
+        session: Option<&Session>,
+    ) -> Vec<(M, OpenDelivery)> {
+        let mut open = self.shared.open();
+        let add = |(message, terms): (M, DeliveryTerms)| {
+            let validity = Arc::new(Validity::until(self.shared.end(since, terms.valid_for)));
+            let state = DeliveryState { validity: Arc::clone(&validity), needs_requeue: true };
+            open.insert(terms.receipt.clone(), state);
+
+            let shared = Arc::clone(&self.shared);
+            (message, OpenDelivery { shared, terms, session: session.cloned(), validity })
+        };
+        let deliveries = items.into_iter().map(add).collect();
+        drop(open);
+
+        self.shared.opened.notify_one();
+        self.shared.validity_changed.notify_one();
+        deliveries
     }
 }
 
@@ -113,8 +133,30 @@ impl RenewerShared {
     }
 
     fn requeue_all(&self) {
-        for delivery in self.open().values_mut() {
-            drop(delivery.requeue.take());
+        let mut receipts = Vec::new();
+        for (receipt, delivery) in self.open().iter_mut() {
+            if std::mem::take(&mut delivery.needs_requeue) {
+                receipts.push(receipt.clone());
+            }
+        }
+        for receipts in receipts.chunks(MAX_BATCH) {
+            self.requeue(receipts.to_vec());
+        }
+    }
+
+    fn requeue(&self, receipts: Vec<String>) {
+        drop(self.source.requeue(receipts).map(|task| task.on_runtime(&self.runtime)));
+    }
+
+    /// Wakes each delivery whose validity has passed, with one timer for all.
+    async fn expiry_loop(&self) {
+        loop {
+            let next_end = self.open().values().filter_map(|delivery| delivery.validity.wake_if_over()).min();
+            let changed = self.validity_changed.notified();
+            match next_end {
+                Some(end) => _ = clock::timeout_at(end, changed).await,
+                None => changed.await,
+            }
         }
     }
 
@@ -124,7 +166,7 @@ impl RenewerShared {
         let mut not_before = BootInstant::now();
 
         loop {
-            let first_end = self.open().values().filter_map(|delivery| *delivery.end.borrow()).min();
+            let first_end = self.open().values().filter_map(|delivery| delivery.validity.end()).min();
             let Some(first_end) = first_end else {
                 self.opened.notified().await;
                 continue;
@@ -158,11 +200,14 @@ impl RenewerShared {
             Err(error) if error.is_stale_receipt() => ReceiptResults::default(),
             renewed => renewed?,
         };
+        let renewed: HashMap<_, _> =
+            items.iter().filter(|item| item.ok).map(|item| (&item.receipt, item.valid_for)).collect();
+
         let open = self.open();
         for (receipt, delivery) in receipts.iter().filter_map(|receipt| Some((receipt, open.get(receipt)?))) {
-            let renewed = items.iter().find(|item| item.ok && item.receipt == *receipt);
-            delivery.end.send_replace(renewed.map(|item| self.end(sent, item.valid_for)));
+            delivery.validity.set(renewed.get(receipt).map(|valid_for| self.end(sent, *valid_for)));
         }
+        self.validity_changed.notify_one();
         Ok(())
     }
 }
@@ -173,22 +218,10 @@ impl OpenDelivery {
     }
 
     /// Resolves when the delivery has ended, so that another receiver may have the message.
-    pub async fn lost(&mut self) -> Error {
-        let timed_out = async {
-            loop {
-                let end = *self.valid_until.borrow_and_update();
-                match end {
-                    None => break LossReason::Expired,
-                    Some(end) if end.has_passed() => break LossReason::OutOfTime,
-                    // The sender exists until `self` is dropped.
-                    Some(end) => _ = clock::timeout_at(end, self.valid_until.changed()).await,
-                }
-            }
-        };
-
+    pub async fn lost(&self) -> Error {
         let session_lost = OptionFuture::from(self.session.as_ref().map(|it| it.wait_for_loss(None)));
         let reason = tokio::select! {
-            reason = timed_out => reason,
+            reason = self.validity.ended() => reason,
             Some(reason) = session_lost => reason,
         };
 
@@ -215,15 +248,20 @@ impl OpenDelivery {
     }
 
     fn cancel_requeue(&self) {
-        let requeue = self.shared.open().get_mut(&self.terms.receipt).and_then(|it| it.requeue.take());
-        if let Some(requeue) = requeue {
-            requeue.cancel();
+        if let Some(state) = self.shared.open().get_mut(&self.terms.receipt) {
+            state.needs_requeue = false;
         }
     }
 }
 
 impl Drop for OpenDelivery {
     fn drop(&mut self) {
-        self.shared.open().remove(&self.terms.receipt);
+        // The lock is held until the requeue is pending, so that a client that is closing finds one or the other.
+        let mut open = self.shared.open();
+        if let Some((receipt, state)) = open.remove_entry(&self.terms.receipt)
+            && state.needs_requeue
+        {
+            self.shared.requeue(vec![receipt]);
+        }
     }
 }
