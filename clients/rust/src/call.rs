@@ -36,8 +36,21 @@ pub(crate) struct ApiCall {
     pub(crate) is_repeatable: bool,
     /// Whether the response has no size limit, so that it may take any time for as long as it keeps arriving.
     pub(crate) has_large_response: bool,
+    pub(crate) fallback: Fallback,
     /// A flag in the query that a cleanup omits if the server does not know it.
     pub(crate) optional_flag: Option<&'static str>,
+}
+
+/// When the caller repeats a failed write in another form, and so with another idempotency key.
+///
+/// With a fallback, the effect stays unknown after any attempt with an unknown effect. That attempt can still succeed
+/// after its retry was rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fallback {
+    None,
+    AfterRetries,
+    /// The call is retried only after an attempt with an unknown effect.
+    Immediate,
 }
 
 /// Omits the headers and body, which may contain secrets.
@@ -57,6 +70,7 @@ impl ApiCall {
             wait: Duration::ZERO,
             is_repeatable: false,
             has_large_response: false,
+            fallback: Fallback::None,
             optional_flag: None,
         }
     }
@@ -76,6 +90,10 @@ impl ApiCall {
 
     pub(crate) fn large_response(self) -> Self {
         Self { has_large_response: true, ..self }
+    }
+
+    pub(crate) fn with_fallback(self, fallback: Fallback) -> Self {
+        Self { fallback, ..self }
     }
 
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {

@@ -27,7 +27,9 @@ public final class Call {
     private Duration headDelay = Duration.ZERO;
     private boolean isKeyed;
     private boolean isAnonymous;
+    private boolean failsFast;
     private volatile @Nullable String idempotencyKey;
+    private volatile boolean mayHaveApplied;
 
     /** Creates a call for a path that is already percent-encoded. */
     public Call(String method, String path) {
@@ -147,6 +149,16 @@ public final class Call {
         return this;
     }
 
+    /** Allows a retry only after an attempt with an unknown effect, because the caller has another way to proceed. */
+    public Call failingFast() {
+        failsFast = true;
+        return this;
+    }
+
+    boolean failsFast() {
+        return failsFast;
+    }
+
     /** Allows a stream's response to start this much later, because a proxy holds it back until it is complete. */
     public Call buffered(Duration delay) {
         headDelay = delay;
@@ -160,6 +172,15 @@ public final class Call {
     /** Returns the effect of an attempt that may have reached a node. */
     Effect effectIfSent() {
         return isRead() ? Effect.NONE : Effect.UNKNOWN;
+    }
+
+    /** Whether any failed attempt had an unknown effect, even if the call's error says that there was none. */
+    public boolean mayHaveApplied() {
+        return mayHaveApplied;
+    }
+
+    void noteUnknownEffect() {
+        mayHaveApplied = true;
     }
 
     boolean isAnonymous() {

@@ -84,9 +84,13 @@ final class RetryLoop {
             call.setIdempotencyKey(keys.next(scheduler.now()));
             return completedFuture(Optional.empty());
         }
-        mayHaveApplied |= failure.effect() == Effect.UNKNOWN;
+        if (failure.effect() == Effect.UNKNOWN) {
+            mayHaveApplied = true;
+            call.noteUnknownEffect();
+        }
         misconfigured = failure.isMisconfiguration() ? misconfigured + 1 : 0;
         if (failure.next() == AttemptFailure.Next.GIVE_UP
+                || (call.failsFast() && !mayHaveApplied)
                 || misconfigured >= transport.routes().size()) {
             throw failure.finalError(mayHaveApplied);
         }
