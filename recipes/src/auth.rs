@@ -345,13 +345,16 @@ impl TypeAuthorizer<'_> {
 
     fn service(self, operation: &service::Operation) -> AuthResult {
         use crate::service::Operation::{
-            Configure, Deregister, Drain, Override, Register, Renew, Report, Reset,
+            Configure, Deregister, DeregisterFailed, Drain, Override, Register, Renew, Report, Reset,
         };
         match operation {
             Register(it) => self.require_acquire(&it.named.service, &it.attach),
-            Renew(it, _) | Deregister(it) | Drain(it, _) | Override(it, _) | Report { instance: it, .. } => {
-                self.require_with_read(Verb::Write, &it.service)
-            }
+            Renew(it, _)
+            | Deregister(it)
+            | DeregisterFailed(it)
+            | Drain(it, _)
+            | Override(it, _)
+            | Report { instance: it, .. } => self.require_with_read(Verb::Write, &it.service),
             Configure(name, _) | Reset(name) => self.require_with_read(Verb::Configure, name),
         }
     }

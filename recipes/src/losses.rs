@@ -1,16 +1,16 @@
 //! Keeps the bounded record of losses, which outlasts their evidence (ADR 0071). Requires feature level 11.
 //!
-//! It lists the queues and subscriptions that have lost messages, and the services whose last instance has expired. A
+//! It lists the queues and subscriptions that have lost messages, and the services whose last instance expired or failed. A
 //! listed object exists even if nothing else would keep it. An entry stays until it is [dismissed](Dismiss), its object
 //! is deleted, or its service has an instance again.
 //!
-//! When the entries outgrow their space, the oldest are merged into an [`Overflow`], so a name can be forgotten but a
-//! loss cannot. The record never asks for space, so it also works at a full quota.
+//! When the entries outgrow their space, the oldest of the resource type that takes the most are merged into an
+//! [`Overflow`], so a name can be forgotten but a loss cannot. The record never asks for space, so it also works at a full quota.
 //!
 //! | Key | Value | Notes |
 //! |---|---|---|
 //! | `e` object | [`Loss`] | |
-//! | `a` time, object | empty | The entries in the order of their first loss |
+//! | `a` resource type, time, object | empty | The entries in the order of their first loss |
 //! | `o` resource type | [`Overflow`] | Until it is dismissed |
 //! | `h` | [`Totals`] | |
 
@@ -59,9 +59,9 @@ pub struct Overflow {
 
 #[derive(Default, PartialEq, Eq, Encode, Decode)]
 struct Totals {
-    /// The sum of [`entry_bytes`].
+    /// The sum of [`entry_bytes`] for each [`Family`].
     #[n(0)]
-    bytes: u64,
+    bytes: [u64; Family::ALL.len()],
     /// See [`dropped_by_evicted_queues`].
     #[n(1)]
     dropped_by_evicted_queues: u64,
@@ -97,7 +97,7 @@ pub(crate) fn add(txn: &mut Txn<'_>, object: &Object, messages: u64) {
     let loss = Loss { messages, since: txn.now() };
     put(txn, entry_key(object), &loss);
     txn.put(age_key(object, loss), Value::from(&[][..]), ContentType::Binary, None);
-    update_totals(txn, |totals| totals.bytes += entry_bytes(object));
+    update_totals(txn, |totals| totals.bytes[object.family() as usize] += entry_bytes(object));
 
     if next_to_evict(txn.view()).is_some() {
         // A later entry evicts, because this one may be changing the oldest object.
@@ -111,7 +111,7 @@ pub(crate) fn remove(txn: &mut Txn<'_>, object: &Object) -> Option<Loss> {
 
     txn.delete(&entry_key(object), Cause::Command);
     txn.delete(&age_key(object, loss), Cause::Command);
-    update_totals(txn, |totals| totals.bytes -= entry_bytes(object));
+    update_totals(txn, |totals| totals.bytes[object.family() as usize] -= entry_bytes(object));
     Some(loss)
 }
 
@@ -158,14 +158,17 @@ fn close(txn: &mut Txn<'_>, object: &Object) -> Option<Loss> {
     Some(loss)
 }
 
-/// Returns the object with the oldest entry, if the record exceeds its space.
+/// Returns the object to evict, if the record exceeds its space. A flood of queues thus displaces no service.
 fn next_to_evict(view: View<'_>) -> Option<Object> {
-    if totals(view).bytes <= (view.quota_bytes() / QUOTA_DIVISOR).clamp(MIN_BYTES, MAX_BYTES) {
+    let Totals { bytes, .. } = totals(view);
+    if bytes.iter().sum::<u64>() <= (view.quota_bytes() / QUOTA_DIVISOR).clamp(MIN_BYTES, MAX_BYTES) {
         return None;
     }
 
-    let (key, _) = view.forward_from_prefix(Key::new(RESOURCE_TYPE, &[BY_AGE])).next()?;
-    Object::from_key(&key.name()[1 + size_of::<u64>()..])
+    let largest = Family::ALL.into_iter().max_by_key(|family| bytes[*family as usize])?;
+    let by_age = Key::new(RESOURCE_TYPE, &[BY_AGE, largest.resource_type().0]);
+    let (key, _) = view.forward_from_prefix(by_age.clone()).next()?;
+    Object::from_key(&key.as_bytes()[by_age.as_bytes().len() + size_of::<u64>()..])
 }
 
 fn schedule_eviction(txn: &mut Txn<'_>) {
@@ -182,7 +185,8 @@ fn entry_key(object: &Object) -> Key {
 }
 
 fn age_key(object: &Object, loss: Loss) -> Key {
-    Key::new(RESOURCE_TYPE, &[BY_AGE]).extended(&[&loss.since.0.to_be_bytes(), &object.to_key()])
+    Key::new(RESOURCE_TYPE, &[BY_AGE, object.family().resource_type().0])
+        .extended(&[&loss.since.0.to_be_bytes(), &object.to_key()])
 }
 
 fn overflow_key(family: Family) -> Key {

@@ -167,6 +167,7 @@ pub(crate) fn apply(
         Operation::Register(register) => lifecycle::register(txn, *register),
         Operation::Renew(named, update) => lifecycle::renew(txn, &named, &update),
         Operation::Deregister(named) => lifecycle::deregister(txn, &named),
+        Operation::DeregisterFailed(named) => lifecycle::deregister_failed(txn, &named),
         Operation::Drain(named, deadline) => lifecycle::drain(txn, &named, deadline),
         Operation::Override(named, change) => overrides::change(txn, &named, change),
         Operation::Report { instance: named, is_success } => lifecycle::report(txn, &named, is_success),
@@ -201,6 +202,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         Operation::Register(_) | Operation::Report { .. } | Operation::Configure(..) => false,
         Operation::Renew(..)
         | Operation::Deregister(_)
+        | Operation::DeregisterFailed(_)
         | Operation::Drain(..)
         | Operation::Override(..)
         | Operation::Reset(_) => true,

@@ -30,6 +30,8 @@ pub enum Object {
 }
 
 impl Family {
+    pub(super) const ALL: [Self; 3] = [Self::Queues, Self::Topics, Self::Services];
+
     /// Returns the family with this name in API paths.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {

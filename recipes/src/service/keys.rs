@@ -199,14 +199,20 @@ impl ServiceKeys {
             permanent: permanent.map(|count| moved(count, |instance| instance.session().is_none())),
         };
 
-        let has_expired = cause == Cause::SessionExpired && was.is_some_and(|was| was.drain.is_none());
-        if now.instances == 0 && has_expired {
-            losses::add(txn, &self.as_object(), 0);
+        if let (Some(was), None, Cause::SessionExpired) = (was, is, cause) {
+            self.list_if_last(txn, was);
         } else if before.instances == 0 {
             losses::remove(txn, &self.as_object());
         }
         if now != before {
             self.set_counts(txn, now);
+        }
+    }
+
+    /// Adds the service to the record of losses, if the instance that is being lost is its last and was not drained.
+    pub fn list_if_last(&self, txn: &mut Txn<'_>, instance: &Instance) {
+        if self.counts(txn.view()).instances == 1 && instance.drain.is_none() {
+            losses::add(txn, &self.as_object(), 0);
         }
     }
 

@@ -142,6 +142,18 @@ pub fn deregister(txn: &mut Txn<'_>, named: &InstanceRef) -> Result<Outcome, Sto
     remove(txn, &keys, named, was)
 }
 
+pub fn deregister_failed(txn: &mut Txn<'_>, named: &InstanceRef) -> Result<Outcome, StoreRejection> {
+    if !txn.level().lists_losses() {
+        return Err(StoreRejection::Malformed);
+    }
+    check(named)?;
+
+    let keys = ServiceKeys::new(&named.service);
+    let was = find(txn, &keys, named)?;
+    keys.list_if_last(txn, &was);
+    remove(txn, &keys, named, was)
+}
+
 fn remove(
     txn: &mut Txn<'_>,
     keys: &ServiceKeys,

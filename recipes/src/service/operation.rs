@@ -37,6 +37,9 @@ pub enum Operation {
     /// Changes what an operator has imposed on the instance. Requires feature level 11.
     #[n(7)]
     Override(#[n(0)] InstanceRef, #[n(1)] OverrideChange),
+    /// Deregisters an instance whose process has failed. If it was the last, that is a loss. Requires feature level 11.
+    #[n(8)]
+    DeregisterFailed(#[n(0)] InstanceRef),
 }
 
 /// Identifies one instance of one service.

@@ -14,6 +14,7 @@ use super::retention::{self, Overflow, PublishSummary, Retention, TopicTimer, ne
 use super::subscription::{Subscription, dead_letter};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::{Message, NewTopicMessage, RESOURCE_TYPE};
+use crate::losses::{self, Object};
 use crate::shared::timer;
 
 /// Limits on the dead letters and bytes that one entry publishes. The largest possible message fits.
@@ -72,7 +73,7 @@ pub(super) fn move_to_dead_letters(
     subscription.dead += 1;
     let Some(bytes) = stored_size(txn, &delivery.topic, position) else {
         if txn.level().numbers_losses() {
-            subscription.record_missed(txn, keys, &delivery.topic, position);
+            subscription.record_missed(txn.view(), keys.subject, &delivery.topic, position);
         }
         return;
     };
@@ -125,7 +126,10 @@ fn record_missed(
 ) {
     let record = txn.get(&keys.record()).filter(|record| record.create_revision <= since);
     let Some(mut subscription) = record.map(|record| decoded::<Subscription>(&record.value)) else { return };
-    subscription.record_missed(txn, keys, topic, position);
+    subscription.record_missed(txn.view(), keys.subject, topic, position);
+    if TopicHandle::new(topic).has_lost(txn.view(), position.seq) {
+        losses::add(txn, &Object::Subscription(keys.subscription_name()), 1);
+    }
     keys.store(txn, &subscription);
 }
 

@@ -16,7 +16,7 @@ use super::position::MessagePosition;
 use super::settings::VISIBILITY_MS;
 use super::subscription::{Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, Returned, SubscriptionKeyKind, SubscriptionKeys};
-use super::{Message, Outcome, Rejection, forwarding, suspects};
+use super::{Message, Outcome, Rejection, forwarding, suspects, unconsumed};
 use crate::shared::suspects::MAX_WAIT;
 use crate::{check_bounds, encode_value, encoded};
 
@@ -269,6 +269,7 @@ fn apply_nack(
 ) -> bool {
     let Some(mut delivery) = remove_in_flight(txn, keys, subscription, receipt) else { return false };
     delivery.deliveries -= u64::from(nack.uncounted);
+    unconsumed::count_failed(txn, keys, &mut delivery);
 
     if nack.fatal {
         move_to_dead_letters(
@@ -322,13 +323,14 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, keys: SubscriptionKeys<'_>, position: 
     let key = keys.in_flight(position);
     let mut keys = keys;
     let Some(mut subscription) = keys.load(txn.view()) else { return };
-    let Some(delivery) = txn.get(&key).map(|record| decoded::<InFlight>(&record.value)) else { return };
+    let Some(mut delivery) = txn.get(&key).map(|record| decoded::<InFlight>(&record.value)) else { return };
     if key != keys.in_flight(position) || delivery.until.is_none_or(|until| until > txn.now()) {
         return;
     }
 
     txn.delete(&key, Cause::Command);
     subscription.in_flight -= 1;
+    unconsumed::count_failed(txn, &keys, &mut delivery);
 
     let is_abandoned = delivery.delivered != Revision(0);
     if is_abandoned && suspects::add(txn, &keys, &mut subscription, position, delivery.deliveries) {
@@ -370,6 +372,7 @@ pub(super) fn on_sessions_ended(
                 keys.clear_timer(txn, position, at);
             }
             subscription.in_flight -= 1;
+            unconsumed::count_failed(txn, &keys, &mut delivery);
 
             let is_abandoned = cause == Cause::SessionExpired;
             if is_abandoned && suspects::add(txn, &keys, &mut subscription, position, delivery.deliveries) {

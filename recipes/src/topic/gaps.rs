@@ -5,9 +5,7 @@ use coracle_store::{Txn, View};
 use super::log::{self, TopicHandle};
 use super::position::MessagePosition;
 use super::subscription::{Start, Subscription, SubscriptionName};
-use super::subscription_keys::SubscriptionKeys;
 use super::{interests, legacy, losses, subject, unconsumed};
-use crate::losses::Object;
 
 impl Subscription {
     /// Whether retention has removed unconsumed messages, and the next receive will report that.
@@ -35,14 +33,13 @@ impl Subscription {
     /// Records that a delivered but unsettled message no longer exists. It is reported as a gap if it counts as lost.
     pub(super) fn record_missed(
         &mut self,
-        txn: &mut Txn<'_>,
-        keys: &SubscriptionKeys<'_>,
+        view: View<'_>,
+        subject: &str,
         topic: &str,
         place: MessagePosition,
     ) {
-        if TopicHandle::new(topic).has_lost(txn.view(), place.seq) {
-            self.missed = losses::merge_gaps(self.missed, Some(place.as_gap_in(keys.subject)));
-            crate::losses::add(txn, &Object::Subscription(keys.subscription_name()), 1);
+        if TopicHandle::new(topic).has_lost(view, place.seq) {
+            self.missed = losses::merge_gaps(self.missed, Some(place.as_gap_in(subject)));
         }
     }
 

@@ -239,7 +239,12 @@ impl ReceiveContext<'_> {
 
             let Some(found) = read::message(txn.view(), &returned.topic, position.seq) else {
                 if txn.level().numbers_losses() {
-                    subscription.record_missed(txn, &self.subscriber, &returned.topic, position);
+                    subscription.record_missed(
+                        txn.view(),
+                        self.subscriber.subject,
+                        &returned.topic,
+                        position,
+                    );
                 } else {
                     subscription.gaps += 1;
                 }
@@ -269,7 +274,13 @@ impl ReceiveContext<'_> {
             if let Some(session) = self.session {
                 txn.attach(&Attach::Session(session), None)?;
             }
-            let delivery = InFlight { topic: Box::clone(&topic), deliveries, delivered, until: self.until };
+            let delivery = InFlight {
+                topic: Box::clone(&topic),
+                deliveries,
+                delivered,
+                until: self.until,
+                is_removed: None,
+            };
             let key = self.subscriber.in_flight(position);
             txn.put(key, encode_value(&delivery), ContentType::Binary, self.session);
             if let Some(at) = self.until {

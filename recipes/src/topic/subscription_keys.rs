@@ -50,6 +50,9 @@ pub(super) struct InFlight {
     /// When the visibility timeout or delay ends. `None` means when the session ends.
     #[n(3)]
     pub until: Option<Timestamp>,
+    /// Set if retention or its TTL has removed the message, so that it is [lost](super::unconsumed) if the delivery fails.
+    #[n(4)]
+    pub is_removed: Option<bool>,
 }
 
 /// A message that was requeued.

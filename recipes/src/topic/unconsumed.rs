@@ -1,42 +1,45 @@
 //! Counts the messages that each subscription loses, for the [record of losses](crate::losses). Requires feature level 11.
 //!
-//! A message is lost if retention or its TTL removes it before the subscription's cursor has passed it. A publish to a
-//! full topic removes messages, and must not visit every subscription for that. So the subscriptions with the same
-//! subject and filter share a [`Tally`] of removed messages. One that is *losing* remembers the tally's count at its first
-//! loss, and has lost every message that was counted since. The tally knows between which positions that stays true, and
-//! only a message outside them makes it review its subscriptions.
+//! A message is lost if retention or its TTL removes it while it waits for a delivery. If it is in flight, it is lost
+//! when that delivery fails.
+//!
+//! A publish to a full topic removes messages, and must not visit every subscription for that. So the subscriptions with
+//! the same subject and filter share a [`Tally`] of removed messages. One that is *losing* remembers the tally's count at
+//! its first loss, and has lost every message that was counted since. The others have settled those messages. The tally
+//! knows between which positions that stays true, and only a message outside them makes it review its subscriptions.
 //!
 //! | Key after the empty name | Value | Notes |
 //! |---|---|---|
 //! | `t` subject, filter, empty name | [`Tally`] | While it has subscriptions |
 //! | `t` subject, filter, name | [`Member`] | A subscription from a lower feature level joins when it is first used |
 
-use coracle_store::{Cause, Key, Revision, Timestamp, Txn, View};
+use coracle_store::{Cause, ContentType, Key, Revision, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::log::{RemovedMessage, TopicHandle, decoded, global_key, put};
+use super::log::{RemovedMessage, decoded, global_key, put};
 use super::position::MessagePosition;
 use super::subscription::{self, Subscription, SubscriptionName};
-use super::subscription_keys::{Returned, SubscriptionKeys};
-use super::{interests, subject, suspects};
+use super::subscription_keys::{InFlight, SubscriptionKeys};
+use super::{interests, subject};
+use crate::encode_value;
 use crate::losses::{self, Object};
 use crate::shared::names;
 
 const TALLIES: u8 = b't';
-/// The number of a subscription's requeued messages that are checked for losses at a time.
-const MAX_CHECKED: usize = 1_024;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 struct Tally {
     /// The number of matching messages that were removed while some subscription was losing.
     #[n(0)]
     removed: u64,
-    /// No losing subscription has passed a later message. `None` if none is losing.
     #[n(1)]
-    losing_after: Option<MessagePosition>,
-    /// All other subscriptions have passed the messages up to this position.
+    has_losing: bool,
+    /// The message that caused the last review. No losing subscription has reached it.
     #[n(2)]
-    passed: MessagePosition,
+    reviewed: MessagePosition,
+    /// All other subscriptions have settled the messages after `reviewed`, up to this position.
+    #[n(3)]
+    settled: MessagePosition,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
@@ -66,14 +69,14 @@ pub fn lost_messages(
     let entry = losses::read(view, &Object::Subscription(name.clone()));
 
     let tallied = member.and_then(|it| Some(keys.tally(view)?.removed - it.recorded?)).unwrap_or(0);
-    let count = entry.map_or(0, |it| it.messages) + tallied + lost_requeued(view, name).len() as u64;
+    let count = entry.map_or(0, |it| it.messages) + tallied;
 
     let has_uncounted = member.is_none() && subscription.has_unreported_gap(view, name);
     (entry.is_some() || count > 0 || has_uncounted)
         .then(|| LostMessages { count, since: entry.map(|it| it.since) })
 }
 
-/// Counts a message that retention or its TTL has removed, for each subscription that has not passed it.
+/// Counts a message that retention or its TTL has removed, for each subscription that has not settled it.
 pub(super) fn count_removed(txn: &mut Txn<'_>, topic: &str, removed: &RemovedMessage) {
     let mut is_subscribed = false;
     for prefix in interests::matching(txn.view(), &global_key(TALLIES, &[]), topic, removed) {
@@ -132,40 +135,49 @@ pub(super) fn record_tallied(txn: &mut Txn<'_>, name: &SubscriptionName, subscri
     keys.reset_member(txn, &name.name);
 }
 
-/// Adds everything that [`lost_messages`] counts to the record. The next receive still reports the gap.
+/// Adds everything that [`lost_messages`] counts to the record.
 pub(crate) fn record_all(txn: &mut Txn<'_>, name: &SubscriptionName) {
-    let mut keys = name.keys();
-    let Some(mut subscription) = keys.load(txn.view()) else { return };
-    record_tallied(txn, name, &subscription);
-
-    let lost = lost_requeued(txn.view(), name);
-    if lost.is_empty() {
-        return;
+    if let Some(subscription) = subscription::read(txn.view(), name) {
+        record_tallied(txn, name, &subscription);
     }
-
-    for (position, topic) in lost {
-        txn.delete(&keys.returned(position), Cause::Command);
-        subscription.returned -= 1;
-        subscription.record_missed(txn, &keys, &topic, position);
-    }
-    suspects::advance(txn, &keys, &mut subscription);
-    keys.store(txn, &subscription);
 }
 
-/// Finds the requeued messages that retention has removed, with their topics. A receive would find them too, but there
-/// may be no consumer. They are the oldest, so the search ends at the first message that is retained.
-fn lost_requeued(view: View<'_>, name: &SubscriptionName) -> Vec<(MessagePosition, Box<str>)> {
-    let mut keys = name.keys();
-    if keys.load(view).is_none_or(|subscription| subscription.returned == 0) {
-        return Vec::new();
+/// Counts a failed delivery as lost, if its message was removed while it was in flight.
+pub(super) fn count_failed(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, delivery: &mut InFlight) {
+    if delivery.is_removed.take().is_some() {
+        losses::add(txn, &Object::Subscription(keys.subscription_name()), 1);
     }
+}
 
-    let requeued = view.forward_from_prefix(keys.all_returned()).take(MAX_CHECKED);
-    requeued
-        .map(|(key, record)| (MessagePosition::from_key(key), decoded::<Returned>(&record.value).topic))
-        .take_while(|(position, topic)| TopicHandle::new(topic).message(view, position.seq).is_none())
-        .filter(|(position, topic)| TopicHandle::new(topic).has_lost(view, position.seq))
-        .collect()
+/// Counts a removed message that waits for another delivery, and marks one that is in flight.
+fn count_unsettled(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, position: MessagePosition) {
+    let key = keys.in_flight(position);
+    let in_flight = txn.get(&key).map(|record| (decoded::<InFlight>(&record.value), record.session()));
+
+    match in_flight {
+        Some((delivery, session)) if delivery.delivered != Revision(0) => {
+            let marked = InFlight { is_removed: Some(true), ..delivery };
+            txn.put(key, encode_value(&marked), ContentType::Binary, session);
+        }
+        None if txn.get(&keys.returned(position)).is_none() => {}
+        Some(_) | None => losses::add(txn, &Object::Subscription(keys.subscription_name()), 1),
+    }
+}
+
+/// Returns the position just before a subscription's first unsettled message after `position`.
+fn before_next_unsettled(
+    view: View<'_>,
+    keys: &SubscriptionKeys<'_>,
+    position: MessagePosition,
+) -> Option<MessagePosition> {
+    let next = |all: Key, own: Key| {
+        let (key, _) = view.seek(&own).find(|(key, _)| **key != own)?;
+        key.as_bytes().starts_with(all.as_bytes()).then(|| MessagePosition::from_key(key))
+    };
+
+    let in_flight = next(keys.all_in_flight(), keys.in_flight(position));
+    let first = in_flight.into_iter().chain(next(keys.all_returned(), keys.returned(position))).min()?;
+    Some(MessagePosition { seq: first.seq - 1, ..first })
 }
 
 /// Reads and writes the keys of one tally.
@@ -181,10 +193,10 @@ impl TallyKeys {
 
     fn count(&self, txn: &mut Txn<'_>, mut tally: Tally, position: MessagePosition) {
         let subject = interests::subject_of(&global_key(TALLIES, &[]), &self.prefix);
-        let position = comparable(&subject, position);
-        if position > tally.passed || Some(position) <= tally.losing_after {
+        let order = comparable(&subject, position);
+        if order <= tally.reviewed || order > tally.settled {
             tally = self.review(txn, &subject, tally.removed, position);
-        } else if tally.losing_after.is_none() {
+        } else if !tally.has_losing {
             return;
         }
 
@@ -192,20 +204,24 @@ impl TallyKeys {
         put(txn, self.key(""), &tally);
     }
 
-    /// Marks exactly those subscriptions as losing that have not passed the removed message at `position`.
+    /// Marks exactly those subscriptions as losing that have not reached the removed message at `position`.
     fn review(&self, txn: &mut Txn<'_>, subject: &str, removed: u64, position: MessagePosition) -> Tally {
-        let mut tally =
-            Tally { removed, losing_after: None, passed: MessagePosition::after(Revision(u64::MAX)) };
+        let reviewed = comparable(subject, position);
+        let settled = MessagePosition::after(Revision(u64::MAX));
+        let mut tally = Tally { removed, has_losing: false, reviewed, settled };
 
         let members: Vec<_> = self.members(txn.view()).collect();
         for (own, member) in members {
-            let subscription = SubscriptionKeys::new(subject, &own, None).load(txn.view());
-            let cursor = comparable(subject, subscription.expect("a member is a subscription").cursor);
-            let is_losing = cursor < position;
-            if is_losing {
-                tally.losing_after = tally.losing_after.max(Some(cursor));
-            } else {
-                tally.passed = tally.passed.min(cursor);
+            let mut keys = SubscriptionKeys::new(subject, &own, None);
+            let subscription = keys.load(txn.view()).expect("a member is a subscription");
+            let cursor = comparable(subject, subscription.cursor);
+            let is_losing = cursor < reviewed;
+            tally.has_losing |= is_losing;
+
+            if !is_losing {
+                count_unsettled(txn, &keys, position);
+                let settled = before_next_unsettled(txn.view(), &keys, position);
+                tally.settled = tally.settled.min(settled.map_or(cursor, |it| comparable(subject, it)));
             }
 
             // The record gets the first loss at once, so that it lists the subscription.
@@ -227,7 +243,7 @@ impl TallyKeys {
     /// Marks a subscription as not losing. The next removed message causes a review, which finds out whether it is.
     fn reset_member(&self, txn: &mut Txn<'_>, name: &str) {
         let tally = self.tally(txn.view()).unwrap_or_default();
-        put(txn, self.key(""), &Tally { passed: MessagePosition::default(), ..tally });
+        put(txn, self.key(""), &Tally { settled: MessagePosition::default(), ..tally });
         put(txn, self.key(name), &Member::default());
     }
 

@@ -130,6 +130,21 @@ async fn the_commands_in_remedies_work_as_printed() {
 }
 
 #[tokio::test]
+async fn a_service_is_a_problem_if_its_command_fails_and_not_if_it_succeeds() {
+    prints(
+        &Scene::new().await,
+        &[
+            (
+                "c service register done --port 1 -- sleep 1; fails service register killed --port 1 -- sh -c 'sleep 1; kill -9 $$'",
+                "137\n",
+            ),
+            ("c service ls --attention -o raw", "killed\n"),
+            ("c service dismiss killed -o raw; c service ls -o raw", "1\n"),
+        ],
+    );
+}
+
+#[tokio::test]
 async fn an_instance_stays_out_of_rotation_while_its_check_passes() {
     let scene = Scene::new().await;
     let _process = scene.start(

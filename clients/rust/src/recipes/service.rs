@@ -142,6 +142,14 @@ impl Service {
         self.client.request_json(ApiCall::write(Method::DELETE, instance_path(&self.name, id))).await
     }
 
+    /// Deregisters an instance whose process has failed. If it was the last one, the service stays listed as a problem.
+    pub async fn deregister_failed(&self, id: &str, generation: u64) -> Result<Deleted, Error> {
+        let call = ApiCall::write(Method::DELETE, instance_path(&self.name, id));
+        self.client
+            .request_json(call.query("generation", generation.to_string()).query("failed", "true"))
+            .await
+    }
+
     /// Replaces the service's configuration. A strategy of `None` keeps the current one.
     #[doc(alias = "configure")]
     pub async fn set_config(&self, config: &ServiceSpec) -> Result<ServiceInfo, Error> {

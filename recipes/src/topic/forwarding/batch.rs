@@ -97,7 +97,7 @@ fn forward_returned(
         let added = target.add(txn, &[found]);
         count_forwarded(txn, subscription, added);
     } else {
-        subscription.record_missed(txn, keys, &returned.topic, position);
+        subscription.record_missed(txn.view(), keys.subject, &returned.topic, position);
     }
 
     txn.delete(&keys.returned(position), Cause::Command);

@@ -1,13 +1,14 @@
 //! Tests what operators see of a service whose instances expire, and how they override an instance.
 
-use coracle_recipes::losses::{self, Object, Scope};
+use coracle_recipes::losses::{self, Family, Object, Scope};
+use coracle_recipes::queue;
 use coracle_recipes::service::{
     self, Instance, InstanceDescription, InstanceRef, InstanceUpdate, Maintenance, Operation, OverrideChange,
     Register, Status,
 };
-use coracle_store::Millis;
+use coracle_store::{Action, Attach, Millis, Settings};
 
-use crate::driver::{Driver, attach};
+use crate::driver::{Driver, attach, message};
 
 const DEREGISTER_AFTER: u64 = 60_000;
 
@@ -63,6 +64,34 @@ fn a_service_whose_last_instance_expired_is_listed_until_one_returns() {
     assert!(!is_listed(&driver));
     driver.close(&[2]);
     assert_eq!(driver.store.live_bytes(), 0);
+}
+
+#[test]
+fn a_service_is_listed_when_its_last_instance_has_failed() {
+    let mut driver = Driver::new();
+    register(&mut driver, "a", 1);
+    register(&mut driver, "b", 2);
+
+    run(&mut driver, Operation::DeregisterFailed(named("a")));
+    assert!(!is_listed(&driver));
+    run(&mut driver, Operation::DeregisterFailed(named("b")));
+    assert!(is_listed(&driver));
+}
+
+#[test]
+fn a_flood_of_queues_with_losses_does_not_displace_a_service() {
+    let mut driver = expired_service();
+    driver.action(Action::Configure(Settings { quota_bytes: 1 << 20, ..Settings::default() })).unwrap();
+    for number in 0..40 {
+        let messages = vec![queue::Message { ttl: Some(Millis(1)), ..message() }];
+        let queue = format!("{number:0400}").into();
+        let send = queue::Send { queue, messages, attach: Attach::None, generation: None, replaces: None };
+        driver.run(&queue::Operation::Send(send).into()).unwrap();
+        driver.wait(1);
+    }
+
+    assert!(losses::overflow(driver.store.view(), Family::Queues).is_some());
+    assert!(is_listed(&driver));
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Tests that the record of losses has the exact number of messages that each subscription lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_recipes::Outcome;
 use coracle_recipes::losses::{Object, Scope};
 use coracle_recipes::topic::{
-    self, Nack, NewTopicMessage, Operation, Publish, Receive, Received, Retention, Settings, Settle, Start,
-    SubscriptionName,
+    self, Nack, NewTopicMessage, Operation, Publish, Receipt, Receive, Received, Retention, Settings, Settle,
+    Start, SubscriptionName,
 };
 use coracle_store::{Action, Attach, ContentType, FeatureLevel, Millis, Revision};
 use coracle_test_support::property;
@@ -17,6 +17,8 @@ use crate::driver::Driver;
 
 /// Each topic has another retention, so a pattern loses its messages out of order.
 const TOPICS: [(&str, u64, u64); 3] = [("t.a", 3, 9_000), ("t.b", 8, 4_000), ("u", 2, 9_000)];
+/// It outlasts every generated run.
+const VISIBILITY: u64 = 3_600_000;
 const KEYS: [&str; 2] = ["eu", "us"];
 const SUBSCRIPTIONS: [(&str, &str, Option<&str>); 6] = [
     ("t.a", "one", None),
@@ -32,7 +34,7 @@ fn name(subject: &str, name: &str) -> SubscriptionName {
 }
 
 fn subscribe(driver: &mut Driver, name: &SubscriptionName, filter: Option<&str>) {
-    let settings = Settings { filter: filter.map(Into::into), ..Settings::default() };
+    let settings = Settings { filter: filter.map(Into::into), max_deliveries: 1_000, ..Settings::default() };
     driver.run(&Operation::Subscribe { name: name.clone(), settings, start: Start::New }.into()).unwrap();
 }
 
@@ -63,7 +65,7 @@ fn publish(driver: &mut Driver, topic: &str, key: &str, ttl: Option<Millis>) -> 
 }
 
 fn receive(driver: &mut Driver, from: &SubscriptionName, max: u64, ack: bool) -> Received {
-    let visibility = Some(Millis(1_000));
+    let visibility = Some(Millis(VISIBILITY));
     let receive =
         Receive { from: from.clone(), attach: Attach::None, max, visibility, acks: Vec::new(), ack };
     match driver.run(&Operation::Receive(receive).into()) {
@@ -85,7 +87,8 @@ fn dismiss_one(driver: &mut Driver, name: &SubscriptionName) -> u64 {
 enum Step {
     Publish { topic: usize, key: usize, has_ttl: bool },
     Wait(u64),
-    Receive { subscription: usize, max: u64 },
+    Receive { subscription: usize, max: u64, ack: bool },
+    Settle { subscription: usize, how: Settle },
     Rewind(usize),
     Recreate(usize),
     Dismiss(usize),
@@ -97,19 +100,25 @@ fn step() -> impl Strategy<Value = Step> {
         12 => (0..TOPICS.len(), 0..KEYS.len(), prop::bool::weighted(0.2))
             .prop_map(|(topic, key, has_ttl)| Step::Publish { topic, key, has_ttl }),
         3 => (1..3_000_u64).prop_map(Step::Wait),
-        8 => (subscription.clone(), 1..6_u64).prop_map(|(subscription, max)| Step::Receive { subscription, max }),
+        8 => (subscription.clone(), 1..6_u64, any::<bool>())
+            .prop_map(|(subscription, max, ack)| Step::Receive { subscription, max, ack }),
+        6 => (subscription.clone(), prop::option::of(0..2_u64)).prop_map(|(subscription, nack)| {
+            let nack = nack.map(|delays| Nack { delay: Millis(delays * 2_000), ..Nack::default() });
+            Step::Settle { subscription, how: nack.map_or(Settle::Ack, Settle::Nack) }
+        }),
         1 => subscription.clone().prop_map(Step::Rewind),
         1 => subscription.clone().prop_map(Step::Recreate),
         1 => subscription.prop_map(Step::Dismiss),
     ]
 }
 
-/// A subscription has lost each message that disappears while it is pending.
+/// A subscription has lost each message that disappears while it is pending, or is gone when its delivery fails.
 struct Model {
     name: SubscriptionName,
     filter: Option<&'static str>,
     published: BTreeSet<(String, u64)>,
     pending: BTreeSet<(String, u64)>,
+    in_flight: BTreeMap<(String, u64), Receipt>,
     lost: u64,
 }
 
@@ -141,22 +150,34 @@ fn take(step: &Step, driver: &mut Driver, models: &mut [Model]) {
             }
         }
         Step::Wait(millis) => driver.wait(millis),
-        Step::Receive { subscription, max } => {
+        Step::Receive { subscription, max, ack } => {
             let model = &mut models[subscription];
-            for delivery in receive(driver, &model.name, max, true).deliveries {
-                assert!(model.pending.remove(&(delivery.topic.into(), delivery.receipt.position.seq)));
+            for delivery in receive(driver, &model.name, max, ack).deliveries {
+                let message = (delivery.topic.into(), delivery.receipt.position.seq);
+                assert!(model.pending.remove(&message));
+                model.in_flight.extend((!ack).then_some((message, delivery.receipt)));
             }
+        }
+        Step::Settle { subscription, ref how } => {
+            let model = &mut models[subscription];
+            let Some((message, receipt)) = model.in_flight.pop_last() else { return };
+            let settle =
+                Operation::Settle { name: model.name.clone(), receipts: vec![receipt], how: how.clone() };
+            driver.run(&settle.into()).unwrap();
+            model.pending.extend((*how != Settle::Ack).then_some(message));
         }
         Step::Rewind(index) => {
             let model = &mut models[index];
             driver.run(&Operation::Seek(model.name.clone(), Start::First).into()).unwrap();
             model.pending = model.published.clone();
+            model.in_flight.clear();
         }
         Step::Recreate(index) => {
             let model = &mut models[index];
             driver.run(&Operation::Unsubscribe(model.name.clone()).into()).unwrap();
             subscribe(driver, &model.name, model.filter);
             model.pending.clear();
+            model.in_flight.clear();
             model.lost = 0;
         }
         Step::Dismiss(index) => {
@@ -179,7 +200,7 @@ proptest! {
         let mut models = SUBSCRIPTIONS.map(|(subject, own, filter)| {
             let name = name(subject, own);
             subscribe(&mut driver, &name, filter);
-            Model { name, filter, published: BTreeSet::new(), pending: BTreeSet::new(), lost: 0 }
+            Model { name, filter, published: BTreeSet::new(), pending: BTreeSet::new(), in_flight: BTreeMap::new(), lost: 0 }
         });
 
         for step in &steps {
@@ -224,9 +245,9 @@ fn the_messages_of_a_crashed_consumer_count_once_and_a_dismissal_keeps_the_gap()
         }
 
         receive(&mut driver, &name, 2, false);
-        driver.wait(2_000);
-        assert_eq!(lost(&driver, &name), None);
-        driver.wait(4_000);
+        driver.wait(6_000);
+        assert_eq!(lost(&driver, &name), Some(1));
+        driver.wait(VISIBILITY);
         assert_eq!(lost(&driver, &name), Some(3));
 
         if dismisses {
@@ -265,8 +286,12 @@ fn deleting_a_topic_is_no_loss() {
     let name = name("t.*", "s");
     subscribe(&mut driver, &name, None);
     publish(&mut driver, "t.a", "k", None);
+    publish(&mut driver, "t.a", "k", None);
+    receive(&mut driver, &name, 1, false);
 
     driver.run(&Operation::Delete("t.a".into()).into()).unwrap();
+    driver.wait(VISIBILITY);
+    receive(&mut driver, &name, 1, false);
     assert_eq!(lost(&driver, &name), None);
 }
 

@@ -2,6 +2,7 @@
 
 use coracle_api::AttentionItem;
 use coracle_recipes::losses::{self, Loss, Object};
+use coracle_recipes::queue::barrier::OnBreak;
 use coracle_recipes::queue::{self, DEAD_LETTER_SUFFIX, Overflow, Statistics, Throttle};
 use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::{Timestamp, View};
@@ -140,6 +141,8 @@ impl Queue<'_> {
         let subject = self.subject;
         let remedy = if subject.name.ends_with(DEAD_LETTER_SUFFIX) {
             "Redrive dead letters sooner, or raise its retention"
+        } else if self.statistics.config.barrier.as_ref().is_some_and(|it| it.on_break == OnBreak::Drop) {
+            "Check why generations break, or set on_break to dead_letter. Also check its retention"
         } else {
             "Check its consumers, or raise its retention or the messages' TTL"
         };

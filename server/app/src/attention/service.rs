@@ -59,7 +59,7 @@ fn problem(
     })
 }
 
-/// A service without instances exists for its settings, or because its last instance expired.
+/// A service without instances exists for its settings, or because its last instance expired or failed.
 fn without_instances(view: View<'_>, subject: Subject<'_>) -> AttentionItem {
     let loss = losses::read(view, &Object::Service(subject.name.into()));
     if service::settings(view, subject.name).is_some() {
@@ -70,7 +70,7 @@ fn without_instances(view: View<'_>, subject: Subject<'_>) -> AttentionItem {
         return subject.problem(Kind::NoHealthyInstance, loss.map(|it| it.since), &text);
     }
 
-    let text = "has no instance, because its last one expired without deregistering. Start one.";
+    let text = "has no instance, because its last one expired or failed. Start one.";
     let problem = subject.problem(Kind::NoHealthyInstance, loss.map(|it| it.since), text);
     dismissible(problem, None, &subject.command("dismiss"))
 }

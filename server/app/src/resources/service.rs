@@ -159,6 +159,21 @@ pub async fn deregister(
         .map(|gone| gone.is_some().into()))
 }
 
+/// Deregisters an instance whose process has failed.
+///
+/// # Errors
+/// There is no such instance, or it was replaced by a newer registration.
+pub async fn deregister_failed(
+    app: &App,
+    caller: Caller,
+    named: InstanceRef,
+) -> Result<AppReply<u64>, ApiError> {
+    if !app.has_rule(FeatureLevel::lists_losses, caller.deadline).await? {
+        return deregister(app, caller, named, None).await;
+    }
+    Ok(app.run_recipe(caller, Operation::DeregisterFailed(named)).await?.map(|_| 1))
+}
+
 /// Stops picking an instance, and removes it after `remove_after`.
 ///
 /// # Errors

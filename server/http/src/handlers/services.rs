@@ -195,6 +195,8 @@ params! { struct DeregisterParams {
     /// The session whose `claim` is ended.
     session: Option<SessionId> = param().requires("claim=7c1e"),
     claim: ClaimName,
+    /// The instance's process has failed. If it was the last instance, the service stays listed as a problem.
+    failed: bool,
 }}
 
 async fn deregister(
@@ -208,7 +210,13 @@ async fn deregister(
     if session.is_some() && caller.claim == ClaimId::UNNAMED {
         return Err(bad_query("session", "requires claim"));
     }
-    Ok(Reply::deleted(&app::deregister(&call.state, caller, named, session).await?))
+
+    let done = match (params.failed, session) {
+        (true, Some(_)) => return Err(bad_query("failed", "cannot be combined with session")),
+        (true, None) => app::deregister_failed(&call.state, caller, named).await?,
+        (false, _) => app::deregister(&call.state, caller, named, session).await?,
+    };
+    Ok(Reply::deleted(&done))
 }
 
 params! { struct DrainParams {

@@ -75,15 +75,25 @@ pub async fn register(
     drop(states);
 
     if is_registered {
-        deregister(registration).await;
+        let has_failed = matches!(stop, RegisterStopReason::Exit(code) if code != 0);
+        deregister(registration, has_failed.then_some((service, id))).await;
     }
 
     let code = end_command(stop, running, linger, &signals).await;
     if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
 }
 
-async fn deregister(registration: Registration) {
-    match tokio::time::timeout(DEREGISTER_TIMEOUT, registration.deregister()).await {
+/// `failed` names the instance if its command has failed.
+async fn deregister(registration: Registration, failed: Option<(&Service, &str)>) {
+    let deregistering = async {
+        if let Some((service, id)) = failed {
+            // Servers before 0.1.6 reject this. The ordinary call then removes the instance, and reports any error.
+            let _ = service.deregister_failed(id, registration.generation()).await;
+        }
+        registration.deregister().await
+    };
+
+    match tokio::time::timeout(DEREGISTER_TIMEOUT, deregistering).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => report!("coracle: {error}"),
         Err(_) => report!("coracle: timed out deregistering the instance; it will expire with its TTL"),
