@@ -274,7 +274,7 @@ impl<M> Worker<M> {
 
         let renewer = Renewer::start(self.source.clone(), settings.visibility);
         let position = WorkerPosition::new(&self.source);
-        let receiver = WorkerReceiver { worker: self, renewer: &renewer, position: &position };
+        let inbox = WorkerReceiver { worker: self, renewer: &renewer, position: &position };
         let acks = renewer.acks();
         let mut running = FuturesUnordered::new();
         let mut receiving = pin!(Fuse::terminated());
@@ -292,7 +292,7 @@ impl<M> Worker<M> {
                 },
                 // This comes after the handlers, so that one receive serves all that are freed together.
                 () = has_room, if receiving.is_terminated() => {
-                    receiving.set(Box::pin(receiver.receive::<B>(free)).fuse());
+                    receiving.set(Box::pin(inbox.receive::<B>(free)).fuse());
                 }
                 received = &mut receiving, if !receiving.is_terminated() => match received {
                     Ok(deliveries) => running.extend(deliveries.into_iter().map(|(message, delivery)| {
