@@ -166,7 +166,9 @@ withoutAuth('shows the spaces that make two keys differ', async ({ api, open }) 
 
 withAuth('offers to dismiss lost messages only to those who may configure the queue', async ({ api, open }) => {
   await api.post('/v1/queues/leaky/messages?ttl=1s', 'x');
-  const worker = await open('#/queues/leaky', { token: await tokenWith(api, 'leaky-worker', 'read,write queues/leaky') });
+  const worker = await open('#/queues/leaky', {
+    token: await tokenWith(api, 'leaky-worker', 'read,write queues/leaky'),
+  });
   await sees(problems(worker), 'has lost 1 message');
   assert.equal(await problems(worker).getByRole('button').count(), 0);
 

@@ -1636,6 +1636,7 @@ type ServicesInstancesDeleteParams struct {
 	Session    string   `query:"session"`
 	Claim      string   `query:"claim"`
 	IfHeld     []string `query:"if_held"`
+	Failed     *bool    `query:"failed"`
 }
 
 // ServicesInstancesDelete sends DELETE /v1/services/{name}/instances/{id}. Deregister an instance.

@@ -3855,6 +3855,8 @@ type Subscription struct {
 	ForwardTo string `json:"forward_to,omitzero"`
 	// Why that queue does not take the next message. Absent while forwarding works.
 	HeldBack SubscriptionHeldBack `json:"held_back,omitzero"`
+	// The number of messages that expired unconsumed since that problem was last dismissed. Absent if 0.
+	Lost int64 `json:"lost,omitzero"`
 }
 
 // SubscriptionConfig: Body of PUT /v1/topics/{topic}/subscriptions/{name}. Absent fields take their defaults.

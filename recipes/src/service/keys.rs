@@ -199,8 +199,8 @@ impl ServiceKeys {
             permanent: permanent.map(|count| moved(count, |instance| instance.session().is_none())),
         };
 
-        if let (Some(was), None, Cause::SessionExpired) = (was, is, cause) {
-            self.list_if_last(txn, was);
+        if let Some(expired) = was.filter(|_| is.is_none() && cause == Cause::SessionExpired) {
+            self.list_if_last(txn, expired);
         } else if before.instances == 0 {
             losses::remove(txn, &self.as_object());
         }

@@ -111,7 +111,7 @@ async fn the_commands_in_remedies_work_as_printed() {
     let expected: BTreeSet<_> = PROBLEMS.iter().map(|(problem, _)| (*problem).to_owned()).collect();
     wait::until("all problems are listed", async || {
         let listed: BTreeSet<_> = problems(&scene).await.into_iter().map(|(problem, _)| problem).collect();
-        if listed == expected { Ok(()) } else { Err(listed) }
+        if listed == expected { Ok(()) } else { Err(format!("{listed:#?}")) }
     })
     .await;
     for (_, message) in problems(&scene).await {

@@ -3409,6 +3409,8 @@ export interface Subscription {
   forward_to?: string;
   /** Why that queue does not take the next message. Absent while forwarding works. */
   held_back?: Open<SubscriptionHeldBack>;
+  /** The number of messages that expired unconsumed since that problem was last dismissed. Absent if 0. */
+  lost?: number;
 }
 
 /** Body of `PUT /v1/topics/{topic}/subscriptions/{name}`. Absent fields take their defaults. */

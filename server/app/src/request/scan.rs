@@ -92,9 +92,13 @@ impl ObjectScan<'_> {
         let mut slices = 0;
         let rules = if self.filter.attention { Some(Rules::current(app, self.family).await) } else { None };
         let mut reader = app.node.pinned_reader(self.at);
-        if self.filter.attention && self.prefix.is_empty() && self.after.is_none() && !self.filter.is_exact {
-            let overflow = reader.read(|view| attention::losses::overflow(view, self.family)).await?;
-            overflow.into_iter().for_each(|item| found.problems.add(item));
+
+        let starts_family = self.prefix.is_empty() && self.after.is_none() && !self.filter.is_exact;
+        if self.filter.attention
+            && starts_family
+            && let Some(overflow) = reader.read(|view| attention::losses::overflow(view, self.family)).await?
+        {
+            found.problems.add(overflow);
         }
 
         loop {

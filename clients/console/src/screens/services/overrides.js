@@ -64,7 +64,12 @@ async function disable({ service, picked }, instance) {
 async function enable({ service }, { id, own_status: ownStatus }) {
   const outcome = await confirmAction({
     title: ['Put the instance ', name(id), ' back into rotation?'],
-    detail: h('p', null, 'It is picked again while it is healthy.', ownStatus && ` It reports the status ${ownStatus}.`),
+    detail: h(
+      'p',
+      null,
+      'It is picked again while it is healthy.',
+      ownStatus && ` It reports the status ${ownStatus}.`,
+    ),
     label: 'Enable instance',
     requests: () => [{ method: 'DELETE', path: path`v1/services/${service.name}/instances/${id}/maintenance` }],
   });
@@ -90,7 +95,9 @@ async function changeWeight({ service }, { id, weight, own_weight: ownWeight }) 
       },
     ],
     requests: (values) => [
-      values.weight ? { method: 'PUT', path: target, params: { weight: values.weight } } : { method: 'DELETE', path: target },
+      values.weight
+        ? { method: 'PUT', path: target, params: { weight: values.weight } }
+        : { method: 'DELETE', path: target },
     ],
   });
   return outcome && notice('ok', 'You changed the weight of ', name(id), '.');

@@ -1586,6 +1586,7 @@ class Subscription(Model):
     oldest: datetime | None
     forward_to: str | None
     held_back: str | None
+    lost: int | None
 
 
 class SubscriptionPage(Model):

@@ -1086,7 +1086,7 @@ public final class Api {
 
     /** Deregister an instance. <code>DELETE /v1/services/{name}/instances/{id}</code>. */
     public Model.Deleted servicesInstancesDelete(String name, String id) { return servicesInstancesDelete(name, id, new Query()); }
-    /** Accepts generation, session, claim, if_held. */
+    /** Accepts generation, session, claim, if_held, failed. */
     public Model.Deleted servicesInstancesDelete(String name, String id, Query query) {
         return Blocking.await(() -> async.servicesInstancesDelete(name, id, query));
     }

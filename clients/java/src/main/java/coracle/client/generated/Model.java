@@ -4905,6 +4905,7 @@ public final class Model {
                     in.optional("last_read", Fields.INSTANT), in.optional("oldest", Fields.INSTANT));
             FORWARD_TO.set(decoded, in.optional("forward_to", Fields.STRING));
             HELD_BACK.set(decoded, in.optional("held_back", Fields.STRING));
+            LOST.set(decoded, in.optional("lost", Fields.LONG));
             return decoded;
         }
 
@@ -4927,6 +4928,14 @@ public final class Model {
          */
         public @Nullable String heldBack() { return HELD_BACK.get(this); }
 
+        private static final AddedField<@Nullable Long> LOST = new AddedField<>(null);
+
+        /**
+         * The number of messages that expired unconsumed since that problem was last dismissed. Absent if 0.
+         * It is not a component of this record.
+         */
+        public @Nullable Long lost() { return LOST.get(this); }
+
         @Override public Map<String, Object> toJson() {
             return Trees.object("acked", acked(), "after", after(), "created", created(), "dead", dead(),
                     "dead_letter", deadLetter(), "delivered", delivered(), "gaps", gaps(),
@@ -4934,7 +4943,7 @@ public final class Model {
                     "name", name(), "returned", returned(), "topic", topic(), "visibility", visibility(),
                     "consumer", consumer(), "filter", filter(), "lag_is_more", lagIsMore(),
                     "last_read", lastRead(), "oldest", oldest(), "forward_to", forwardTo(),
-                    "held_back", heldBack());
+                    "held_back", heldBack(), "lost", lost());
         }
 
         @Override public String toString() {
@@ -4945,7 +4954,7 @@ public final class Model {
                     "returned=" + returned(), "topic=" + topic(), "visibility=" + visibility(),
                     "consumer=" + consumer(), "filter=" + filter(), "lagIsMore=" + lagIsMore(),
                     "lastRead=" + lastRead(), "oldest=" + oldest(), "forwardTo=" + forwardTo(),
-                    "heldBack=" + heldBack()) + "]";
+                    "heldBack=" + heldBack(), "lost=" + lost()) + "]";
         }
     }
 
