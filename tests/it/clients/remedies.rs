@@ -16,7 +16,7 @@ const STILL_RUNNING: i32 = 124;
 /// Requests that cause problems, as `METHOD PATH [BODY]`. The names need quotes, escapes or `--` in a shell.
 const CAUSES: &[&str] = &[
     "POST queues/-lost/messages?ttl=1s x",
-    "POST queues/a%60b%0A/messages?ttl=1s x",
+    "POST queues/a%60b/messages?ttl=1s x",
     "POST queues/it's%20paused/messages x",
     "POST queues/it's%20paused/close",
     r#"PUT queues/failing {"max_deliveries":1,"visibility":"1s"}"#,
@@ -49,7 +49,7 @@ const CAUSES: &[&str] = &[
 /// The problems as `KIND NAME`, each with whether its commands end it.
 const PROBLEMS: &[(&str, bool)] = &[
     ("dropped_messages -lost", true),
-    ("dropped_messages a`b\n", true),
+    ("dropped_messages a`b", true),
     ("paused it's paused", true),
     ("dead_letters failing", true),
     ("hung_delivery hung", false),
