@@ -85,7 +85,7 @@ inBothModes('takes an instance out of rotation, puts it back and changes its wei
   await click(page, 'Change the weight of a');
   await dialog.getByLabel('Weight').fill('');
   await confirm(page, 'Change weight');
-  await sees(row(page, 'a'), '33 %');
+  await sees(row(page, 'a'), '33.3 %');
 });
 
 withoutAuth('explains draining, slow start and both kinds of degraded service', async ({ api, open }) => {
