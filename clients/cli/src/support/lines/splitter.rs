@@ -34,11 +34,12 @@ impl Encoding {
         })
     }
 
-    fn newline(self) -> &'static [u8] {
+    /// Returns the encodings of CR and LF.
+    fn line_endings(self) -> [&'static [u8]; 2] {
         match self {
-            Self::Bytes => b"\n",
-            Self::Utf16Little => b"\n\0",
-            Self::Utf16Big => b"\0\n",
+            Self::Bytes => [b"\r", b"\n"],
+            Self::Utf16Little => [b"\r\0", b"\n\0"],
+            Self::Utf16Big => [b"\0\r", b"\0\n"],
         }
     }
 
@@ -59,6 +60,8 @@ pub struct LineSplitter {
     pending: Vec<u8>,
     /// How many bytes of `pending` are known to have no newline.
     scanned: usize,
+    /// Whether the last scanned character was a CR, so that an LF belongs to the same line ending.
+    follows_carriage_return: bool,
     completed_lines: u64,
 }
 
@@ -76,14 +79,17 @@ impl LineSplitter {
         }
         let Some(encoding) = self.encoding else { return Ok(()) };
 
-        let newline = encoding.newline();
+        let [carriage_return, newline] = encoding.line_endings();
         let mut start = 0;
         while let Some(unit) = self.pending.get(self.scanned..self.scanned + newline.len()) {
-            if unit == newline {
+            if unit == newline && self.follows_carriage_return {
+                start += newline.len();
+            } else if unit == newline || unit == carriage_return {
                 lines.extend(self.line(encoding, &self.pending[start..self.scanned])?);
                 self.completed_lines += 1;
                 start = self.scanned + newline.len();
             }
+            self.follows_carriage_return = unit == carriage_return;
             self.scanned += newline.len();
         }
         self.pending.drain(..start);
@@ -99,7 +105,6 @@ impl LineSplitter {
         let decoded = encoding.decode(encoded).map_err(|why| why.to_string())?;
         // Concatenated files have byte-order marks on later lines too.
         let bytes = decoded.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&decoded);
-        let bytes = bytes.strip_suffix(b"\r").unwrap_or(bytes);
         if bytes.len() > MAX_LINE_BYTES {
             return Err(too_long());
         }
@@ -131,7 +136,8 @@ mod tests {
     fn all_encodings_and_chunk_sizes_give_the_same_lines() {
         // In UTF-16, the fourth line has the bytes of a newline at an odd offset.
         let text = "a \r\n\r\n \t\nĀਅĀ🛶\nlast";
-        for saved in [text.to_owned(), format!("\u{feff}{text}\r\n")] {
+        let only_carriage_returns = text.replace("\r\n", "\r").replace('\n', "\r");
+        for saved in [text.to_owned(), only_carriage_returns, format!("\u{feff}{text}\r\n")] {
             let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for input in [saved.as_bytes(), &little, &big] {
