@@ -172,12 +172,18 @@ impl Value {
 
 /// Returns the JSON fields of an optional value.
 pub(crate) fn optional_fields(value: Option<&Value>) -> ValueFields {
-    value.map_or((None, None, None), Value::to_fields)
+    match value.map(Value::to_fields) {
+        // A server takes `"value":null` for an absent field.
+        Some((Some(raw), _, content_type)) if raw.get() == "null" => {
+            (None, Some(BASE64.encode(raw.get())), content_type)
+        }
+        fields => fields.unwrap_or_default(),
+    }
 }
 
 /// Returns the JSON fields of a value in a response, and the field `exact_base64`.
 pub(crate) fn response_fields(value: Option<&Value>) -> (ValueFields, Option<String>) {
-    let fields = optional_fields(value);
+    let fields = value.map(Value::to_fields).unwrap_or_default();
     match value.filter(|_| fields.0.is_none()).and_then(Value::single_line_json) {
         Some(line) => ((Some(line), None, fields.2), fields.1),
         None => (fields, None),
@@ -289,6 +295,13 @@ mod tests {
             let read = serde_json::from_str(&serde_json::to_string(&fields).unwrap()).unwrap();
             assert_eq!(Value::from_fields(exact_fields(read, bytes)), Ok(value));
         }
+    }
+
+    #[test]
+    fn a_json_null_in_a_request_is_not_an_absent_value() {
+        let value = Value::new("null", "application/json");
+        let sent = serde_json::to_string(&optional_fields(Some(&value))).unwrap();
+        assert_eq!(Value::from_fields(serde_json::from_str(&sent).unwrap()), Ok(value));
     }
 
     #[test]
