@@ -358,6 +358,9 @@ rules! {
         /// A dedup ID names all of its messages for as long as they exist. Below, it names the latest one, until that is
         /// delivered.
         indexes_all_dedup_ids,
+        /// If a queue becomes `single_active` while a receiver waits with its client's session, the deliveries are bound to
+        /// that session. Below, the receiver's own terms apply.
+        binds_waiting_consumers,
 
         // Topics
 

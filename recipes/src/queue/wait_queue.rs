@@ -74,7 +74,13 @@ impl QueueTxn<'_, '_> {
         } else {
             view.forward_from_prefix(self.keys.waiters()).next()?.0
         };
-        Some((key.clone(), decoded(&view.get(key)?.value)))
+
+        let mut waiter: ReceiverRecord = decoded(&view.get(key)?.value);
+        if self.config.single_active && self.txn.level().binds_waiting_consumers() {
+            // The receiver may have waited since before the queue became `single_active`.
+            waiter.terms.bound |= view.session(waiter.session).is_some_and(|session| !session.private);
+        }
+        Some((key.clone(), waiter))
     }
 
     /// Returns the active consumer of a `single_active` queue.

@@ -228,3 +228,17 @@ async fn detached_deliveries_outlast_their_session_and_are_replayed_after_it() {
         assert_eq!(server.expect(200, "GET", source, "").await.json()["in_flight"], 1);
     }
 }
+
+#[tokio::test]
+async fn a_detached_wait_gets_an_attached_delivery_once_the_queue_is_single_active() {
+    let server = start_with_queue().await;
+    let session = server.session().await;
+    let waiting = start_waiting(&server, keeping(&session, "detach=true&visibility=1h&wait=1m"), "k").await;
+
+    server.expect(200, "PUT", "/v1/queues/jobs", r#"{"single_active":true}"#).await;
+    send(&server, "one").await;
+    assert_eq!(waiting.await.unwrap(), json!(["one"]));
+
+    server.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+    assert_eq!(server.expect(200, "GET", "/v1/queues/jobs", "").await.json()["ready"], 1);
+}
