@@ -395,6 +395,7 @@ pub(super) fn seek(
     };
 
     unconsumed::leave(txn, name, &subscription);
+    unconsumed::count_all_failed(txn, &keys);
     if keys.delete_deliveries(txn) {
         subscription.incarnation = Some(txn.revision().0);
     }

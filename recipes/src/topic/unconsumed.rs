@@ -149,6 +149,16 @@ pub(super) fn count_failed(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, deliv
     }
 }
 
+/// Like [`count_failed`], for all deliveries of a subscription, which are about to be deleted.
+pub(super) fn count_all_failed(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>) {
+    let deliveries = txn.view().forward_from_prefix(keys.all_in_flight());
+    let lost =
+        deliveries.filter(|(_, record)| decoded::<InFlight>(&record.value).is_removed.is_some()).count();
+    if lost > 0 {
+        losses::add(txn, &Object::Subscription(keys.subscription_name()), lost as u64);
+    }
+}
+
 /// Counts a removed message that waits for another delivery, and marks one that is in flight.
 fn count_unsettled(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, position: MessagePosition) {
     let key = keys.in_flight(position);

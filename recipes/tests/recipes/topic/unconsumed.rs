@@ -170,7 +170,7 @@ fn take(step: &Step, driver: &mut Driver, models: &mut [Model]) {
             let model = &mut models[index];
             driver.run(&Operation::Seek(model.name.clone(), Start::First).into()).unwrap();
             model.pending = model.published.clone();
-            model.in_flight.clear();
+            model.pending.extend(std::mem::take(&mut model.in_flight).into_keys());
         }
         Step::Recreate(index) => {
             let model = &mut models[index];
