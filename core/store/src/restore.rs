@@ -136,6 +136,7 @@ pub(crate) fn begin_pending(
         principal: &principal,
         delete_budget: None,
     };
+    entry.txn.is_restore = true;
     entry.end_sessions(&others, Cause::SessionClosed);
     for session in &of_keys {
         move_to_new_session(&mut entry.txn, session);

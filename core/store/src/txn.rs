@@ -43,6 +43,8 @@ pub struct Txn<'a> {
     cost: usize,
     /// Whether the response names the new revision, so that the entry must create it even if its writes cancel out.
     pub(crate) needs_revision: bool,
+    /// See [`Txn::is_restore`].
+    pub(crate) is_restore: bool,
     pub(crate) shortage: Shortage,
 }
 
@@ -67,6 +69,7 @@ impl<'a> Txn<'a> {
             token_before,
             cost: 0,
             needs_revision: false,
+            is_restore: false,
             shortage: Shortage::default(),
         }
     }
@@ -85,6 +88,11 @@ impl<'a> Txn<'a> {
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
         if crate::InjectedBug::RuleOfAnotherLevel.is_on() { FeatureLevel::NEWEST } else { self.state.level }
+    }
+    /// Returns whether this entry completes a restore, which closes sessions although their owners did not ask for that.
+    #[must_use]
+    pub fn is_restore(&self) -> bool {
+        self.is_restore
     }
     /// Issues a fencing token that is greater than all earlier ones, across all recipes. It equals the entry's
     /// revision, unless more tokens than revisions have been issued recently.

@@ -199,9 +199,10 @@ impl ServiceKeys {
             permanent: permanent.map(|count| moved(count, |instance| instance.session().is_none())),
         };
 
-        if let Some(expired) = was.filter(|_| is.is_none() && cause == Cause::SessionExpired) {
-            self.list_if_last(txn, expired);
-        } else if before.instances == 0 {
+        let is_lost = is.is_none() && (cause == Cause::SessionExpired || txn.is_restore());
+        if let Some(lost) = was.filter(|_| is_lost) {
+            self.list_if_last(txn, lost);
+        } else if before.instances == 0 || (before.up == 0 && now.up > 0) {
             losses::remove(txn, &self.as_object());
         }
         if now != before {
@@ -209,9 +210,10 @@ impl ServiceKeys {
         }
     }
 
-    /// Adds the service to the record of losses, if the instance that is being lost is its last and was not drained.
+    /// Adds the service to the record of losses, if the instance that is being lost was not drained, and no other is up.
+    /// The others may all leave deliberately, as the old ones do in a deployment.
     pub fn list_if_last(&self, txn: &mut Txn<'_>, instance: &Instance) {
-        if self.counts(txn.view()).instances == 1 && instance.drain.is_none() {
+        if self.counts(txn.view()).up == u64::from(instance.is_up()) && instance.drain.is_none() {
             losses::add(txn, &self.as_object(), 0);
         }
     }

@@ -130,7 +130,7 @@ async fn the_commands_in_remedies_work_as_printed() {
 }
 
 #[tokio::test]
-async fn a_service_is_a_problem_if_its_command_fails_and_not_if_it_succeeds() {
+async fn a_service_is_a_problem_if_its_command_fails_and_not_if_it_succeeds_or_is_stopped() {
     prints(
         &Scene::new().await,
         &[
@@ -138,6 +138,7 @@ async fn a_service_is_a_problem_if_its_command_fails_and_not_if_it_succeeds() {
                 "c service register done --port 1 -- sleep 1; fails service register killed --port 1 -- sh -c 'sleep 1; kill -9 $$'",
                 "137\n",
             ),
+            ("fails service register stopped --port 1 -- sh -c 'sleep 1; kill $$'", "143\n"),
             ("c service ls --attention -o raw", "killed\n"),
             ("c service dismiss killed -o raw; c service ls -o raw", "1\n"),
         ],

@@ -79,6 +79,37 @@ fn a_service_is_listed_when_its_last_instance_has_failed() {
 }
 
 #[test]
+fn a_service_whose_instances_ended_in_a_restore_is_listed_until_one_returns() {
+    let mut driver = Driver::new();
+    register(&mut driver, "a", 1);
+    register(&mut driver, "b", 2);
+
+    driver.restore();
+    assert!(is_listed(&driver));
+
+    let session = driver.store.view().epoch().session_id(1);
+    register(&mut driver, "a", session.0);
+    assert!(!is_listed(&driver));
+}
+
+#[test]
+fn a_deployment_whose_new_instance_fails_is_listed_unless_another_one_starts() {
+    for recovers in [false, true] {
+        let mut driver = Driver::new();
+        register(&mut driver, "old", 1);
+        register(&mut driver, "new", 2);
+        run(&mut driver, Operation::Drain(named("old"), Millis(1_000)));
+        run(&mut driver, Operation::DeregisterFailed(named("new")));
+        if recovers {
+            register(&mut driver, "new", 3);
+        }
+
+        driver.wait(1_000);
+        assert_eq!(is_listed(&driver), !recovers);
+    }
+}
+
+#[test]
 fn a_flood_of_queues_with_losses_does_not_displace_a_service() {
     let mut driver = expired_service();
     driver.action(Action::Configure(Settings { quota_bytes: 1 << 20, ..Settings::default() })).unwrap();

@@ -1,6 +1,6 @@
 //! The problems that come from the record of losses, which an operator ends by dismissing them.
 
-use coracle_api::AttentionItem;
+use coracle_api::{AttentionItem, Severity};
 use coracle_recipes::losses::{self, Dismiss, Family, Overflow, Scope};
 use coracle_store::{FeatureLevel, View};
 
@@ -47,6 +47,10 @@ pub(crate) fn overflow(view: View<'_>, family: &str) -> Option<AttentionItem> {
         command("ls --attention")
     ));
 
+    if listed == Family::Services {
+        // These services are as unavailable as when they had their own entries.
+        item.severity = Severity::Critical;
+    }
     item.family = Some(family.to_owned());
     item.since = Some(instant(loss.since));
     Some(dismissible(item, Some(loss.messages).filter(|count| *count > 0), &command("dismiss --unlisted")))

@@ -70,7 +70,7 @@ fn without_instances(view: View<'_>, subject: Subject<'_>) -> AttentionItem {
         return subject.problem(Kind::NoHealthyInstance, loss.map(|it| it.since), &text);
     }
 
-    let text = "has no instance, because its last one expired or failed. Start one.";
+    let text = "has no instance, because its last one expired, failed or ended in a restore. Start one.";
     let problem = subject.problem(Kind::NoHealthyInstance, loss.map(|it| it.since), text);
     dismissible(problem, None, &subject.command("dismiss"))
 }

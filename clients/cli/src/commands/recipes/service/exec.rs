@@ -75,12 +75,17 @@ pub async fn register(
     drop(states);
 
     if is_registered {
-        let has_failed = matches!(stop, RegisterStopReason::Exit(code) if code != 0);
+        let has_failed = matches!(stop, RegisterStopReason::Exit(code) if is_failure(code));
         deregister(registration, has_failed.then_some((service, id))).await;
     }
 
     let code = end_command(stop, running, linger, &signals).await;
     if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
+}
+
+/// A process manager can send its stop signal to the command too, which may then exit before this process gets the signal.
+fn is_failure(code: u8) -> bool {
+    code != 0 && !TERMINATING.iter().any(|signal| code == 128 + *signal as u8)
 }
 
 /// `failed` names the instance if its command has failed.
