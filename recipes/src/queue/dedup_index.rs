@@ -7,7 +7,7 @@
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{Rejection as StoreRejection, Revision, Txn, Value};
 
-use super::barrier::ItemOutcome;
+use super::barrier::{DeliveryMode, GenerationStage, ItemOutcome};
 use super::keys::MessageId;
 use super::state::MessageBody;
 use super::txn::QueueTxn;
@@ -26,7 +26,8 @@ const ALL_MESSAGES: MessageId = MessageId { revision: Revision(u64::MAX), number
 impl QueueTxn<'_, '_> {
     /// Returns whether a new message can be found by its dedup ID.
     pub fn indexes_waiting_messages(&self) -> bool {
-        self.config.flow().dedup_while_waiting
+        self.txn.level().indexes_all_dedup_ids()
+            || self.config.flow().dedup_while_waiting
             || (self.txn.level().replaces_messages() && self.config.kind != Kind::Barrier)
     }
 
@@ -97,7 +98,20 @@ impl QueueTxn<'_, '_> {
 
     fn waiting_and_in_flight(&self, dedup_id: &str) -> (Vec<MessageId>, Vec<MessageId>) {
         let ids = self.indexed_messages(dedup_id).take(MAX_EXAMINED).map(|(id, _)| id);
-        ids.partition(|id| self.in_flight(*id).is_none())
+        ids.partition(|id| self.in_flight(*id).is_none() && !self.is_bound_to_generation(*id))
+    }
+
+    /// Returns whether a message is an item that is being delivered or removed together with the rest of its generation.
+    fn is_bound_to_generation(&self, id: MessageId) -> bool {
+        let Some(barrier) = &self.config.barrier else { return false };
+        let Some(record) = self.record(id) else { return false };
+        let arrival = decoded::<MessageBody<'_>>(&record.value).item;
+
+        match arrival.and_then(|arrival| self.stored_generation(arrival.slot)).map(|it| it.stage) {
+            None | Some(GenerationStage::Filling) => false,
+            Some(GenerationStage::Released) => barrier.delivery != DeliveryMode::Work,
+            Some(GenerationStage::Sweeping(_)) => true,
+        }
     }
 
     /// Returns the messages with this dedup ID in send order, each with whether it has returned from a delivery.
@@ -180,7 +194,7 @@ pub(super) fn cancel(txn: &mut Txn<'_>, queue: &str, dedup_id: &str) -> Result<O
     check_queue(queue)?;
     check_bounds("dedup_id", dedup_id.len(), 1, NAME_BYTES)?;
     let mut queue_txn = QueueTxn::open(txn, queue);
-    if queue_txn.config.kind == Kind::Barrier {
+    if queue_txn.config.kind == Kind::Barrier && !queue_txn.txn.level().indexes_all_dedup_ids() {
         return Err(Rejection::WrongKind(Kind::Barrier, "canceling by dedup_id".into()).into());
     }
 

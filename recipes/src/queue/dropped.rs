@@ -4,9 +4,10 @@
 use coracle_store::{Millis, Timestamp, Txn};
 use minicbor::{Decode, Encode};
 
-use super::barrier::ItemOutcome;
+use super::barrier::{DeliveryMode, ItemOutcome};
+use super::state::MessageBody;
 use super::txn::QueueTxn;
-use super::{MessageId, Rejection, timers};
+use super::{MessageId, Rejection, decoded, timers};
 use crate::EventCause;
 use crate::losses::{self, Object};
 
@@ -32,7 +33,32 @@ impl DroppedCount {
 impl QueueTxn<'_, '_> {
     /// Removes and counts a message that is past its TTL or the retention, or belongs to a dropped generation.
     pub fn drop_counted(&mut self, id: MessageId, cause: EventCause) {
+        self.ended_broadcast_items += u64::from(self.was_broadcast(id));
         if self.remove(id, ItemOutcome::Dropped, cause) {
+            self.count_dropped();
+        }
+    }
+
+    fn was_broadcast(&self, id: MessageId) -> bool {
+        let released = || {
+            let record = self.record(id)?;
+            let slot = decoded::<MessageBody<'_>>(&record.value).item?.slot;
+            self.stored_generation(slot)?.released
+        };
+        self.config.barrier.as_ref().is_some_and(|it| it.delivery == DeliveryMode::Broadcast)
+            && released().is_some()
+    }
+
+    /// Counts a barrier queue's item that has ended with its session, unless its producer closed that session or no consumer
+    /// would have received the item.
+    pub fn count_withdrawn(&mut self, body: &MessageBody<'_>, cause: EventCause) {
+        let Some(barrier) = &self.config.barrier else { return };
+        let item = body.item.as_ref().and_then(|arrival| arrival.id);
+        let prevents_release = barrier.absent.iter().any(|id| Some(&**id) == item);
+        let is_for_consumer = barrier.delivery != DeliveryMode::Own && !prevents_release;
+        let is_canceled = cause == EventCause::SessionClosed && !self.txn.is_restore();
+
+        if self.txn.level().lists_losses() && is_for_consumer && !is_canceled {
             self.count_dropped();
         }
     }
@@ -62,7 +88,7 @@ impl QueueTxn<'_, '_> {
     /// Adds the messages that were dropped since the count was `before` to the record of losses.
     pub fn record_dropped(&mut self, before: Option<DroppedCount>) {
         let count = |dropped: Option<DroppedCount>| dropped.map_or(0, |dropped| dropped.count);
-        let messages = count(self.head.dropped).saturating_sub(count(before));
+        let messages = count(self.head.dropped).saturating_sub(count(before) + self.ended_broadcast_items);
         if messages > 0 {
             losses::add(self.txn, &self.as_object(), messages);
         }

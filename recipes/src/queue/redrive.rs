@@ -251,7 +251,7 @@ impl RedrivenMessage {
         let draft = NewMessage {
             priority: was.and_then(|was| was.priority).filter(|_| kind == Kind::Priority).unwrap_or(0),
             group: was.and_then(|was| was.group.as_deref()).filter(|_| kind != Kind::Barrier),
-            dedup_id: was.and_then(|was| was.dedup_id.as_deref()).filter(|_| kind != Kind::Barrier),
+            dedup_id: was.and_then(|was| was.dedup_id.as_deref()),
             ..NewMessage::copy_of(body, &self.record)
         };
 

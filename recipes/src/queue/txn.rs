@@ -23,6 +23,8 @@ pub(super) struct QueueTxn<'t, 'a> {
     pub config: Config,
     pub head: QueueHead,
     before: QueueHead,
+    /// How many of the messages that were dropped meanwhile are no loss, because they had been broadcast.
+    pub ended_broadcast_items: u64,
 }
 
 /// A message to add.
@@ -74,7 +76,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         let known = if plain { None } else { read::configured(txn.view(), &keys) };
         let head = QueueHead { configured: known.is_some(), ..head.unwrap_or_default() };
         let config = known.unwrap_or_else(|| read::default_config(name));
-        Self { txn, keys, config, before: head.clone(), head }
+        Self { txn, keys, config, before: head.clone(), head, ended_broadcast_items: 0 }
     }
 
     /// Returns whether this entry has used its cost budget, so that remaining work must go to the next entry.
@@ -367,8 +369,12 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         reason: &str,
     ) {
         let id = if self.config.kind == Kind::Barrier {
+            let dedup_id = draft.dedup_id;
             // An item without a session cannot be rejected.
             let Ok(sent) = self.add_item(draft, item, None) else { return };
+            if let Some(dedup_id) = dedup_id {
+                self.index_dedup_id(dedup_id, sent.id);
+            }
             sent.id
         } else {
             let (id, body) = self.write_body(draft, None);

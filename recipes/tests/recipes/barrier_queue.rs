@@ -1,8 +1,10 @@
 //! Tests of barrier queues.
 
 mod conditions;
+mod fan_in;
 pub(crate) mod golden_output;
 mod model;
 mod named_items;
 mod properties;
 mod steps;
+mod undelivered_items;

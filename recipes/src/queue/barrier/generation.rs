@@ -357,13 +357,28 @@ impl QueueTxn<'_, '_> {
         let Some(kept) = self.record(position.id) else { return };
         let generation = self.stored_generation(position.slot);
         let own = self.barrier().delivery == DeliveryMode::Own;
-        let released = generation.is_some_and(|generation| generation.stage == GenerationStage::Released);
-        if released && !own {
+        let stays = generation.is_some_and(|generation| match generation.stage {
+            GenerationStage::Filling => false,
+            GenerationStage::Released => !own,
+            // The sweep acknowledges, dead-letters or counts the item.
+            GenerationStage::Sweeping(_) => self.txn.level().sweeps_before_removal(),
+        });
+        if stays {
             return self.put(self.keys.ready(position), record.value.clone());
         }
+
         *self.counter_for(position) -= 1;
         let body: MessageBody<'_> = decoded(&kept.value);
         self.delete_message(position.id, &body, ItemOutcome::Dropped, cause);
+        self.count_withdrawn(&body, cause);
+
+        // The generation still needs the item, so a resend must not be a duplicate.
+        if let Some(dedup_id) = body.dedup_id
+            && position.slot == self.head.filling
+            && self.sent_within_window(dedup_id) == Some(position.id)
+        {
+            self.forget_dedup_id(dedup_id);
+        }
     }
 
     /// Returns whether this is a producer's valid receipt for its own item: the item is released and may proceed.

@@ -197,6 +197,7 @@ impl QueueTxn<'_, '_> {
             Some(id) => (id, self.write_body_as(id, draft, Some(arrival))),
             None => self.write_body(draft, Some(arrival)),
         };
+        self.record_dedup_id_as_delivered(id, &body);
         self.make_ready(id, &body, &DeliveryHistory::default());
         explain(self.txn, &self.keys.body(id), EventCause::Redriven, "");
     }

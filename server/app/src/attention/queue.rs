@@ -143,6 +143,8 @@ impl Queue<'_> {
             "Redrive dead letters sooner, or raise its retention"
         } else if self.statistics.config.barrier.as_ref().is_some_and(|it| it.on_break == OnBreak::Drop) {
             "Check why generations break, or set on_break to dead_letter. Also check its retention"
+        } else if self.statistics.config.barrier.is_some() {
+            "Check whether its producers' sessions or TTLs end before the release. Also check its consumers and retention"
         } else {
             "Check its consumers, or raise its retention or the messages' TTL"
         };
