@@ -128,6 +128,18 @@ def test_each_publish_gets_its_own_seq(coracle, network):
     assert {it.first_seq for it in results} == {None}
 
 
+def test_a_publisher_that_may_not_read_gets_seq_0(coracle, network):
+    async def redact(exchange):
+        response = await exchange()
+        response.body = json.dumps(response.json() | {"first_seq": 0, "seq": 0}).encode()
+        return response
+
+    network.steps[1] = redact
+    results = run(lambda client: asyncio.gather(*map(client.topic("t").publish, numbers())))
+
+    assert [it.seq for it in results[1:]] == [0] * (COUNT - 1)
+
+
 def test_a_batch_is_limited_in_bytes(coracle, network):
     run(lambda client: asyncio.gather(*(client.queue("q").send(bytes(30_000)) for _ in range(14))))
 
@@ -237,19 +249,53 @@ def test_a_call_that_is_cancelled_before_the_departure_is_not_sent(coracle, netw
     assert stored(coracle) == ["0", "2", "3"]
 
 
-def test_the_other_calls_continue_the_request_of_a_cancelled_sender(coracle, network):
+def test_a_cancelled_sender_does_not_keep_a_rejected_batch_from_splitting(coracle, network):
     async def scenario(client):
-        arrived, _ = network.hold(1, is_applied=True)
+        arrived, resume = network.hold(1)
         tasks = start_sends(client)
         await arrived.wait()
-        tasks.pop(1).cancel()
-        return await asyncio.gather(*tasks)
+        tasks[1].cancel()
+        await asyncio.wait([tasks.pop(1)])
+        resume.set()
+        return await asyncio.gather(*tasks, return_exceptions=True)
 
-    results = run(scenario)
+    coracle.queue("q").configure(max_length=3)
+    errors = run(scenario)[3:]
+
+    assert stored(coracle) == ["0", "2", "3"]
+    assert {(it.code, it.effect) for it in errors} == {("queue_full", "none")}
+
+
+def test_a_request_ends_with_its_last_caller(coracle, network):
+    async def scenario(client):
+        arrived, resume = network.hold(1)
+        tasks = start_sends(client)
+        await arrived.wait()
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+        await client.queue("q").send("next")
+        resume.set()
+        await client.queue("q").send("last")
+
+    run(scenario)
+
+    assert stored(coracle) == ["0", "next", "last"]
+
+
+async def cancel_after(exchange):
+    """Ends the request's own task, as the shutdown of its event loop does."""
+    await exchange()
+    raise asyncio.CancelledError
+
+
+def test_the_other_calls_continue_an_interrupted_request(coracle, network):
+    network.steps[1] = cancel_after
+    results = run(send_all)[2:]
 
     assert network.keys()[1] == network.keys()[2]
     assert stored(coracle) == numbers()
-    assert [coracle.queue("q").message(it.id).value.text() for it in results][1:] == numbers()[2:]
+    assert [coracle.queue("q").message(it.id).value.text() for it in results] == numbers()[2:]
 
 
 def test_a_continued_batch_keeps_an_expired_key(coracle, network):
@@ -257,15 +303,9 @@ def test_a_continued_batch_keeps_an_expired_key(coracle, network):
         document = {"code": "idempotency_key_expired", "forgotten_until": "2020-01-01T00:00:00Z"}
         raise cc.ProblemError(document)
 
-    async def scenario(client):
-        arrived, _ = network.hold(1, is_applied=True)
-        network.steps[2] = expire
-        tasks = start_sends(client)
-        await arrived.wait()
-        tasks[1].cancel()
-        return await asyncio.gather(*tasks[2:], return_exceptions=True)
+    network.steps = {1: cancel_after, 2: expire}
 
-    assert {it.effect for it in run(scenario)} == {"unknown"}
+    assert {it.effect for it in run(send_all)[2:]} == {"unknown"}
     assert stored(coracle) == numbers()
 
 
@@ -317,7 +357,7 @@ def test_a_stalled_request_does_not_hold_later_calls(coracle, network, monkeypat
 
 def test_closing_reports_whether_each_call_has_departed(coracle, network):
     async def scenario(client):
-        arrived, resume = network.hold(1)
+        arrived, _ = network.hold(1)
         tasks = start_sends(client, 3)
         await arrived.wait()
         tasks += start_sends(client, 1)
@@ -325,7 +365,6 @@ def test_closing_reports_whether_each_call_has_departed(coracle, network):
         await client.close()
         errors = await asyncio.gather(*tasks[2:], return_exceptions=True)
         tasks[1].cancel()
-        resume.set()
         return [(type(it), it.effect) for it in errors]
 
     assert run(scenario) == [(cc.ClosedError, "unknown"), (cc.ClosedError, "none")]

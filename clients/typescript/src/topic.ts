@@ -62,6 +62,8 @@ function startQuery({ from, after }: StartOptions): Query {
 function splitPublished(data: object, count: number): api.Published[] {
   const published = data as api.Published;
   if (count === 1) return [published];
+  // A publisher that may not read the topic gets 0 for every message.
+  if (published.seq === 0) return Array.from({ length: count }, () => ({ ...published }));
 
   const { revision } = published;
   const first = published.seq - count + 1;

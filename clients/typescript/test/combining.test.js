@@ -65,6 +65,17 @@ test('each publish gets its own seq', async (t) => {
   );
 });
 
+test('a publisher that may not read gets seq 0', async (t) => {
+  const url = await serve(t, (request, response) => {
+    response.writeHead(201, { 'content-type': 'application/json', 'coracle-revision': '7' });
+    response.end(JSON.stringify({ first_seq: 0, seq: 0, revision: 7 }));
+  });
+  const topic = connect(t, { url }).topic('unreadable');
+  const results = await Promise.all(numbers(3).map((text) => topic.publish(text)));
+
+  assert.deepEqual(results, Array(3).fill({ first_seq: 0, seq: 0, revision: 7 }));
+});
+
 test('a batch is limited in bytes, and has the bytes from the time of each call', async (t) => {
   const { client, sizes } = await observe(t);
   const bytes = new Uint8Array(30_000);

@@ -1,12 +1,13 @@
 """Combines concurrent sends to one queue or topic into batches, with one request in flight.
 
-A batch is sent by one of its callers, so it needs no thread or task. If that caller is cancelled or
+A batch is sent by one of its callers, so it needs no thread. If that caller is interrupted or
 runs out of time, another continues the same request, whose body and idempotency key never change.
 A call is repeated under a new key only if no attempt of its batch can have been applied.
 """
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import math
 from collections.abc import Callable, Sequence
@@ -16,11 +17,12 @@ from typing import Any, TypeVar, cast
 from .clock import now
 from .errors import ClosedError, CoracleError, Effect, UnreachableError
 from .model import Model
-from .runtime.signal import Signal, any_set
+from .runtime.signal import Signal, any_set, on_loop
 from .runtime.threads import Mutex
 from .transport.request import Request, write
 from .transport.response import Response
 from .transport.retry import Transport, is_transient
+from .transport.socket_wire import BlockingWire
 from .value import JSON
 
 MAX_ITEMS = 100
@@ -63,6 +65,8 @@ class _Batch:
     request: Request | None = None
     """Is set at the departure."""
     sender: _Call | None = None
+    cancel_task: Callable[[], object] | None = None
+    """Is set while the request continues without its sender, which was cancelled."""
     error: CoracleError | None = None
     """What ended the previous sender's attempts."""
     next: _Batch | None = None
@@ -111,10 +115,13 @@ class Combiner:
             while call.result is None:
                 if call.error:
                     raise call.error
-                if request := self._claim(call):
+                request = self._claim(call)
+                if request is None:
+                    await self._wait(call)
+                elif call.batch.count == 1 or isinstance(transport.wire, BlockingWire):
                     await self._send(call, request, split)
                 else:
-                    await self._wait(call)
+                    await self._send_shielded(call, request, split)
             return cast(M, call.result)
         finally:
             self._leave(call)
@@ -169,6 +176,27 @@ class Combiner:
     async def _wait(self, call: _Call) -> None:
         until = _end_of(call) if call.batch.request else min(call.deadline, call.leave_at)
         await self._transport.wire.wait((call.woken, *self._transport.aborts), until - now())
+
+    async def _send_shielded(self, call: _Call, request: Request, split: Splitter[M]) -> None:
+        """Lets the request outlast `call`, because a batch cannot be split once it is cut off."""
+        batch = call.batch
+        task = asyncio.create_task(self._send(call, request, split))
+
+        def hand_over(_: object) -> None:
+            if not task.cancelled():
+                task.exception()  # It was only meant for the cancelled call.
+            with self._mutex:
+                batch.sender = batch.cancel_task = None
+                if batch.calls:
+                    self._advance(batch)
+
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            batch.cancel_task = on_loop(task.get_loop(), task.cancel)
+            task.add_done_callback(hand_over)
+            raise
+        task.result()
 
     async def _send(self, call: _Call, request: Request, split: Splitter[M]) -> None:
         batch = call.batch
@@ -232,8 +260,10 @@ class Combiner:
             if batch.calls.pop(call, None) is None:
                 return
             batch.size -= len(call.item) + 1
-            if batch.sender is call:
+            if batch.sender is call and not batch.cancel_task:
                 batch.sender = None
+            if batch.cancel_task and not batch.calls:
+                batch.cancel_task()
             if batch.request or batch.has_turn:
                 self._advance(batch)
 

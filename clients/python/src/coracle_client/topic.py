@@ -80,11 +80,11 @@ def _split_published(response: Response, count: int) -> list[models.Published]:
     if count == 1:
         return [published]
 
-    first = published.seq - count + 1
-    if published.first_seq != first:
+    # A publisher that may not read the topic gets 0 for every message.
+    sequence = [max(published.seq - later, 0) for later in reversed(range(count))]
+    if published.first_seq != sequence[0]:
         raise ProtocolError(f"the response is not for a batch of {count} messages", "unknown")
     revision = published.revision
-    sequence = range(first, first + count)
     return [models.Published.decode({"seq": it, "revision": revision}) for it in sequence]
 
 
