@@ -16,6 +16,8 @@ func (o *options) scenario(name string) scenario {
 	case "batch", "memory":
 		s.senders = o.batches
 		s.batchSize = o.batchSize
+	case "stream":
+		s.workers = 1
 	case "latency":
 		s.rate = o.rate
 	}
@@ -61,6 +63,7 @@ func (r *results) addTimed(ctx context.Context, o *options, scenarios []string) 
 
 // addRounds loads one service at a time. Each round starts with the next one.
 func (r *results) addRounds(ctx context.Context, o *options, s scenario, clusters []*cluster) error {
+	clusters = slices.DeleteFunc(slices.Clone(clusters), func(c *cluster) bool { return !s.includes(c.name) })
 	queues := map[*cluster]queue{}
 	for _, c := range clusters {
 		q, err := c.createQueue(ctx, s)

@@ -78,7 +78,13 @@ func (s *coracleService) createQueue(ctx context.Context, load scenario) (_ queu
 	if q.consumer, err = coracle.New(config); err != nil {
 		return nil, err
 	}
-	return q, q.producer.Queue(q.name).Configure(ctx, api.QueueConfigRequest{})
+	if err := q.producer.Queue(q.name).Configure(ctx, api.QueueConfigRequest{}); err != nil {
+		return nil, err
+	}
+	if load.usesTopic() {
+		return createTopic(ctx, q)
+	}
+	return q, nil
 }
 
 type coracleQueue struct {

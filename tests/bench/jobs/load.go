@@ -13,6 +13,9 @@ import (
 // maxBacklog holds back senders that are faster than the workers, so that a round ends soon after its last send.
 const maxBacklog = 5000
 
+// retainedMessages is the retention of a topic, which must exceed the backlog.
+const retainedMessages = 100_000
+
 // scenario describes a load, which is the same for all services. Its name is also that of its queue.
 type scenario struct {
 	name      string
@@ -25,6 +28,14 @@ type scenario struct {
 
 // inFlight limits both the unconfirmed sends and the unacknowledged deliveries, in messages.
 func (s scenario) inFlight() int { return s.senders * s.batchSize }
+
+// usesTopic reports whether the messages are published, and not sent to a queue.
+func (s scenario) usesTopic() bool {
+	return s.name == "stream" || s.name == "subscription" || s.name == "forwarding"
+}
+
+// includes reports whether a service takes part. RabbitMQ's quorum queues keep no log of consumed messages.
+func (s scenario) includes(service string) bool { return service != "rabbitmq" || !s.usesTopic() }
 
 // load is one round on one queue.
 type load struct {

@@ -47,11 +47,11 @@ func main() {
 func parseOptions() (*options, error) {
 	o := &options{}
 	listFlag(&o.services, "services", "coracle,rabbitmq,nats")
-	listFlag(&o.scenarios, "scenarios", "single,batch,latency,memory")
+	listFlag(&o.scenarios, "scenarios", "single,batch,stream,subscription,forwarding,latency,memory")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds of each scenario except memory")
 	flag.DurationVar(&o.duration, "duration", 2*time.Second, "time for which a service is sent jobs in one round")
 	flag.DurationVar(&o.warmup, "warmup", 500*time.Millisecond, "duration of an unmeasured first round")
-	flag.IntVar(&o.senders, "senders", 64, "number of jobs in flight in the scenarios single and latency")
+	flag.IntVar(&o.senders, "senders", 64, "number of jobs in flight in the scenarios without batches")
 	flag.IntVar(&o.batches, "batches", 4, "number of batches in flight")
 	flag.IntVar(&o.batchSize, "batch-size", 100, "number of jobs in a batch")
 	flag.IntVar(&o.workers, "workers", 1, "number of workers that share the deliveries in flight")

@@ -106,7 +106,7 @@ func (s *natsService) createQueue(ctx context.Context, load scenario) (queue, er
 	defer admin.Conn().Close()
 	var leader string
 	err = eventually(ctx, func(ctx context.Context) (err error) {
-		if leader, err = createStream(ctx, admin, load); err != nil {
+		if leader, err = createStream(ctx, admin, load); err != nil || load.name == "stream" {
 			return err
 		}
 		return createConsumer(ctx, admin, load, leader)
@@ -119,13 +119,22 @@ func (s *natsService) createQueue(ctx context.Context, load scenario) (queue, er
 		return nil, err
 	}
 	q.consumer, err = s.connect(leader)
+	if load.name == "stream" {
+		return &natsStream{natsQueue: q}, err
+	}
 	return q, err
 }
 
 func createStream(ctx context.Context, admin jetstream.JetStream, load scenario) (leader string, _ error) {
-	stream, err := admin.CreateStream(ctx, jetstream.StreamConfig{
+	config := jetstream.StreamConfig{
 		Name: load.name, Retention: jetstream.WorkQueuePolicy, Storage: jetstream.FileStorage, Replicas: replicas,
-	})
+	}
+	if load.usesTopic() {
+		config.Retention = jetstream.LimitsPolicy
+		config.MaxMsgs = retainedMessages
+	}
+
+	stream, err := admin.CreateStream(ctx, config)
 	if err != nil {
 		return "", err
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// natsQueue is a stream with work-queue retention and one durable pull consumer.
+// natsQueue is a stream with one durable pull consumer.
 type natsQueue struct {
 	name               string
 	producer, consumer jetstream.JetStream
@@ -37,6 +37,13 @@ func (q *natsQueue) work(ctx context.Context, limit int, handle func([]byte)) er
 	if err != nil {
 		return err
 	}
+	return pull(ctx, consumer, limit, func(message jetstream.Msg) error {
+		handle(message.Data())
+		return message.Ack()
+	})
+}
+
+func pull(ctx context.Context, consumer jetstream.Consumer, limit int, handle func(jetstream.Msg) error) error {
 	messages, err := consumer.Messages(jetstream.PullMaxMessages(max(2*limit, jetstream.DefaultMaxMessages)))
 	if err != nil {
 		return err
@@ -49,22 +56,45 @@ func (q *natsQueue) work(ctx context.Context, limit int, handle func([]byte)) er
 		} else if err != nil {
 			return err
 		}
-		handle(message.Data())
-		if err := message.Ack(); err != nil {
+		if err := handle(message); err != nil {
 			return err
 		}
 	}
 }
 
 func (q *natsQueue) length(ctx context.Context) (int, error) {
-	stream, err := q.producer.Stream(ctx, q.name)
+	consumer, err := q.producer.Consumer(ctx, q.name, natsConsumer)
 	if err != nil {
 		return 0, err
 	}
-	return int(stream.CachedInfo().State.Msgs), nil
+	info := consumer.CachedInfo()
+	return int(info.NumPending) + info.NumAckPending, nil
 }
 
 func (q *natsQueue) disconnect() {
 	q.producer.Conn().Close()
 	q.consumer.Conn().Close()
 }
+
+// natsStream reads the stream with an ordered consumer. Each round continues where the previous one ended.
+type natsStream struct {
+	*natsQueue
+	lastSeq uint64
+}
+
+func (s *natsStream) work(ctx context.Context, limit int, handle func([]byte)) error {
+	consumer, err := s.consumer.OrderedConsumer(ctx, s.name, jetstream.OrderedConsumerConfig{
+		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: s.lastSeq + 1,
+	})
+	if err != nil {
+		return err
+	}
+	return pull(ctx, consumer, limit, func(message jetstream.Msg) error {
+		handle(message.Data())
+		s.lastSeq++
+		return nil
+	})
+}
+
+// length is 0, because an ordered consumer acknowledges nothing.
+func (*natsStream) length(context.Context) (int, error) { return 0, nil }

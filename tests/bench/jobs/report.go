@@ -57,6 +57,10 @@ func (r *results) print(out io.Writer, o *options) {
 			fmt.Fprintf(out, "| %s | %s |", title, m.title)
 			values := map[string][]float64{}
 			for _, service := range o.services {
+				if !o.scenario(name).includes(service) {
+					fmt.Fprint(out, " – |")
+					continue
+				}
 				values[service] = r.values(series{scenario: name, service: service}, m)
 				fmt.Fprintf(out, " %.*f |", m.decimals, median(values[service]))
 			}
@@ -71,6 +75,8 @@ func describe(o *options, s scenario) (title string, _ []metric) {
 		return fmt.Sprintf("Single sends, %d in flight", s.inFlight()), throughputMetrics
 	case "batch":
 		return fmt.Sprintf("Batches of %d, %d in flight", s.batchSize, s.inFlight()), throughputMetrics
+	case "stream", "subscription", "forwarding":
+		return fmt.Sprintf("Publishes, %s, %d in flight", s.name, s.inFlight()), throughputMetrics
 	case "latency":
 		return fmt.Sprintf("%d jobs per second", s.rate), latencyMetrics
 	}
