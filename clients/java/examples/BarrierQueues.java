@@ -13,10 +13,11 @@ final class BarrierQueues {
             // docs:begin
             var squares = coracle.queue("squares");
             var ten = new Requests.QueueBarrier().size(10).delivery("batch");
-            squares.configure(new Requests.QueueConfig().kind("barrier").barrier(ten));
+            var state = squares.configure(new Requests.QueueConfig().kind("barrier").barrier(ten));
+            var generation = WriteOption.generation(state.filling().generation());
             // Map: this usually runs on ten machines. With its ID and generation, a part is safe to resend.
             for (int n = 1; n <= 10; n++) {
-                squares.send(Message.of(String.valueOf(n * n)).id("part-" + n), WriteOption.generation(1));
+                squares.send(Message.of(String.valueOf(n * n)).id("part-" + n), generation);
             }
             // Reduce: nothing is delivered until the tenth part has arrived.
             var batch = squares.receive(1, Duration.ofMinutes(1)).get(0);

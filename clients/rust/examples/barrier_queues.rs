@@ -18,10 +18,10 @@ async fn main() -> anyhow::Result<()> {
     let mut config = QueueSpec::default();
     config.kind = QueueKind::Barrier;
     config.barrier = Some(ten);
-    squares.set_config(&config).await?;
+    let filling = squares.set_config(&config).await?.filling.context("not a barrier queue")?;
     for n in 1..=10_u64 {
         // This usually runs on ten machines. With its ID and generation, a part is safe to resend.
-        squares.send((n * n).to_string()).id(format!("part-{n}")).generation(1).await?;
+        squares.send((n * n).to_string()).id(format!("part-{n}")).generation(filling.generation).await?;
     }
     let job = squares.receive().wait(Duration::from_mins(1)).await?.pop().context("no batch")?;
     let parts = job.message().items.iter().flatten();

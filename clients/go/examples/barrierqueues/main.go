@@ -41,10 +41,14 @@ func run(ctx context.Context, client *coracle.Client) error {
 	// docs:begin
 	squares := client.Queue("squares")
 	ten := api.QueueBarrierRequest{Size: api.Ptr[int64](10), Delivery: api.QueueDeliveryBatch}
-	err := squares.Configure(ctx, api.QueueConfigRequest{Kind: api.QueueKindBarrier, Barrier: &ten})
+	if err := squares.Configure(ctx, api.QueueConfigRequest{Kind: api.QueueKindBarrier, Barrier: &ten}); err != nil {
+		return err
+	}
+	state, err := squares.Get(ctx)
 	for n := 1; n <= 10 && err == nil; n++ { // usually on ten machines
 		// With its ID and generation, an item is safe to resend.
-		_, err = squares.Send(ctx, coracle.Text(strconv.Itoa(n*n)), coracle.ItemID(strconv.Itoa(n)), coracle.Generation(1))
+		generation := coracle.Generation(state.Filling.Generation)
+		_, err = squares.Send(ctx, coracle.Text(strconv.Itoa(n*n)), coracle.ItemID(strconv.Itoa(n)), generation)
 	}
 	if err != nil {
 		return err
