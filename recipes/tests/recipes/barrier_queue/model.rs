@@ -13,6 +13,8 @@ pub struct Item {
     pub id: MessageId,
     pub name: Option<u8>,
     pub session: Option<u64>,
+    /// Whether a send has named the item's generation, so that it is never carried over.
+    pub is_bound: bool,
     /// Assigned by the release.
     pub ordinal: u64,
     pub flying: bool,

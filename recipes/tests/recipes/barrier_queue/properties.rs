@@ -189,14 +189,12 @@ impl Run {
                 self.control(ControlAction::Break("".into(), Some(*how)));
                 if !self.model.filling.is_empty() {
                     self.model.number += 1;
-                    if *how != OnBreak::CarryOver {
-                        let items = self.model.filling.drain(..).count() as u64;
-                        self.model.dead += u64::from(*how == OnBreak::DeadLetter) * items;
-                        self.now += 1_000;
-                        self.apply(Action::Advance).unwrap();
-                    }
+                    let ends = |item: &mut Item| item.is_bound || *how != OnBreak::CarryOver;
+                    let ended = self.model.filling.extract_if(.., ends).count() as u64;
+                    self.model.dead += u64::from(*how != OnBreak::Drop) * ended;
+                    self.now += 1_000;
+                    self.apply(Action::Advance).unwrap();
                 }
-                let revision = self.store.revision().0;
                 self.model.evaluate(revision);
             }
             Step::Resize(size) => {
@@ -273,8 +271,10 @@ impl Run {
             if let Some(known) = known {
                 prop_assert_eq!(known.id, sent.id);
                 known.session = session;
+                known.is_bound |= generation.is_some();
             } else {
-                let item = Item { id: sent.id, name: *name, session, ordinal: 0, flying: false };
+                let is_bound = generation.is_some();
+                let item = Item { id: sent.id, name: *name, session, is_bound, ordinal: 0, flying: false };
                 self.model.filling.push(item);
                 self.model.evaluate(revision);
             }

@@ -73,6 +73,8 @@ pub struct Durable {
     pub told: u64,
     /// All losses up to this number have been reported.
     pub heard: u64,
+    /// The number of losses before the subscription existed. It is not known which of them were dead letters.
+    pub earlier_losses: u64,
     /// The range of messages that retention removed while they were in flight or requeued. It has yet to be reported.
     pub missed: Option<(u64, u64)>,
     pub dead: u64,
@@ -195,21 +197,17 @@ impl Model {
         }
     }
 
-    /// Returns the gap of a reader at a position that has seen the losses up to `heard`.
+    /// Returns the gap of a reader at a position for the losses that concern it.
     pub fn lost(
         &self,
         subject: &str,
-        filter: Option<&str>,
         after: MessagePosition,
-        last_loss_seen: u64,
+        concerns: impl Fn(&LostMessage) -> bool,
     ) -> Option<(u64, u64)> {
         let missed = |taken: &&LostMessage| {
-            let LostMessage { message, number, named } = taken;
-            let wanted = filter.is_none_or(|filter| !named || message.key.as_deref() == Some(filter));
-            *number > last_loss_seen
-                && wanted
-                && topic::covers(subject, &message.topic)
-                && ahead(subject, after, message)
+            concerns(taken)
+                && topic::covers(subject, &taken.message.topic)
+                && ahead(subject, after, &taken.message)
         };
         let missed = self.taken.iter().filter(missed).map(|taken| taken.message.place);
         if topic::is_pattern(subject) {
@@ -288,7 +286,11 @@ impl Model {
             }
         }
         let reported_upto = if topic::is_pattern(subject) { 0 } else { durable.told };
-        let lost = self.lost(subject, filter, durable.cursor, durable.heard);
+        let lost = self.lost(subject, durable.cursor, |LostMessage { message, number, named }| {
+            let wanted = filter.is_none_or(|filter| !named || message.key.as_deref() == Some(filter));
+            let is_skipped = *number > durable.earlier_losses && is_hidden(subject, message);
+            *number > durable.heard && wanted && !is_skipped
+        });
         let gap = lost.map(|(from, to)| (from.max(reported_upto), to));
         durable.heard = self.losses();
         durable.told = gap.map_or(durable.told, |(_, to)| to);
@@ -306,9 +308,7 @@ impl Model {
                 continue;
             }
             let wanted = filter.is_none_or(|filter| kept.key.as_deref() == Some(filter));
-            // What was given up twice is not covered by patterns, or it would go round for ever.
-            let round = kept.dead.len() > 1 && topic::is_pattern(subject);
-            if wanted && !round && !kept.dead.contains(&of) {
+            if wanted && !is_hidden(subject, kept) {
                 got.push((kept.clone(), 1));
             }
         }
@@ -410,6 +410,11 @@ pub fn ahead(subject: &str, after: MessagePosition, kept: &RetainedMessage) -> b
         return kept.place > after;
     }
     kept.topic == subject && kept.place.seq > after.seq
+}
+
+/// Returns whether a subscription skips a message as a dead letter. No pattern in [`SUBSCRIPTIONS`] ends in `.dead`.
+fn is_hidden(subject: &str, kept: &RetainedMessage) -> bool {
+    topic::is_pattern(subject) && !kept.dead.is_empty()
 }
 
 pub fn size(key: Option<&String>, body: &str) -> u64 {

@@ -256,7 +256,8 @@ impl Run {
                 let cursor = if *first { topic::oldest(view, subject) } else { topic::newest(view, subject) };
                 self.operate(Operation::Subscribe { name: name(*of), settings, start }).unwrap();
                 self.model.filters |= SUBSCRIPTIONS[*of].3.is_some();
-                let fresh = Durable { cursor, heard: self.model.losses(), ..Durable::default() };
+                let earlier_losses = self.model.losses();
+                let fresh = Durable { cursor, heard: earlier_losses, earlier_losses, ..Durable::default() };
                 let durable = self.model.subscriptions.entry(*of).or_insert(fresh);
                 durable.exclusive = *exclusive;
                 durable.consumer = durable.consumer.filter(|_| *exclusive);
@@ -434,7 +435,7 @@ impl Run {
                         continue;
                     }
                     let lost = topic::find_gap(view, subject, None, after, 0);
-                    let expected = self.model.lost(subject, None, after, 0);
+                    let expected = self.model.lost(subject, after, |_| true);
                     assert_eq!(lost, expected, "lost of {subject} after {position}");
                 }
                 let time = position.min(self.model.now);
