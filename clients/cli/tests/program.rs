@@ -150,7 +150,7 @@ static COMMANDS: LazyLock<Vec<(Vec<String>, String)>> = LazyLock::new(|| {
 fn words(line: &str) -> Option<Vec<String>> {
     // Text after two spaces is a comment.
     let line = line.split("  ").next().unwrap();
-    if line.contains(['<', '|', '$', '>', ';', '"']) {
+    if line.contains(['<', '|', '$', '>', ';', '"']) || line.contains("&&") {
         return None;
     }
     let parts = line.split('\'').enumerate();
