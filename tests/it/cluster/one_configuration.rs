@@ -106,7 +106,13 @@ async fn an_outdated_directory_is_replaced_only_while_the_others_have_a_leader()
     files::copy(nodes[2].data(), &copy);
     nodes[2].restart().await;
     nodes[2].http().put("/v1/kv/later", "x").expect(201).await;
-    nodes[2].http().get("/v1/kv/later").expect(200).await;
+    // A follower can apply an entry before it has acknowledged it. Until then, the copy is not outdated.
+    wait::until("all members have acknowledged the write", || async {
+        let members = nodes[0].http().get("/v1/members").expect(200).await.json();
+        let matched = |index: usize| members["items"][index]["matched_index"].as_u64();
+        matched(0).is_some() && (1..3).all(|index| matched(index) == matched(0))
+    })
+    .await;
     nodes[2].kill9();
     files::restore(&copy, nodes[2].data());
     nodes[2].remove_flag("--auto-replace");
