@@ -57,6 +57,7 @@ pub struct SessionNewArgs {
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Span>,
     /// Free-form name of the session, visible to clients that inspect it [default: coracle@HOST/PID]
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets are part of the help text")]
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
     /// What happens to attached keys when the session ends [default: the server's default]

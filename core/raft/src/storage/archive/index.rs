@@ -3,7 +3,7 @@
 //! An open segment has its entries in memory, unsorted. Sealing sorts them by key and revision, and writes them to an
 //! index file in pages. A lookup there reads the list of pages, and then only the pages of its range.
 //!
-//! The keys of messages have [spans](spans) instead of entries.
+//! The keys of messages have [spans] instead of entries.
 
 mod sort;
 mod spans;
