@@ -8,7 +8,10 @@ let sum = 0;
 
 // docs:begin
 const squares = coracle.queue('squares');
-const { filling } = await squares.configure({ kind: 'barrier', barrier: { size: 10, delivery: 'batch' } });
+const { filling } = await squares.configure({
+  kind: 'barrier',
+  barrier: { size: 10, delivery: 'batch' },
+});
 const generation = filling?.generation;
 
 // Map: this usually runs on ten machines. With its ID and generation, a part is safe to resend.
