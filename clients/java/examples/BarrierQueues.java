@@ -13,7 +13,8 @@ final class BarrierQueues {
             // docs:begin
             var squares = coracle.queue("squares");
             var ten = new Requests.QueueBarrier().size(10).delivery("batch");
-            var state = squares.configure(new Requests.QueueConfig().kind("barrier").barrier(ten));
+            var state =
+                    squares.configure(new Requests.QueueConfig().kind("barrier").barrier(ten));
             var generation = WriteOption.generation(state.filling().generation());
             // Map: this usually runs on ten machines. With its ID and generation, a part is safe to resend.
             for (int n = 1; n <= 10; n++) {
