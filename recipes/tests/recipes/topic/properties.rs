@@ -243,24 +243,29 @@ impl Run {
         }
     }
 
+    fn subscribe(&mut self, of: usize, from_first: bool, exclusive: bool) {
+        let (subject, _, max_deliveries, filter) = SUBSCRIPTIONS[of];
+        let mode = if exclusive { topic::Mode::Exclusive } else { topic::Mode::Shared };
+        let visibility = Millis(VISIBILITY * 1_000);
+        let filter = filter.map(Into::into);
+        let settings = Settings { mode, visibility, max_deliveries, filter, ..Settings::default() };
+        let start = if from_first { Start::First } else { Start::New };
+        let view = self.store.view();
+        let cursor = if from_first { topic::oldest(view, subject) } else { topic::newest(view, subject) };
+        self.operate(Operation::Subscribe { name: name(of), settings, start }).unwrap();
+
+        self.model.filters |= SUBSCRIPTIONS[of].3.is_some();
+        let earlier_losses = self.model.losses();
+        let fresh = Durable { cursor, heard: earlier_losses, earlier_losses, ..Durable::default() };
+        let durable = self.model.subscriptions.entry(of).or_insert(fresh);
+        durable.exclusive = exclusive;
+        durable.consumer = durable.consumer.filter(|_| exclusive);
+    }
+
     fn subscribe_step(&mut self, step: &Step, revision: u64) {
         match step {
-            Step::Subscribe { subscription: of, from_first: first, exclusive } => {
-                let (subject, _, max_deliveries, filter) = SUBSCRIPTIONS[*of];
-                let mode = if *exclusive { topic::Mode::Exclusive } else { topic::Mode::Shared };
-                let visibility = Millis(VISIBILITY * 1_000);
-                let filter = filter.map(Into::into);
-                let settings = Settings { mode, visibility, max_deliveries, filter, ..Settings::default() };
-                let start = if *first { Start::First } else { Start::New };
-                let view = self.store.view();
-                let cursor = if *first { topic::oldest(view, subject) } else { topic::newest(view, subject) };
-                self.operate(Operation::Subscribe { name: name(*of), settings, start }).unwrap();
-                self.model.filters |= SUBSCRIPTIONS[*of].3.is_some();
-                let earlier_losses = self.model.losses();
-                let fresh = Durable { cursor, heard: earlier_losses, earlier_losses, ..Durable::default() };
-                let durable = self.model.subscriptions.entry(*of).or_insert(fresh);
-                durable.exclusive = *exclusive;
-                durable.consumer = durable.consumer.filter(|_| *exclusive);
+            Step::Subscribe { subscription, from_first, exclusive } => {
+                self.subscribe(*subscription, *from_first, *exclusive);
             }
             Step::Unsubscribe(of) => {
                 let actual = self.operate(Operation::Unsubscribe(name(*of)));
