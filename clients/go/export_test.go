@@ -16,3 +16,6 @@ func (c *Client) OccupyLane(family, name string) (leave func()) {
 	c.sendLanes.maxHold = c.transport.timeout
 	return c.sendLanes.enter(object{c, family, name}, &pendingSend{})
 }
+
+// CompareDecoders checks the fast path against encoding/json, and reports whether it accepts the document.
+var CompareDecoders = compareDecoders

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"time"
 
+	"coracle.invalid/client/api"
 	"coracle.invalid/client/internal/wire"
 )
 
@@ -31,6 +32,9 @@ type frame struct {
 	Summary  json.RawMessage `json:"summary"`
 	Problem  json.RawMessage `json:"problem"`
 	Strategy string          `json:"strategy"`
+
+	// messages replaces Events in the result of readTopicFrame.
+	messages []api.TopicMessage
 }
 
 // frameHandler interprets one kind of stream, and tracks the position to resume from.
@@ -192,7 +196,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}
-		frame, err := parseFrame(line)
+		frame, err := s.parse(line)
 		if err != nil {
 			failed := &failure{err: malformedFrame(request, err), leavesNode: true}
 			if hasFrames {
@@ -249,6 +253,15 @@ func (s *stream) errorFrame(request *wire.Request, frame *frame) *failure {
 		failed.isRetryable = true
 	}
 	return failed
+}
+
+func (s *stream) parse(line []byte) (*frame, error) {
+	if _, isTopic := s.handler.(*topicReader); isTopic {
+		if parsed, ok := readTopicFrame(line); ok {
+			return parsed, nil
+		}
+	}
+	return parseFrame(line)
 }
 
 // parseFrame ignores the fields of an unknown frame, because they can have any type.

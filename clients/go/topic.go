@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"iter"
 
@@ -106,11 +107,12 @@ func (r *topicReader) handle(frame *frame) error {
 	update := TopicUpdate{Type: UpdateType(frame.Type)}
 	switch frame.Type {
 	case "change":
-		messages, err := decodeTopicMessages(frame.Events)
-		if err != nil {
-			return err
+		update.Messages = frame.messages
+		if update.Messages == nil {
+			if err := json.Unmarshal(frame.Events, &update.Messages); err != nil {
+				return err
+			}
 		}
-		update.Messages = messages
 		fallthrough
 	case "synced", "progress":
 		if frame.After == nil {

@@ -52,7 +52,7 @@ func (w *worker[M]) receiveWithAcks(acks []*lease, session *Session) error {
 	request.Repeated("acks", receiptsOf(acks).Receipts)
 
 	response, err := w.sendWithAcks(request)
-	received, err := w.decode(response, err)
+	received, err := w.decodeBatch(response, err)
 	if err != nil {
 		if rejectsAcks(err) {
 			w.separateAcksUntil = time.Now().Add(legacyInterval)
