@@ -89,6 +89,8 @@ type worker[M any] struct {
 	isSessionRequired bool
 	// wasEmpty is whether the last receive has waited, and succeeded without a message.
 	wasEmpty bool
+	// hasBacklog is whether the last receives have returned as many messages as they requested.
+	hasBacklog bool
 	// busy counts the open deliveries. wake is signaled when that falls, or an ack waits for the next receive.
 	busy     atomic.Int64
 	wake     chan struct{}
@@ -166,7 +168,7 @@ func (w *worker[M]) receiveAll() error {
 		var err error
 		if w.leases == nil {
 			err = w.prepareLeases()
-		} else if acks, session := w.takeAcks(); len(acks) > 0 {
+		} else if acks, session := w.takeAcks(); session != nil {
 			err = w.receiveWithAcks(acks, session)
 		} else if free := w.freeHandlers(); free > 0 {
 			err = w.receive(min(free, maxBatch))
@@ -230,6 +232,7 @@ func (w *worker[M]) receive(limit int) error {
 	defer w.client.tasks.enter()()
 
 	w.wasEmpty = false
+	w.hasBacklog = false
 	response, session, err := w.wait(w.receiveRequest(limit))
 	received, err := w.decodeBatch(response, err)
 	if isAny(err, ErrSubscriptionBusy) {
@@ -240,5 +243,6 @@ func (w *worker[M]) receive(limit int) error {
 	}
 
 	w.wasEmpty = len(received.Items) == 0
+	w.hasBacklog = len(received.Items) == limit
 	return w.startHandlers(received, response, session)
 }

@@ -5,8 +5,10 @@ import (
 	"time"
 
 	"coracle.invalid/client/api"
-	"coracle.invalid/client/internal/wire"
 )
+
+// maxConcurrentReceives limits the requests of a worker that has more handlers than one receive can serve.
+const maxConcurrentReceives = 4
 
 // combiningSession returns the session for a receive with acks, or nil if the acks have to go alone. It never opens one,
 // because they would wait for that.
@@ -23,16 +25,17 @@ func (w *worker[M]) combiningSession() *Session {
 	return session
 }
 
-// takeAcks returns the acks that the next receive carries, and its session. If there are none, that receive may wait, so
-// later acks go alone.
+// takeAcks returns the acks and the session for receives that do not wait. Without a session, the next receive may wait,
+// so later acks go alone.
 func (w *worker[M]) takeAcks() ([]*lease, *Session) {
 	if w.freeHandlers() == 0 {
 		// Handlers that started together often finish together.
-		yieldWhileGrowing(min(w.concurrency, maxBatch), w.acks.held)
+		yieldWhileGrowing(min(w.concurrency, w.roundLimit()), w.acks.held)
 	}
 
 	if session := w.combiningSession(); session != nil && w.freeHandlers() >= 0 {
-		if acks := w.acks.takeHeld(); len(acks) > 0 {
+		acks := w.acks.takeHeld(w.roundLimit())
+		if len(acks) > 0 || w.hasBacklog && w.freeHandlers() > maxBatch {
 			return acks, session
 		}
 	}
@@ -40,38 +43,85 @@ func (w *worker[M]) takeAcks() ([]*lease, *Session) {
 	return nil, nil
 }
 
-// receiveWithAcks acknowledges deliveries and receives for their handlers in one request, which does not wait.
+// roundLimit returns how many messages the worker may request at the same time.
+func (w *worker[M]) roundLimit() int {
+	if w.hasBacklog {
+		return maxConcurrentReceives * maxBatch
+	}
+	return maxBatch
+}
+
+// combinedReceive is one request of a round, with its result.
+type combinedReceive[M any] struct {
+	acks  []*lease
+	limit int
+
+	response *response
+	received *batch[M]
+	err      error
+}
+
+// receiveWithAcks acknowledges deliveries, and receives for their handlers and the free ones. That takes a round of
+// concurrent requests, which do not wait.
 func (w *worker[M]) receiveWithAcks(acks []*lease, session *Session) error {
 	defer w.client.tasks.enter()()
 
+	results := make(chan combinedReceive[M], maxConcurrentReceives)
+	requests := 0
+	for wanted := min(w.freeHandlers()+len(acks), w.roundLimit()); wanted > 0; wanted -= maxBatch {
+		own := acks[:min(len(acks), maxBatch)]
+		acks = acks[len(own):]
+		receive := combinedReceive[M]{acks: own, limit: min(wanted, maxBatch)}
+		requests++
+		go func() {
+			receive.response, receive.err = w.sendWithAcks(receive.acks, receive.limit, session)
+			receive.received, receive.err = w.decodeBatch(receive.response, receive.err)
+			results <- receive
+		}()
+	}
+
 	w.wasEmpty = false
-	request := w.receiveRequest(min(w.freeHandlers()+len(acks), maxBatch)).Param("session", session.id)
+	w.hasBacklog = true
+	var firstErr error
+	for range requests {
+		if err := w.completeReceive(<-results, session); firstErr == nil {
+			firstErr = err
+		}
+	}
+	return firstErr
+}
+
+// completeReceive settles or releases the acks of a receive, and starts the handlers for its messages.
+func (w *worker[M]) completeReceive(receive combinedReceive[M], session *Session) error {
+	if receive.err != nil || len(receive.received.Items) < receive.limit {
+		w.hasBacklog = false
+	}
+
+	if receive.err != nil {
+		if rejectsAcks(receive.err) {
+			w.separateAcksUntil = time.Now().Add(legacyInterval)
+		}
+		// The next receive that waits shows whether the error matters.
+		w.releaseAcks(receive.acks...)
+		return nil
+	}
+
+	if hasResults(receive.received.Acks, receive.acks) {
+		w.finish(receive.acks...)
+		w.free(len(receive.acks))
+	} else {
+		w.releaseAcks(receive.acks...)
+	}
+	return w.startHandlers(receive.received, receive.response, session)
+}
+
+func (w *worker[M]) sendWithAcks(acks []*lease, limit int, session *Session) (*response, error) {
+	request := w.receiveRequest(limit).Param("session", session.id)
 	if session != w.session {
 		request.Param("detach", true)
 	}
 	request.Repeated("acks", receiptsOf(acks).Receipts)
 
-	response, err := w.sendWithAcks(request)
-	received, err := w.decodeBatch(response, err)
-	if err != nil {
-		if rejectsAcks(err) {
-			w.separateAcksUntil = time.Now().Add(legacyInterval)
-		}
-		// The next receive has no acks, and shows whether the error matters.
-		w.releaseAcks(acks...)
-		return nil
-	}
-
-	if hasResults(received.Acks, acks) {
-		w.finish(acks...)
-		w.free(len(acks))
-	} else {
-		w.releaseAcks(acks...)
-	}
-	return w.startHandlers(received, response, session)
-}
-
-func (w *worker[M]) sendWithAcks(request *wire.Request) (*response, error) {
 	plan := w.client.transport.planCall(request, time.Now())
 	// Acks alone are accepted under overload and above a rate limit, so they must not wait for the receive's retries.
 	plan.retriesOnlyUnknown = true

@@ -61,14 +61,14 @@ func (p *pendingAcks) held() int {
 	return len(p.waiting)
 }
 
-// takeHeld returns the batch for the next receive.
-func (p *pendingAcks) takeHeld() []*lease {
+// takeHeld returns the acks for the next receives.
+func (p *pendingAcks) takeHeld(limit int) []*lease {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.isHeld {
 		return nil
 	}
-	return p.oldest()
+	return p.oldest(limit)
 }
 
 // take returns the batch for the next ack request. If it is empty, the caller has to stop sending.
@@ -76,14 +76,14 @@ func (p *pendingAcks) take() (batch []*lease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.isHeld {
-		batch = p.oldest()
+		batch = p.oldest(maxBatch)
 	}
 	p.isSending = len(batch) > 0
 	return batch
 }
 
-func (p *pendingAcks) oldest() []*lease {
-	batch := slices.Clone(p.waiting[:min(len(p.waiting), maxBatch)])
+func (p *pendingAcks) oldest(limit int) []*lease {
+	batch := slices.Clone(p.waiting[:min(len(p.waiting), limit)])
 	p.waiting = slices.Delete(p.waiting, 0, len(batch))
 	return batch
 }
