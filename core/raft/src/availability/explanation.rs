@@ -45,3 +45,28 @@ impl NodeInner {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coracle_test_support::wait;
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::fixture::Cluster;
+
+    #[tokio::test]
+    async fn an_fsync_of_a_second_is_no_stalled_disk() {
+        let cluster = Cluster::start(1).await;
+        let node = &cluster.nodes[0];
+        let is_stalled_after = async |seconds| {
+            node.wal.stats().set_busy(true);
+            advance(Duration::from_secs(seconds)).await;
+            node.is_disk_stalled()
+        };
+
+        assert!(!is_stalled_after(1).await);
+        // A real write of the log resets the measurement.
+        wait::until("a longer fsync is a stall", async || is_stalled_after(3).await).await;
+        cluster.stop().await;
+    }
+}

@@ -111,3 +111,28 @@ impl NodeInner {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt;
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::fixture::Cluster;
+
+    #[tokio::test]
+    async fn a_probe_waits_for_a_node_that_applies_a_backlog() {
+        let cluster = Cluster::start(1).await;
+        let node = cluster.nodes[0].clone();
+        let mut probe = pin!(node.probe_applying(node.shared.index.reached() + 1000, Instant::now()));
+
+        advance(Duration::from_secs(3)).await;
+        assert_eq!(probe.as_mut().now_or_never(), None);
+
+        advance(APPLY_TIMEOUT).await;
+        assert!(!probe.await);
+        cluster.stop().await;
+    }
+}

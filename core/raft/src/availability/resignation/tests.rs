@@ -20,6 +20,24 @@ async fn a_rehearsal_counts_only_for_its_term_its_rate_and_its_lifetime() {
 }
 
 #[tokio::test]
+async fn a_lasting_stall_does_not_fill_the_links_with_rehearsals() {
+    let cluster = Cluster::start(1).await;
+
+    for (rate, seconds) in [(0, 1), (80 << 10, 10), (1 << 20, 60)] {
+        let stalls = Stalls { rate, ..Stalls::default() };
+        let round = Round::new(&cluster.nodes[0], 1, stalls);
+        let half_interval = Duration::from_secs(seconds) / 2;
+
+        advance(half_interval).await;
+        assert!(!round.is_next_due(stalls), "rate {rate}");
+
+        advance(half_interval).await;
+        assert!(round.is_next_due(stalls), "rate {rate}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test]
 async fn a_stalled_leader_resigns_after_a_rehearsal() {
     let cluster = Cluster::start(3).await;
     let leader = &cluster.nodes[0];

@@ -68,7 +68,7 @@ pub struct WalStats {
 }
 
 impl WalStats {
-    pub(super) fn set_busy(&self, is_busy: bool) {
+    pub(crate) fn set_busy(&self, is_busy: bool) {
         *self.busy_since.lock().unwrap_or_else(PoisonError::into_inner) = is_busy.then(Instant::now);
     }
 
