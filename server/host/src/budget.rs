@@ -7,7 +7,6 @@ use coracle_api::ByteSize;
 use coracle_store::Settings;
 
 use crate::Config;
-use crate::config::{SettingOrigin, SettingSpec};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -107,23 +106,30 @@ impl MemoryBudget {
 /// Returns a line for each setting, with the value that a node with this much memory uses, and where that comes from.
 #[must_use]
 pub fn describe_settings(config: &Config, memory: Option<u64>) -> Vec<String> {
+    let ample = effective_settings(config, None);
+    let effective = effective_settings(config, memory);
+
+    let mut lines = Vec::new();
+    for ((setting, value, origin), (_, usual, _)) in effective.values().into_iter().zip(ample.values()) {
+        let reason = if value == usual { "" } else { ", lowered for the available memory" };
+        lines.push(format!("{} = {value:?}  # {origin}{reason}", setting.name));
+    }
+    lines
+}
+
+/// Returns the settings of a node that bootstraps a cluster with this much memory.
+fn effective_settings(config: &Config, memory: Option<u64>) -> Config {
     let budget = MemoryBudget::of(memory);
     let mut effective = budget.apply_to(config.clone());
+
+    effective.max_unsent.get_or_insert(ByteSize(budget.bodies));
     if !config.is_given("quota") {
         effective.quota = ByteSize(budget.quota);
     }
     if let Some(bytes) = budget.history_memory.filter(|_| !config.is_given("history_memory")) {
         effective.history_memory = ByteSize(bytes);
     }
-
-    let line = |((setting, stated, origin), (_, value, _)): (
-        (&SettingSpec, String, &SettingOrigin),
-        (_, String, _),
-    )| {
-        let reason = if value == stated { "" } else { ", lowered for the available memory" };
-        format!("{} = {value:?}  # {origin}{reason}", setting.name)
-    };
-    config.values().into_iter().zip(effective.values()).map(line).collect()
+    effective
 }
 
 /// Whether a node with this much memory can hold a full quota. True if the memory is unknown.
@@ -175,10 +181,14 @@ mod tests {
         for expected in [
             r#"quota = "16MiB"  # default, lowered for the available memory"#,
             r#"max_connections = "192"  # default, lowered for the available memory"#,
+            r#"max_unsent = "4MiB"  # default, lowered for the available memory"#,
             r#"max_waiters = "10000"  # flag"#,
         ] {
             assert!(lines.iter().any(|line| line == expected), "{expected} in {lines:#?}");
         }
+
+        let lines = describe_settings(&Config::default(), Some(64 * GIB));
+        assert!(lines.iter().any(|line| line == r#"max_unsent = "256MiB"  # default"#), "{lines:#?}");
     }
 
     #[test]
