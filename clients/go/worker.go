@@ -244,5 +244,9 @@ func (w *worker[M]) receive(limit int) error {
 
 	w.wasEmpty = len(received.Items) == 0
 	w.hasBacklog = len(received.Items) == limit
-	return w.startHandlers(received, response, session)
+	err = w.startHandlers(received, response, session)
+	if received.Gap != nil {
+		w.reportGap(*received.Gap)
+	}
+	return err
 }

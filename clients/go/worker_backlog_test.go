@@ -64,6 +64,64 @@ func TestAStalledReceiveDoesNotDelayTheOthersOfItsRound(t *testing.T) {
 	equal(t, must(queue.Get(ctx)).Ready, 900)
 }
 
+func TestASlowOnGapDoesNotDelayTheOtherReceivesOfItsRound(t *testing.T) {
+	const handlers = 350
+	var running atomic.Int64
+	othersHaveStarted := make(chan struct{})
+	dropOldest := sync.OnceFunc(func() {
+		config := api.TopicConfigRequest{MaxMessages: api.Ptr[int64](500)}
+		if err := node.Client.Topic("overtaken").Configure(t.Context(), config); err != nil {
+			t.Error(err)
+		}
+	})
+	ctx, client := connectWithRounds(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		dropOldest()
+		if r.URL.Query().Get("max") == "50" {
+			select {
+			case <-othersHaveStarted:
+			case <-r.Context().Done():
+				return
+			}
+		}
+		forward.ServeHTTP(w, r)
+	})
+	topic := client.Topic("overtaken")
+	subscription := topic.Subscription("s")
+	expect(t, subscription.Declare(ctx, api.SubscriptionConfig{}))
+	must(topic.PublishAll(ctx, slices.Repeat([]coracle.Message{{Value: coracle.Text("m")}}, 900)))
+
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	finish := make(chan struct{})
+	handle := func(ctx context.Context, _ *coracle.Delivery) error {
+		if running.Add(1) == 300 {
+			close(othersHaveStarted)
+		}
+		select {
+		case <-finish:
+		case <-ctx.Done():
+		}
+		return nil
+	}
+	var gap atomic.Pointer[api.Gap]
+	reload := func(missed api.Gap) {
+		gap.Store(&missed)
+		<-working.Done()
+	}
+	result := background(func() error {
+		return subscription.Work(working, handle, coracle.Concurrency(handlers), coracle.OnGap(reload))
+	})
+
+	eventually(t, "all handlers are running", func() bool { return running.Load() == handlers })
+	eventually(t, "the gap is reported", func() bool { return gap.Load() != nil })
+	equal(t, *gap.Load(), api.Gap{From: 100, To: 400})
+
+	close(finish)
+	eventually(t, "the acks do not wait for OnGap", func() bool { return must(subscription.Get(ctx)).Acked == handlers })
+	stop()
+	expect(t, <-result)
+}
+
 func TestConcurrentReceivesHandleEachMessageOnceThroughFailures(t *testing.T) {
 	const total = 4000
 	var receives atomic.Int64

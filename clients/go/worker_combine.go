@@ -1,7 +1,9 @@
 package coracle
 
 import (
+	"cmp"
 	"net/http"
+	"slices"
 	"time"
 
 	"coracle.invalid/client/api"
@@ -83,10 +85,20 @@ func (w *worker[M]) receiveWithAcks(acks []*lease, session *Session) error {
 	w.wasEmpty = false
 	w.hasBacklog = true
 	var firstErr error
+	var gaps []api.Gap
 	for range requests {
-		if err := w.completeReceive(<-results, session); firstErr == nil {
+		receive := <-results
+		if err := w.completeReceive(receive, session); firstErr == nil {
 			firstErr = err
 		}
+		if receive.err == nil && receive.received.Gap != nil {
+			gaps = append(gaps, *receive.received.Gap)
+		}
+	}
+
+	slices.SortFunc(gaps, func(a, b api.Gap) int { return cmp.Compare(a.From, b.From) })
+	for _, gap := range gaps {
+		w.reportGap(gap)
 	}
 	return firstErr
 }

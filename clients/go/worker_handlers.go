@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"coracle.invalid/client/api"
 	"coracle.invalid/client/internal/clock"
 	"coracle.invalid/client/internal/wire"
 )
@@ -42,8 +43,8 @@ func (w *worker[M]) startHandlers(received *batch[M], response *response, sessio
 	group := &receivedGroup{session: session}
 	leases, doubtful := w.newLeases(received.Items, response, group)
 
-	// After an empty result, the next receive has to wait. A renewal or OnGap could delay it.
-	if len(leases) > 0 && len(doubtful) == 0 && received.Gap == nil && w.receiving.Err() == nil {
+	// After an empty result, the next receive has to wait. A renewal could delay it.
+	if len(leases) > 0 && len(doubtful) == 0 && w.receiving.Err() == nil {
 		w.acks.hold()
 	} else {
 		w.releaseAcks()
@@ -61,13 +62,18 @@ func (w *worker[M]) startHandlers(received *batch[M], response *response, sessio
 	for i, lease := range leases {
 		go w.process(received.Items[i], lease)
 	}
+	return err
+}
 
-	if gap := received.Gap; gap != nil && w.onGap != nil {
-		w.onGap(*gap)
-	} else if gap != nil {
+// reportGap calls OnGap, which may take long. So it has to follow startHandlers for all receives that were in flight, or
+// their deliveries would not be renewed meanwhile.
+func (w *worker[M]) reportGap(gap api.Gap) {
+	w.releaseAcks()
+	if w.onGap != nil {
+		w.onGap(gap)
+	} else {
 		w.client.log.Warn("coracle: retention removed undelivered messages", "from", w.label, "after", gap.From, "to", gap.To)
 	}
-	return err
 }
 
 // newLeases returns a lease for each message, and those among them that have little or no known time left.
