@@ -27,8 +27,8 @@ public final class Mirror implements AutoCloseable {
     private final TreeMap<String, Value> values = new TreeMap<>();
     private @Nullable SortedMap<String, Value> copy;
     private long revision;
-    /** The last revision of a cluster that was replaced, which the new one can reach too. It is -1 once reported. */
-    private long replacedRevision = -1;
+    /** Whether a new cluster, which can repeat any earlier revision, has taken over since a wait last returned. */
+    private boolean isReplaced;
 
     private boolean isConnected;
     private @Nullable RuntimeException failure;
@@ -79,7 +79,8 @@ public final class Mirror implements AutoCloseable {
 
     /**
      * Waits until the copy has changed since {@link #revision} was {@code seen}, and returns the new revision. If the
-     * cluster was replaced by a new one, that can be smaller or the same.
+     * cluster was replaced by a new one, that can be smaller or the same. Only the first call after such a replacement
+     * is sure to notice it, so give each loop that waits its own mirror.
      */
     public long awaitChange(long seen) {
         return await(() -> awaitChangeAsync(seen));
@@ -87,19 +88,17 @@ public final class Mirror implements AutoCloseable {
 
     public CompletableFuture<Long> awaitChangeAsync(long seen) {
         return watch.context()
-                .start(cancellation -> cancellation.waitFor(changeSince(seen)).thenApply(ignored -> report(seen)));
+                .start(cancellation -> cancellation.waitFor(changeSince(seen)).thenApply(ignored -> report()));
     }
 
     private synchronized CompletableFuture<Void> changeSince(long seen) {
         check();
-        return revision == seen && replacedRevision != seen ? changed : completedFuture(null);
+        return revision == seen && !isReplaced ? changed : completedFuture(null);
     }
 
-    private synchronized long report(long seen) {
+    private synchronized long report() {
         check();
-        if (replacedRevision == seen) {
-            replacedRevision = -1;
-        }
+        isReplaced = false;
         return revision;
     }
 
@@ -125,7 +124,7 @@ public final class Mirror implements AutoCloseable {
                 values.clear();
                 snapshot.items().forEach(entry -> store(entry.key(), entry.value()));
                 if (loaded.isDone() && snapshot.revision() <= revision) {
-                    replacedRevision = revision;
+                    isReplaced = true;
                 }
                 revision = snapshot.revision();
             } else if (update instanceof Update.Change<Model.Entry> change) {

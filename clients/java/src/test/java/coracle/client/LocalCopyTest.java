@@ -154,6 +154,30 @@ class LocalCopyTest {
         }
     }
 
+    @Test
+    void aLateWaiterLearnsOfANewClusterAtARevisionThatTheOldOneHadPassed() throws Exception {
+        try (var first = TestServer.start();
+                var second = TestServer.start();
+                var writer = second.newClient();
+                var relay = new Relay(first.url());
+                var coracle = relay.newClient()) {
+            coracle.kv().put("k/old", "x");
+            writer.kv().put("k/new", "x");
+            var mirror = coracle.kv().mirror("k/");
+            long seen = mirror.revision();
+            coracle.kv().put("k/old", "y");
+            eventually("the mirror has the change", () -> mirror.revision() > seen);
+
+            relay.moveTo(second.url());
+            coracle.kv().get("k/new");
+            eventually("the mirror has the new keys", () -> mirror.get("k/new").isPresent());
+            assertEquals(seen, mirror.revision());
+
+            eventually("a late waiter learns of them", mirror.awaitChangeAsync(seen)::isDone);
+            assertFalse(mirror.awaitChangeAsync(seen).isDone());
+        }
+    }
+
     private static Model.Instance instance(String id, long weight) {
         return Model.Instance.fromJson(Map.of(
                 "id",
