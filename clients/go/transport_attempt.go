@@ -141,7 +141,8 @@ func (t *transport) roundTrip(
 	if err != nil {
 		return nil, &failure{err: &TLSError{newBase(ErrTLS, err, "the TLS settings cannot be loaded")}}
 	}
-	if lane := t.laneFor(ctx, request); lane != nil {
+	lane := t.laneFor(ctx, request)
+	if lane != nil {
 		defer lane.route.returnLane(lane)
 		pool = lane.pool
 	}
@@ -188,6 +189,9 @@ func (t *transport) roundTrip(
 		return nil, failed
 	}
 	if head.StatusCode/100 == 2 || head.StatusCode == http.StatusNotModified {
+		if lane != nil && isRenewal(request) {
+			lane.renewed = time.Now()
+		}
 		return head, nil
 	}
 	defer head.Body.Close()

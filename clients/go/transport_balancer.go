@@ -3,6 +3,7 @@ package coracle
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,6 +21,9 @@ const (
 	maxPatience = time.Second
 	// More than maxChecks at once would delay each other, time out, and open ever more connections.
 	maxChecks = 16
+	// renewalProof is how long a lane's successful renewal replaces the check for the next one. Otherwise maxChecks would
+	// limit a client to 16 renewals per round trip.
+	renewalProof = time.Second
 	// searchWidth is how many new connections may look for a node that responds, one per searchInterval.
 	searchWidth    = 8
 	searchInterval = 200 * time.Millisecond
@@ -51,6 +55,8 @@ type lane struct {
 	pool    *http.Transport
 	address int64
 	route   *route
+	// renewed is when its last request succeeded, if that was a renewal.
+	renewed time.Time
 }
 
 func (b *balancer) verdict() (context.Context, context.CancelCauseFunc) {
@@ -157,18 +163,26 @@ func (t *transport) laneFor(ctx context.Context, request *wire.Request) *lane {
 		return nil
 	}
 	slots := t.callChecks
-	if strings.HasSuffix(request.Path, "/renew") {
+	if isRenewal(request) {
 		slots = t.renewalChecks
 	}
 
 	select {
 	case slots <- struct{}{}:
 		defer func() { <-slots }()
-		return t.checkedLane(ctx, t.routes.active.Load())
+		route := t.routes.active.Load()
+		if isRenewal(request) {
+			if lane := route.takeRenewedLane(); lane != nil {
+				return lane
+			}
+		}
+		return t.checkedLane(ctx, route)
 	case <-ctx.Done():
 		return nil
 	}
 }
+
+func isRenewal(request *wire.Request) bool { return strings.HasSuffix(request.Path, "/renew") }
 
 // checkedLane returns a lane that has just responded, or nil if a probe fails or all are too slow.
 func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
@@ -208,7 +222,7 @@ func (r *route) newLane(address int64) *lane {
 	if err != nil {
 		return nil
 	}
-	return &lane{pool, address, r}
+	return &lane{pool: pool, address: address, route: r}
 }
 
 func (r *route) takeLane() *lane {
@@ -217,9 +231,27 @@ func (r *route) takeLane() *lane {
 	if len(r.lanes) == 0 {
 		return r.newLane(r.address.Load())
 	}
-	last := r.lanes[len(r.lanes)-1]
-	r.lanes = r.lanes[:len(r.lanes)-1]
-	return last
+	return r.removeLane(len(r.lanes) - 1)
+}
+
+// takeRenewedLane returns a lane on which a renewal has just succeeded, or nil.
+func (r *route) takeRenewedLane() *lane {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, idle := range slices.Backward(r.lanes) {
+		if time.Since(idle.renewed) < renewalProof {
+			return r.removeLane(i)
+		}
+	}
+	return nil
+}
+
+// removeLane needs the route's mutex.
+func (r *route) removeLane(index int) *lane {
+	taken := r.lanes[index]
+	r.lanes = slices.Delete(r.lanes, index, index+1)
+	taken.renewed = time.Time{}
+	return taken
 }
 
 func (r *route) returnLane(idle *lane) {

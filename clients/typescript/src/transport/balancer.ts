@@ -21,6 +21,11 @@ const MIN_PATIENCE = 100;
 const MAX_PATIENCE = 1000;
 /** More checks at once would delay each other, time out, and open ever more connections. */
 const MAX_CHECKS = 16;
+/**
+ * How long a lane's successful renewal replaces the check for the next one. Otherwise `MAX_CHECKS` would limit a client
+ * to 16 renewals per round trip.
+ */
+const RENEWAL_PROOF = 1000;
 const SEARCH_WIDTH = 8;
 /** A search this soon after another means that the URL is slow or down as a whole. */
 const SEARCH_PAUSE = 10_000;
@@ -31,6 +36,12 @@ export interface Lane {
   readonly pool: Pool;
   readonly address: number;
   readonly tlsVersion: number;
+  /** When its last request succeeded, if that was a renewal. */
+  readonly renewed?: number | undefined;
+}
+
+function isRenewal(request: HttpRequest): boolean {
+  return /\/renew(\?|$)/.test(request.target);
 }
 
 /** Sends a request that needs neither credentials nor a leader. */
@@ -112,12 +123,15 @@ export class Balancer {
     let exchange: Exchange | undefined;
     const send = async (): Promise<HttpResponse> => {
       const lane = await this.#laneFor(request, cancelled.signal);
+      let renewed: number | undefined;
       try {
         cancelled.signal.throwIfAborted();
         exchange = (lane ?? route).pool.send(request);
-        return await exchange.response;
+        const response = await exchange.response;
+        if (isRenewal(request) && response.status < 300) renewed = now();
+        return response;
       } finally {
-        if (lane) lane.route.returnLane(lane);
+        if (lane) lane.route.returnLane({ ...lane, renewed });
       }
     };
 
@@ -133,14 +147,17 @@ export class Balancer {
   }
 
   async #laneFor(request: HttpRequest, signal: AbortSignal): Promise<Lane | undefined> {
-    const slots = /\/renew(\?|$)/.test(request.target) ? this.#renewalChecks : this.#callChecks;
+    const slots = isRenewal(request) ? this.#renewalChecks : this.#callChecks;
     let leave: (() => void) | undefined;
     await new Promise<void>((admit) => {
       leave = slots.take({ deadline: now(), patience: Infinity }, admit);
     });
 
     try {
-      return signal.aborted || !this.isChecking ? undefined : await this.checkedLane(this.#current(), signal);
+      if (signal.aborted || !this.isChecking) return undefined;
+      const route = this.#current();
+      const renewedLane = isRenewal(request) ? route.takeRenewedLane(now() - RENEWAL_PROOF) : undefined;
+      return renewedLane ?? (await this.checkedLane(route, signal));
     } finally {
       leave?.();
     }

@@ -82,6 +82,15 @@ export class Route {
     return this.newLane(this.#address);
   }
 
+  /** Returns a lane whose last request was a renewal that succeeded after `since`. */
+  takeRenewedLane(since: number): Lane | undefined {
+    const { version } = this.network.connector;
+    const index = this.#lanes.findIndex(
+      ({ renewed = -Infinity, tlsVersion }) => renewed > since && tlsVersion === version,
+    );
+    return index < 0 ? undefined : this.#lanes.splice(index, 1)[0];
+  }
+
   returnLane(lane: Lane): void {
     if (this.#isRetired) lane.pool.retire();
     else this.#lanes.push(lane);

@@ -20,7 +20,7 @@ from ..runtime.threads import Mutex
 from .endpoints import Route
 from .renewal_slots import RenewalSlots
 from .response import Response
-from .socket_wire import BlockingWire
+from .socket_wire import BackgroundWire, BlockingWire
 from .wire import Attempt, Wire
 
 _CHECK_PERIOD = 30.0
@@ -31,10 +31,16 @@ _MIN_PATIENCE = 0.1
 _MAX_PATIENCE = 1.0
 _MAX_CHECKS = 16
 """More checks at once would delay each other, time out, and open ever more connections."""
+_RENEWAL_PROOF = 1.0
+"""How long a lane's successful renewal replaces the check for the next one.
+
+Otherwise `_MAX_CHECKS` would limit a client to 16 renewals per round trip.
+"""
 _SEARCH_WIDTH = 8
 _SEARCH_PAUSE = 10.0
 """A search this soon after another means that the URL is slow or down as a whole."""
 _AGE = re.compile(r";\s*ms=([0-9]{1,10})\s*(;|$)")
+_RENEWAL = re.compile(r"[^?]*/renew(\?|$)")
 
 
 class Balancer:
@@ -90,6 +96,8 @@ class Balancer:
     async def _exchange_checked(self, wire: Wire, attempt: Attempt) -> Response:
         route = attempt.route
         end = now() + attempt.timeout
+        # Each wire has its own connection for a lane, so only one wire may rely on a renewal.
+        is_renewal = isinstance(wire, BackgroundWire) and bool(_RENEWAL.match(attempt.target))
         slots = self._slots.setdefault(wire, RenewalSlots(_MAX_CHECKS))
         async with (
             nullcontext(True)
@@ -97,7 +105,9 @@ class Balancer:
             else slots.turn(attempt.timeout, attempt.aborts, deadline=now())
         ) as has_slot:
             owner = self._current()  # The client may have failed over meanwhile.
-            lane = await self.checked_lane(wire, owner, end, attempt.aborts) if has_slot else None
+            lane = owner.take_renewed_lane(now() - _RENEWAL_PROOF) if is_renewal else None
+            if has_slot and not lane:
+                lane = await self.checked_lane(wire, owner, end, attempt.aborts)
 
         try:
             attempt.route = lane or route
@@ -105,7 +115,10 @@ class Balancer:
             attempt.connect_timeout = min(attempt.connect_timeout, attempt.timeout)
             if attempt.timeout <= 0:
                 raise UnreachableError(f"no connection to {route.endpoint} has responded")
-            return await wire.exchange(attempt)
+            response = await wire.exchange(attempt)
+            if lane and is_renewal and response.status < 300:
+                lane.last_renewal = now()
+            return response
         finally:
             attempt.route = route
             if lane:

@@ -145,9 +145,21 @@ class Route:
 
     def take_lane(self) -> Route:
         try:
-            return self.lanes.pop()
+            lane = self.lanes.pop()
         except IndexError:
             return self.new_lane(self.address)
+        lane.last_renewal = -math.inf
+        return lane
+
+    def take_renewed_lane(self, since: float) -> Route | None:
+        """Returns a lane whose last request was a renewal that succeeded after `since`."""
+        for lane in self.lanes[::-1]:
+            if lane.last_renewal > since:
+                with contextlib.suppress(ValueError):  # Another thread has taken it.
+                    self.lanes.remove(lane)
+                    lane.last_renewal = -math.inf
+                    return lane
+        return None
 
     def close_lanes(self) -> None:
         while self.lanes:

@@ -13,6 +13,11 @@ import java.util.concurrent.CompletableFuture;
 final class Dispatcher {
     /** More checks at once would delay each other, time out, and open ever more connections. */
     private static final int MAX_CHECKS = 16;
+    /**
+     * How long a lane's successful renewal replaces the check for the next one. Otherwise {@link #MAX_CHECKS} would
+     * limit a client to 16 renewals per round trip.
+     */
+    private static final Duration RENEWAL_PROOF = Duration.ofSeconds(1);
 
     /** Where an exchange goes. If the pool {@code isLane}, the exchange has to release it too. */
     record Target(ConnectionPool pool, String url, boolean isLane) {
@@ -20,6 +25,10 @@ final class Dispatcher {
             if (isLane) {
                 pool.release();
             }
+        }
+
+        void noteRenewed() {
+            pool.noteRenewed(url);
         }
     }
 
@@ -60,8 +69,12 @@ final class Dispatcher {
         var admitted = cancellation.bind(new CompletableFuture<Void>());
         var checked = new Cancellation();
         (isRenewal ? renewalChecks : callChecks).acquire(scheduler.now(), checked, () -> admitted.complete(null));
-        return admitted.thenCompose(
-                        ignored -> check(lease, routes.address(), balancer.patience(), System.nanoTime(), cancellation))
+        return admitted.thenCompose(ignored -> {
+                    Target renewed = isRenewal ? routes.leaseRenewedLane(RENEWAL_PROOF) : null;
+                    return renewed != null
+                            ? completedFuture(renewed)
+                            : check(lease, routes.address(), balancer.patience(), System.nanoTime(), cancellation);
+                })
                 .whenComplete((target, error) -> checked.cancel(new CancellationException("the check has ended")));
     }
 

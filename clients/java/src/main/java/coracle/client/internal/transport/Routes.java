@@ -117,6 +117,17 @@ public final class Routes {
         return new Lease(attempt.route(), lane, attempt.liveness(), attempt.responses(), position);
     }
 
+    /** Returns an idle lane on which a renewal succeeded at most {@code age} ago, or null. */
+    synchronized Dispatcher.@Nullable Target leaseRenewedLane(Duration age) {
+        for (ConnectionPool lane : lanes) {
+            String url = lane.acquireIfRenewed(age);
+            if (url != null) {
+                return new Dispatcher.Target(lane, url, true);
+            }
+        }
+        return null;
+    }
+
     synchronized void retireLanes() {
         lanes.forEach(ConnectionPool::retire);
         lanes.clear();

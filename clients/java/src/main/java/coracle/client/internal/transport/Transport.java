@@ -201,6 +201,9 @@ public final class Transport {
                 response -> {
                     noteResponse(response);
                     AttemptFailure failure = check(response, expected);
+                    if (failure == null && kind == Kind.RENEWAL && response.status() < 300) {
+                        target.thenAccept(Dispatcher.Target::noteRenewed);
+                    }
                     return failure == null ? completedFuture(response) : fail(lease, failure);
                 },
                 error -> {
