@@ -25,6 +25,9 @@ const SEARCH_PAUSE: Duration = Duration::from_secs(10);
 
 /// More checks at once would delay each other, time out, and open ever more connections.
 const MAX_CHECKS: usize = 16;
+/// How long a lane's successful renewal replaces the check for the next one. Otherwise [`MAX_CHECKS`] would limit a client
+/// to 16 renewals per round trip.
+const RENEWAL_PROOF: Duration = Duration::from_secs(1);
 
 /// Limits the checks in flight. Renewals have their own slots, so that the caller cannot occupy them.
 pub(super) struct CheckSlots {
@@ -106,6 +109,14 @@ impl Balancer {
 pub(super) struct Lane {
     pub(super) pool: reqwest::Client,
     pub(super) address: usize,
+    /// When its last request succeeded, if that was a renewal.
+    renewed: Option<Instant>,
+}
+
+impl Lane {
+    pub(super) fn has_just_renewed(&self) -> bool {
+        self.renewed.is_some_and(|at| at.elapsed() < RENEWAL_PROOF)
+    }
 }
 
 impl Routes {
@@ -160,13 +171,17 @@ impl Routes {
 
         // The client may have failed over meanwhile.
         let route = self.in_use();
-        let checked = self.checked_lane(route).await;
+        let checked = match is_renewal.then(|| self.take_renewed_lane()).flatten() {
+            Some(lane) => Some(lane),
+            None => self.checked_lane(route).await,
+        };
         drop(slot);
-        let Some(lane) = checked else { return pool.execute(request).await };
-        // Another task returns the probe's connection to the pool.
+        let Some(mut lane) = checked else { return pool.execute(request).await };
+        // Another task returns the lane's connection to the pool.
         sleep(Duration::from_millis(1)).await;
 
         let response = lane.pool.execute(request).await?;
+        lane.renewed = (is_renewal && response.status().is_success()).then(Instant::now);
         self.return_lane(route, lane);
         Ok(response)
     }
@@ -186,7 +201,7 @@ impl Routes {
                 self.record_report(&response?.1);
                 self.balancer().note_passed(started.elapsed());
                 self.prefer_address(route, lane.address);
-                return Some(lane);
+                return Some(Lane { renewed: None, ..lane });
             }
 
             patience = self.balancer().note_timeout(patience, began);
@@ -198,7 +213,7 @@ impl Routes {
     }
 
     pub(super) fn new_lane(&self, address: usize) -> Option<Lane> {
-        Some(Lane { pool: self.new_pool(address).ok()?, address })
+        Some(Lane { pool: self.new_pool(address).ok()?, address, renewed: None })
     }
 }
 

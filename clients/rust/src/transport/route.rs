@@ -154,6 +154,13 @@ impl Routes {
         idle.or_else(|| self.new_lane(self.address(self.in_use())))
     }
 
+    /// Returns a lane on which a renewal has just succeeded.
+    pub(super) fn take_renewed_lane(&self) -> Option<Lane> {
+        let mut current = self.current();
+        let index = current.lanes.iter().rposition(Lane::has_just_renewed)?;
+        Some(current.lanes.remove(index))
+    }
+
     pub(super) fn return_lane(&self, route: Route, lane: Lane) {
         let mut current = self.current();
         if current.route == route {
