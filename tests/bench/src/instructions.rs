@@ -5,7 +5,7 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Child, Command};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -21,6 +21,9 @@ pub struct Instructions {
     /// Number of repetitions
     #[arg(long, default_value_t = 1000)]
     count: usize,
+    /// Keep the node running until this many milliseconds after the first request. The time taken is printed
+    #[arg(long, default_value_t = 0)]
+    min_millis: u64,
     /// The command that runs Coracle, such as `valgrind --tool=callgrind target/release/coracle`
     #[arg(last = true)]
     command: Vec<String>,
@@ -92,12 +95,19 @@ pub async fn run(options: Instructions) -> Result<()> {
     let mut command = Command::new(program);
     command.args(arguments);
     command.args(["serve", "--threads=1", "--peer-listen=127.0.0.1:0", "--request-timeout=1m"]);
+    // The only checkpoint is the one at shutdown, also on a slow machine.
+    command.arg("--checkpoint-interval=1h");
     command.arg(format!("--listen={address}")).arg("--data").arg(data.path());
     let mut node = Node(command.spawn().with_context(|| format!("start {program}"))?);
 
     while node.0.try_wait()?.is_none() {
         if let Ok(connection) = Connection::open(&address).await {
-            return send_all(connection, *requests, options.count).await;
+            let began = Instant::now();
+            send_all(connection, *requests, options.count).await?;
+
+            tokio::time::sleep_until((began + Duration::from_millis(options.min_millis)).into()).await;
+            println!("{}", began.elapsed().as_millis());
+            return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
