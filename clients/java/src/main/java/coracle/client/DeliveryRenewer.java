@@ -35,7 +35,9 @@ import org.jspecify.annotations.Nullable;
  * All share two timers, which stop while there are no deliveries.
  */
 final class DeliveryRenewer {
-    private static final int MAX_RECEIPTS = 1000;
+    /** A queue accepts no more receipts in one request than a receive returns. */
+    private static final int MAX_RECEIPTS = Receiver.MAX_MESSAGES;
+
     private static final CancellationException IDLE = new CancellationException("no delivery is open");
 
     /** The timers of a period with open deliveries. Cancelling {@code period} stops them. */
