@@ -143,7 +143,7 @@ func (t *transport) roundTrip(
 	}
 	lane := t.laneFor(ctx, request)
 	if lane != nil {
-		defer lane.route.returnLane(lane)
+		defer t.routes.returnLane(lane)
 		pool = lane.pool
 	}
 	var connected atomic.Bool
@@ -190,7 +190,7 @@ func (t *transport) roundTrip(
 	}
 	if head.StatusCode/100 == 2 || head.StatusCode == http.StatusNotModified {
 		if lane != nil && isRenewal(request) {
-			lane.renewed = time.Now()
+			t.routes.balancer.noteRenewed(lane)
 		}
 		return head, nil
 	}

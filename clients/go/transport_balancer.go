@@ -20,9 +20,9 @@ const (
 	minPatience = 100 * time.Millisecond
 	maxPatience = time.Second
 	// More than maxChecks at once would delay each other, time out, and open ever more connections.
-	maxChecks = 16
+	maxChecks = 32
 	// renewalProof is how long a lane's successful renewal replaces the check for the next one. Otherwise maxChecks would
-	// limit a client to 16 renewals per round trip.
+	// limit a client to 32 renewals per round trip.
 	renewalProof = time.Second
 	// searchWidth is how many new connections may look for a node that responds, one per searchInterval.
 	searchWidth    = 8
@@ -46,8 +46,8 @@ type balancer struct {
 	searched    time.Time
 	// patience is how long a check may take.
 	patience time.Duration
-	// passedQuickly is when a check last needed less than the greatest patience.
-	passedQuickly time.Time
+	// succeeded is when a check or a renewal last succeeded on a lane.
+	succeeded time.Time
 }
 
 // lane is a pool that one attempt uses at a time, so that its request gets the connection that its probe has left idle.
@@ -58,6 +58,8 @@ type lane struct {
 	// renewed is when its last request succeeded, if that was a renewal.
 	renewed time.Time
 }
+
+func (l *lane) hasJustRenewed() bool { return time.Since(l.renewed) < renewalProof }
 
 func (b *balancer) verdict() (context.Context, context.CancelCauseFunc) {
 	b.mu.Lock()
@@ -85,17 +87,22 @@ func (b *balancer) notePassed(took time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.patience = min(max(3*took, b.patience*9/10, minPatience), maxPatience)
-	if 3*took < maxPatience {
-		b.passedQuickly = time.Now()
-	}
+	b.succeeded = time.Now()
 }
 
-// noteTimeout returns the limit for an attempt's next check. Unless another check has passed quickly since the attempt
+func (b *balancer) noteRenewed(used *lane) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.succeeded = time.Now()
+	used.renewed = b.succeeded
+}
+
+// noteTimeout returns the limit for an attempt's next check. Unless something has succeeded on a lane since the attempt
 // began, the whole URL may be slow, which all attempts learn together.
 func (b *balancer) noteTimeout(limit time.Duration, began time.Time) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.passedQuickly.Before(began) {
+	if b.succeeded.Before(began) {
 		b.patience = min(b.patience*4/3, maxPatience)
 		if limit > maxPatience {
 			b.paused = time.Now()
@@ -152,6 +159,7 @@ func (t *transport) noteSilence(since time.Time) {
 	if abandon := t.routes.balancer.restart(since); abandon != nil {
 		route := t.routes.active.Load()
 		t.log.Warn("coracle: a node is silent, so all requests move to new connections", "url", route.base)
+		route.closeLanes()
 		t.routes.failOver(route)
 		abandon(errNodeSilent)
 	}
@@ -208,10 +216,11 @@ func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
 		if ctx.Err() != nil || time.Since(started) < patience {
 			break
 		}
-		patience = balancer.noteTimeout(patience, began)
-		if !balancer.isChecking() {
+		longer := balancer.noteTimeout(patience, began)
+		if patience > maxPatience || !balancer.isChecking() {
 			break
 		}
+		patience = longer
 	}
 	return nil
 }
@@ -225,13 +234,16 @@ func (r *route) newLane(address int64) *lane {
 	return &lane{pool: pool, address: address, route: r}
 }
 
+// takeLane returns a lane to check. It leaves those that have just renewed to the next renewals.
 func (r *route) takeLane() *lane {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.lanes) == 0 {
-		return r.newLane(r.address.Load())
+	for i, idle := range slices.Backward(r.lanes) {
+		if !idle.hasJustRenewed() {
+			return r.removeLane(i)
+		}
 	}
-	return r.removeLane(len(r.lanes) - 1)
+	return r.newLane(r.address.Load())
 }
 
 // takeRenewedLane returns a lane on which a renewal has just succeeded, or nil.
@@ -239,11 +251,27 @@ func (r *route) takeRenewedLane() *lane {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, idle := range slices.Backward(r.lanes) {
-		if time.Since(idle.renewed) < renewalProof {
+		if idle.hasJustRenewed() {
 			return r.removeLane(i)
 		}
 	}
 	return nil
+}
+
+// takeRenewedLanes returns all lanes on which a renewal has just succeeded.
+func (r *route) takeRenewedLanes() (renewed []*lane) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var others []*lane
+	for _, idle := range r.lanes {
+		if idle.hasJustRenewed() {
+			renewed = append(renewed, idle)
+		} else {
+			others = append(others, idle)
+		}
+	}
+	r.lanes = others
+	return renewed
 }
 
 // removeLane needs the route's mutex.
@@ -254,11 +282,18 @@ func (r *route) removeLane(index int) *lane {
 	return taken
 }
 
-func (r *route) returnLane(idle *lane) {
-	r.mu.Lock()
-	r.lanes = append(r.lanes, idle)
-	r.mu.Unlock()
-	r.routes.discard(r)
+// returnLane lets a lane that has just renewed outlast a failover. A failure elsewhere says nothing of it, and it is slow
+// to replace.
+func (r *routes) returnLane(idle *lane) {
+	if idle.hasJustRenewed() {
+		idle.route = r.active.Load()
+	}
+
+	owner := idle.route
+	owner.mu.Lock()
+	owner.lanes = append(owner.lanes, idle)
+	owner.mu.Unlock()
+	r.discard(owner)
 }
 
 func (r *route) closeLanes() {

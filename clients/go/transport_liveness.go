@@ -113,7 +113,7 @@ func (t *transport) probeChecked(quiet *route) {
 	route := t.routes.current()
 	if lane := t.checkedLane(t.routes.open, route); lane != nil {
 		quiet.liveness.noteHeard()
-		route.returnLane(lane)
+		t.routes.returnLane(lane)
 	}
 	sleep(t.routes.open, probeInterval)
 }

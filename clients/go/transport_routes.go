@@ -102,7 +102,12 @@ func (r *routes) failOver(failed *route) {
 	for next.index != failed.index && r.wasSilent(next.index) {
 		next = r.following(next)
 	}
+
+	renewed := failed.takeRenewedLanes()
 	r.replace(failed, next)
+	for _, kept := range renewed {
+		r.returnLane(kept)
+	}
 }
 
 func (r *routes) wasSilent(index int) bool {

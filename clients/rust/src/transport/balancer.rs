@@ -24,9 +24,9 @@ const SEARCH_WIDTH: u32 = 8;
 const SEARCH_PAUSE: Duration = Duration::from_secs(10);
 
 /// More checks at once would delay each other, time out, and open ever more connections.
-const MAX_CHECKS: usize = 16;
+const MAX_CHECKS: usize = 32;
 /// How long a lane's successful renewal replaces the check for the next one. Otherwise [`MAX_CHECKS`] would limit a client
-/// to 16 renewals per round trip.
+/// to 32 renewals per round trip.
 const RENEWAL_PROOF: Duration = Duration::from_secs(1);
 
 /// Limits the checks in flight. Renewals have their own slots, so that the caller cannot occupy them.
@@ -53,8 +53,8 @@ pub(super) struct Balancer {
     searched: Option<Instant>,
     /// How long a check may take.
     patience: Duration,
-    /// When a check last needed less than the greatest patience.
-    passed_quickly: Option<Instant>,
+    /// When a check or a renewal last succeeded on a lane.
+    succeeded: Option<Instant>,
 }
 
 impl Default for Balancer {
@@ -67,7 +67,7 @@ impl Default for Balancer {
             reported: None,
             searched: None,
             patience: MIN_PATIENCE,
-            passed_quickly: None,
+            succeeded: None,
         }
     }
 }
@@ -81,14 +81,12 @@ impl Balancer {
     /// Lowers the patience only gradually, because a busy node responds to some checks at once.
     fn note_passed(&mut self, took: Duration) {
         self.patience = (3 * took).max(self.patience * 9 / 10).clamp(MIN_PATIENCE, MAX_PATIENCE);
-        if 3 * took < MAX_PATIENCE {
-            self.passed_quickly = Some(Instant::now());
-        }
+        self.succeeded = Some(Instant::now());
     }
 
     /// Returns the limit for the next check of an attempt that `began` at that time.
     fn note_timeout(&mut self, limit: Duration, began: Instant) -> Duration {
-        if self.passed_quickly < Some(began) {
+        if self.succeeded < Some(began) {
             // The whole URL may be slow, which all attempts learn together.
             self.patience = (self.patience * 4 / 3).min(MAX_PATIENCE);
             if limit > MAX_PATIENCE {
@@ -153,6 +151,7 @@ impl Routes {
         balancer.paused = None;
         let is_silent = std::mem::replace(&mut balancer.is_silent, watch::Sender::new(false));
         drop(balancer);
+        self.close_lanes();
         self.fail_over(self.in_use());
         tracing::warn!(url = self.endpoints[0], "a node is silent, so all requests move to new connections");
         is_silent.send_replace(true);
@@ -182,6 +181,9 @@ impl Routes {
 
         let response = lane.pool.execute(request).await?;
         lane.renewed = (is_renewal && response.status().is_success()).then(Instant::now);
+        if lane.renewed.is_some() {
+            self.balancer().succeeded = lane.renewed;
+        }
         self.return_lane(route, lane);
         Ok(response)
     }
@@ -204,10 +206,11 @@ impl Routes {
                 return Some(Lane { renewed: None, ..lane });
             }
 
-            patience = self.balancer().note_timeout(patience, began);
-            if !self.balancer().is_checking() {
+            let longer = self.balancer().note_timeout(patience, began);
+            if patience > MAX_PATIENCE || !self.balancer().is_checking() {
                 return None;
             }
+            patience = longer;
             lane = self.new_lane(lane.address + 1)?;
         }
     }

@@ -149,21 +149,30 @@ impl Routes {
         }
     }
 
+    /// Returns a lane to check. It leaves those that have just renewed to the next renewals.
     pub(super) fn take_lane(&self) -> Option<Lane> {
-        let idle = self.current().lanes.pop();
+        let idle = self.take_last_lane(|lane| !lane.has_just_renewed());
         idle.or_else(|| self.new_lane(self.address(self.in_use())))
     }
 
     /// Returns a lane on which a renewal has just succeeded.
     pub(super) fn take_renewed_lane(&self) -> Option<Lane> {
+        self.take_last_lane(Lane::has_just_renewed)
+    }
+
+    fn take_last_lane(&self, is_suitable: impl Fn(&Lane) -> bool) -> Option<Lane> {
         let mut current = self.current();
-        let index = current.lanes.iter().rposition(Lane::has_just_renewed)?;
+        let index = current.lanes.iter().rposition(is_suitable)?;
         Some(current.lanes.remove(index))
+    }
+
+    pub(super) fn close_lanes(&self) {
+        self.current().lanes.clear();
     }
 
     pub(super) fn return_lane(&self, route: Route, lane: Lane) {
         let mut current = self.current();
-        if current.route == route {
+        if current.route == route || lane.has_just_renewed() {
             current.lanes.push(lane);
         }
     }
@@ -204,7 +213,10 @@ impl Routes {
         if current.route == route {
             let is_avoided = avoided == Some(route.next().index(self.endpoints.len()));
             let route = if is_avoided { route.next().next() } else { route.next() };
-            *current = CurrentRoute { route, ..CurrentRoute::default() };
+
+            // A failure elsewhere says nothing of lanes that have just renewed, and they are slow to replace.
+            let lanes = current.lanes.drain(..).filter(Lane::has_just_renewed).collect();
+            *current = CurrentRoute { route, lanes, ..CurrentRoute::default() };
         }
     }
 

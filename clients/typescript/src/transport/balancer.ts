@@ -20,10 +20,10 @@ const CHECK_PAUSE = 10_000;
 const MIN_PATIENCE = 100;
 const MAX_PATIENCE = 1000;
 /** More checks at once would delay each other, time out, and open ever more connections. */
-const MAX_CHECKS = 16;
+const MAX_CHECKS = 32;
 /**
  * How long a lane's successful renewal replaces the check for the next one. Otherwise `MAX_CHECKS` would limit a client
- * to 16 renewals per round trip.
+ * to 32 renewals per round trip.
  */
 const RENEWAL_PROOF = 1000;
 const SEARCH_WIDTH = 8;
@@ -80,7 +80,8 @@ export class Balancer {
   #pausedUntil = -Infinity;
   #searched = -Infinity;
   #patience = MIN_PATIENCE;
-  #passedQuickly = -Infinity;
+  /** When a check or a renewal last succeeded on a lane. */
+  #succeeded = -Infinity;
 
   constructor(current: () => Route, reconnect: () => void) {
     this.#current = current;
@@ -128,10 +129,17 @@ export class Balancer {
         cancelled.signal.throwIfAborted();
         exchange = (lane ?? route).pool.send(request);
         const response = await exchange.response;
-        if (isRenewal(request) && response.status < 300) renewed = now();
+        if (lane && isRenewal(request) && response.status < 300) {
+          renewed = now();
+          this.#succeeded = renewed;
+        }
         return response;
       } finally {
-        if (lane) lane.route.returnLane({ ...lane, renewed });
+        if (lane) {
+          // A lane that has renewed outlasts a failover.
+          const owner = renewed === undefined ? lane.route : this.#current();
+          owner.returnLane({ ...lane, renewed });
+        }
       }
     };
 
@@ -167,14 +175,14 @@ export class Balancer {
   async checkedLane(route: Route, signal: AbortSignal): Promise<Lane | undefined> {
     const began = now();
     let patience = this.#patience;
-    for (let lane = route.takeLane(); ; lane = route.newLane(lane.address + 1)) {
+    for (let lane = route.takeLane(began - RENEWAL_PROOF); ; lane = route.newLane(lane.address + 1)) {
       const started = now();
       const response = await probeWithin(lane.pool, patience, signal);
       const took = now() - started;
       if (response) {
         // It falls only gradually, because a busy node responds to some checks at once.
         this.#patience = Math.min(Math.max(3 * took, 0.9 * this.#patience, MIN_PATIENCE), MAX_PATIENCE);
-        if (3 * took < MAX_PATIENCE) this.#passedQuickly = now();
+        this.#succeeded = now();
         route.preferAddress(lane.address);
         this.noteReport(response);
         return lane;
@@ -183,14 +191,15 @@ export class Balancer {
       lane.pool.retire();
       // A timer can fire somewhat early.
       if (signal.aborted || took < patience / 2) return undefined;
-      patience = this.#noteTimeout(patience, began);
-      if (!this.isChecking) return undefined;
+      const longer = this.#noteTimeout(patience, began);
+      if (patience > MAX_PATIENCE || !this.isChecking) return undefined;
+      patience = longer;
     }
   }
 
   /** Returns the limit for the next check of an attempt that `began` at that time. */
   #noteTimeout(limit: number, began: number): number {
-    if (this.#passedQuickly < began) {
+    if (this.#succeeded < began) {
       // The whole URL may be slow, which all attempts learn together.
       this.#patience = Math.min((this.#patience * 4) / 3, MAX_PATIENCE);
       if (limit > MAX_PATIENCE) this.#pausedUntil = now() + CHECK_PAUSE;

@@ -75,8 +75,10 @@ export class Route {
     return { route: this, pool: connector.createPool(this.endpoint, address), address, tlsVersion: connector.version };
   }
 
-  takeLane(): Lane {
-    const lane = this.#lanes.pop();
+  /** Returns a lane to check. It leaves those that have renewed after `since` to the next renewals. */
+  takeLane(since: number): Lane {
+    const index = this.#lanes.findLastIndex(({ renewed = -Infinity }) => renewed <= since);
+    const lane = index < 0 ? undefined : this.#lanes.splice(index, 1)[0];
     if (lane?.tlsVersion === this.network.connector.version) return lane;
     lane?.pool.retire();
     return this.newLane(this.#address);
@@ -93,7 +95,15 @@ export class Route {
 
   returnLane(lane: Lane): void {
     if (this.#isRetired) lane.pool.retire();
-    else this.#lanes.push(lane);
+    else this.#lanes.push({ ...lane, route: this });
+  }
+
+  /** Gives `next` the lanes that have renewed. A failure elsewhere says nothing of them, and they are slow to replace. */
+  passRenewedLanes(next: Route): void {
+    for (const lane of this.#lanes.splice(0)) {
+      if (lane.renewed === undefined) lane.pool.retire();
+      else next.returnLane(lane);
+    }
   }
 
   /**
@@ -145,8 +155,12 @@ export class Endpoints implements Alternatives {
 
   /** Stops using `route`. Calls that fail together on one route cause only one failover. */
   failOver(route: Route): void {
-    if (route === this.#current) this.#switchTo(this.next);
-    else if (route === this.#next) this.#replaceNext(route);
+    if (route === this.#current) {
+      route.passRenewedLanes(this.next);
+      this.#switchTo(this.next);
+    } else if (route === this.#next) {
+      this.#replaceNext(route);
+    }
   }
 
   candidates(suspect: Route): Route[] {

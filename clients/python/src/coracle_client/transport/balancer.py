@@ -29,12 +29,12 @@ _CHECK_PAUSE = 10.0
 """How long checks are skipped after they have proved too slow to tell the nodes apart."""
 _MIN_PATIENCE = 0.1
 _MAX_PATIENCE = 1.0
-_MAX_CHECKS = 16
+_MAX_CHECKS = 32
 """More checks at once would delay each other, time out, and open ever more connections."""
 _RENEWAL_PROOF = 1.0
 """How long a lane's successful renewal replaces the check for the next one.
 
-Otherwise `_MAX_CHECKS` would limit a client to 16 renewals per round trip.
+Otherwise `_MAX_CHECKS` would limit a client to 32 renewals per round trip.
 """
 _SEARCH_WIDTH = 8
 _SEARCH_PAUSE = 10.0
@@ -54,7 +54,8 @@ class Balancer:
         self._paused_until = -math.inf
         self._searched = -math.inf
         self._patience = _MIN_PATIENCE
-        self._passed_quickly = -math.inf
+        self._succeeded = -math.inf
+        """When a check or a renewal last succeeded on a lane."""
         self._slots: dict[Wire, RenewalSlots] = {}
         """The checks on each event loop. Blocking calls are limited by their threads."""
 
@@ -109,6 +110,8 @@ class Balancer:
             if has_slot and not lane:
                 lane = await self.checked_lane(wire, owner, end, attempt.aborts)
 
+        if lane and is_renewal:
+            lane.lane_of = None  # If the renewal succeeds, its lane outlasts a failover.
         try:
             attempt.route = lane or route
             attempt.timeout = end - now()
@@ -118,11 +121,13 @@ class Balancer:
             response = await wire.exchange(attempt)
             if lane and is_renewal and response.status < 300:
                 lane.last_renewal = now()
+                self._succeeded = now()
+                owner = self._current()
             return response
         finally:
             attempt.route = route
             if lane:
-                owner.lanes.append(lane)
+                owner.return_lane(lane)
 
     async def checked_lane(
         self, wire: Wire, route: Route, end: float, aborts: Sequence[Signal]
@@ -132,7 +137,10 @@ class Balancer:
         patience = self._patience
         began = now()
         while self.is_checking:
-            lane = route.new_lane(lane.address + 1) if lane else route.take_lane()
+            if lane:
+                lane = route.new_lane(lane.address + 1)
+            else:
+                lane = route.take_lane(began - _RENEWAL_PROOF)
             started = now()
             response = None
             try:
@@ -145,20 +153,22 @@ class Balancer:
                 # It falls only gradually, because a busy node responds to some checks at once.
                 needed = max(3 * took, 0.9 * self._patience, _MIN_PATIENCE)
                 self._patience = min(needed, _MAX_PATIENCE)
-                if 3 * took < _MAX_PATIENCE:
-                    self._passed_quickly = now()
+                self._succeeded = now()
                 route.address = lane.address
                 return lane
             # A wire may end a connection attempt somewhat before the timeout.
             if took < 0.8 * patience or now() >= end:
                 return None
 
-            patience = self._note_timeout(patience, began)
+            longer = self._note_timeout(patience, began)
+            if patience > _MAX_PATIENCE:
+                return None
+            patience = longer
         return None
 
     def _note_timeout(self, limit: float, began: float) -> float:
         """Returns the limit for the next check of an attempt that `began` at that time."""
-        if self._passed_quickly < began:
+        if self._succeeded < began:
             # The whole URL may be slow, which all attempts learn together.
             self._patience = min(self._patience * 4 / 3, _MAX_PATIENCE)
             if limit > _MAX_PATIENCE:

@@ -8,6 +8,7 @@ import math
 import re
 import socket
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
@@ -143,27 +144,39 @@ class Route:
         lane.lane_of = self
         return lane
 
-    def take_lane(self) -> Route:
-        try:
-            lane = self.lanes.pop()
-        except IndexError:
-            return self.new_lane(self.address)
-        lane.last_renewal = -math.inf
-        return lane
+    def take_lane(self, since: float) -> Route:
+        """Returns a lane to check. Those that have renewed after `since` are left to renewals."""
+        idle = self._take_last(lambda lane: lane.last_renewal <= since)
+        return idle or self.new_lane(self.address)
 
     def take_renewed_lane(self, since: float) -> Route | None:
         """Returns a lane whose last request was a renewal that succeeded after `since`."""
+        return self._take_last(lambda lane: lane.last_renewal > since)
+
+    def _take_last(self, is_suitable: Callable[[Route], bool]) -> Route | None:
         for lane in self.lanes[::-1]:
-            if lane.last_renewal > since:
+            if is_suitable(lane):
                 with contextlib.suppress(ValueError):  # Another thread has taken it.
                     self.lanes.remove(lane)
                     lane.last_renewal = -math.inf
                     return lane
         return None
 
+    def return_lane(self, lane: Route) -> None:
+        lane.lane_of = self
+        self.lanes.append(lane)
+
+    def pass_renewed_lanes(self, successor: Route) -> None:
+        """Keeps the lanes that have renewed, because a failure elsewhere says nothing of them."""
+        for lane in self.lanes[:]:
+            if lane.last_renewal > -math.inf:
+                with contextlib.suppress(ValueError):  # Another thread has taken it.
+                    self.lanes.remove(lane)
+                    successor.return_lane(lane)
+
     def close_lanes(self) -> None:
         while self.lanes:
-            self.take_lane().has_failed = True
+            self.take_lane(math.inf).has_failed = True
 
     def lookup(self) -> Lookup:
         if self._lookup is None:

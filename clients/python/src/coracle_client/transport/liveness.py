@@ -75,7 +75,7 @@ class Liveness:
         route = self._routes.current
         if lane := await self._routes.balancer.checked_lane(wire, route, math.inf, (self._closed,)):
             quiet.last_heard = now()
-            route.lanes.append(lane)
+            route.return_lane(lane)
         await wait_async((self._closed,), PROBE_INTERVAL)
 
     async def _leave_if_silent(self, route: Route, twin: Route, wire: BackgroundWire) -> None:

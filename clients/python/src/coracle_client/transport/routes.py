@@ -71,6 +71,7 @@ class Routes:
                 avoided, others = self._avoided_until, self.alternatives(failed)
                 usable = (it for it in others if avoided.get(it.endpoint, -math.inf) <= now())
                 self._current = next(usable, None) or self._after(failed, len(self.endpoints))
+                failed.pass_renewed_lanes(self._current)
                 failed.has_failed = True
 
     def alternatives(self, route: Route, width: int = 1) -> list[Route]:

@@ -5,6 +5,7 @@ import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -35,7 +36,9 @@ final class Balancer {
     private volatile long checksUntilNanos = System.nanoTime();
     private volatile long pausedUntilNanos = System.nanoTime();
     private Duration patience = MIN_PATIENCE;
-    private long passedQuicklyNanos = System.nanoTime();
+    /** When a check or a renewal last succeeded on a lane. */
+    private long succeededNanos = System.nanoTime();
+
     private long restartedNanos;
     private long searchedNanos = System.nanoTime() - SEARCH_PAUSE.toNanos();
 
@@ -56,21 +59,26 @@ final class Balancer {
     synchronized void notePassed(long tookNanos) {
         long needed = Math.max(3 * tookNanos, patience.toNanos() * 9 / 10);
         patience = Durations.min(Durations.max(Duration.ofNanos(needed), MIN_PATIENCE), MAX_PATIENCE);
-        if (3 * tookNanos < MAX_PATIENCE.toNanos()) {
-            passedQuicklyNanos = System.nanoTime();
-        }
+        noteSucceeded();
     }
 
-    /** Returns the limit for the next check of an attempt that began at {@code beganNanos}. */
-    synchronized Duration noteTimeout(Duration limit, long beganNanos) {
-        if (passedQuicklyNanos - beganNanos < 0) {
+    synchronized void noteSucceeded() {
+        succeededNanos = System.nanoTime();
+    }
+
+    /** Returns the limit for the next check of an attempt that began at {@code beganNanos}, unless it gives up. */
+    synchronized Optional<Duration> noteTimeout(Duration limit, long beganNanos) {
+        boolean wasLast = limit.compareTo(MAX_PATIENCE) > 0;
+        if (succeededNanos - beganNanos < 0) {
             // The whole URL may be slow, which all attempts learn together.
             patience = Durations.min(patience.multipliedBy(4).dividedBy(3), MAX_PATIENCE);
-            if (limit.compareTo(MAX_PATIENCE) > 0) {
+            if (wasLast) {
                 pausedUntilNanos = System.nanoTime() + CHECK_PAUSE.toNanos();
             }
         }
-        return Durations.max(limit.multipliedBy(4).dividedBy(3), patience);
+
+        Duration longer = Durations.max(limit.multipliedBy(4).dividedBy(3), patience);
+        return wasLast ? Optional.empty() : Optional.of(longer);
     }
 
     /** Returns a signal that is cancelled when the attempts that start now must be repeated. */
@@ -108,6 +116,7 @@ final class Balancer {
         }
 
         Routes.Route route = routes.current();
+        routes.retireLanes();
         routes.failOver(route);
         open.cancel(new CancellationException("a node is silent"));
         Engine.LOG.log(

@@ -14,7 +14,6 @@ import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
 import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
-import org.jspecify.annotations.Nullable;
 
 /**
  * One {@link HttpClient} with its connections and its selector thread, which can be retired and closed.
@@ -28,8 +27,6 @@ final class ConnectionPool {
     private static final String SELECTOR_CLASS = "jdk.internal.net.http.HttpClientImpl$SelectorManager";
     private static final ThreadLocal<Boolean> MAY_BLOCK = ThreadLocal.withInitial(() -> false);
 
-    private record Renewal(String url, long endedNanos) {}
-
     private final Scheduler scheduler;
     private final SSLContext tls;
     private final HttpClient http;
@@ -37,8 +34,6 @@ final class ConnectionPool {
     private int exchanges;
     private boolean isRetired;
     private volatile boolean hasConnected;
-    /** Null unless the last exchange was a renewal that succeeded. */
-    private @Nullable Renewal renewal;
 
     ConnectionPool(Scheduler scheduler, SSLContext tls, Addresses addresses) {
         this.tls = tls;
@@ -144,21 +139,6 @@ final class ConnectionPool {
 
     synchronized void acquire() {
         exchanges++;
-        renewal = null;
-    }
-
-    synchronized void noteRenewed(String url) {
-        renewal = new Renewal(url, System.nanoTime());
-    }
-
-    /** Acquires the pool if it is idle and a renewal succeeded at most {@code age} ago, and returns that one's URL. */
-    synchronized @Nullable String acquireIfRenewed(Duration age) {
-        Renewal last = renewal;
-        if (last == null || exchanges > 0 || System.nanoTime() - last.endedNanos() > age.toNanos()) {
-            return null;
-        }
-        acquire();
-        return last.url();
     }
 
     synchronized void release() {

@@ -12,12 +12,7 @@ import java.util.concurrent.CompletableFuture;
 /** Chooses the address and the connections for each exchange, and sends the probes that this takes. */
 final class Dispatcher {
     /** More checks at once would delay each other, time out, and open ever more connections. */
-    private static final int MAX_CHECKS = 16;
-    /**
-     * How long a lane's successful renewal replaces the check for the next one. Otherwise {@link #MAX_CHECKS} would
-     * limit a client to 16 renewals per round trip.
-     */
-    private static final Duration RENEWAL_PROOF = Duration.ofSeconds(1);
+    private static final int MAX_CHECKS = 32;
 
     /** Where an exchange goes. If the pool {@code isLane}, the exchange has to release it too. */
     record Target(ConnectionPool pool, String url, boolean isLane) {
@@ -26,11 +21,10 @@ final class Dispatcher {
                 pool.release();
             }
         }
-
-        void noteRenewed() {
-            pool.noteRenewed(url);
-        }
     }
+
+    /** An attempt that has been looking for a lane since {@code beganNanos}. */
+    private record Attempt(Routes.Lease lease, boolean isRenewal, long beganNanos, Cancellation cancellation) {}
 
     private final Scheduler scheduler;
     private final Routes routes;
@@ -70,26 +64,44 @@ final class Dispatcher {
         var checked = new Cancellation();
         (isRenewal ? renewalChecks : callChecks).acquire(scheduler.now(), checked, () -> admitted.complete(null));
         return admitted.thenCompose(ignored -> {
-                    Target renewed = isRenewal ? routes.leaseRenewedLane(RENEWAL_PROOF) : null;
-                    return renewed != null
-                            ? completedFuture(renewed)
-                            : check(lease, routes.address(), balancer.patience(), System.nanoTime(), cancellation);
+                    var attempt = new Attempt(lease, isRenewal, System.nanoTime(), cancellation);
+                    return check(attempt, routes.address(), balancer.patience());
                 })
                 .whenComplete((target, error) -> checked.cancel(new CancellationException("the check has ended")));
     }
 
-    private CompletableFuture<Target> check(
-            Routes.Lease lease, long address, Duration limit, long beganNanos, Cancellation cancellation) {
+    void noteRenewed(Target target) {
+        if (target.isLane()) {
+            balancer.noteSucceeded();
+            routes.noteRenewed(target);
+        }
+    }
+
+    /** Gives up a lane whose node sends requests elsewhere, because it would still pass its checks. */
+    void noteRejected(Target target) {
+        if (target.isLane()) {
+            routes.retire(target.pool()::equals);
+        }
+    }
+
+    private CompletableFuture<Target> check(Attempt attempt, long address, Duration limit) {
+        Routes.Lease lease = attempt.lease();
         if (!balancer.isChecking()) {
             return locate(lease, false);
         }
 
-        Routes.Lease lane = routes.leaseLane(lease, address);
+        // This precedes every check, which could otherwise take a renewal's connection from a shared lane.
+        Target renewed = attempt.isRenewal() ? routes.leaseRenewedLane() : null;
+        if (renewed != null) {
+            return completedFuture(renewed);
+        }
+
+        Routes.Lease lane = routes.leaseLane(lease, attempt.isRenewal(), address);
         long started = System.nanoTime();
         lane.pool().acquire();
 
         return Futures.then(
-                probe(lane, limit, cancellation),
+                probe(lane, limit, attempt.cancellation()),
                 response -> {
                     balancer.notePassed(System.nanoTime() - started);
                     routes.preferAddress(lane);
@@ -97,13 +109,14 @@ final class Dispatcher {
                 },
                 error -> {
                     lane.pool().release();
-                    cancellation.check();
+                    attempt.cancellation().check();
                     if (System.nanoTime() - started < limit.toNanos()) {
                         return locate(lease, false);
                     }
 
-                    Duration longer = balancer.noteTimeout(limit, beganNanos);
-                    return check(lease, address + 1, longer, beganNanos, cancellation);
+                    return balancer.noteTimeout(limit, attempt.beganNanos())
+                            .map(longer -> check(attempt, address + 1, longer))
+                            .orElseGet(() -> locate(lease, false));
                 });
     }
 

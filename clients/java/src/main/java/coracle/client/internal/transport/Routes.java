@@ -4,14 +4,11 @@ import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
 import coracle.client.internal.concurrent.Moment;
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /** Tracks the endpoint in use. A failover moves to the next endpoint and to new connections. */
@@ -33,9 +30,6 @@ public final class Routes {
     /** How long failovers skip the endpoint of a silent node. */
     private static final Duration AVOID_SILENT = Duration.ofSeconds(5);
 
-    /** Each lane has a thread, so further attempts share them. */
-    private static final int MAX_LANES = 32;
-
     private final List<String> endpoints;
     private final Supplier<Liveness> newLiveness;
     private final Map<String, Long> judgedSilentNanos = new HashMap<>();
@@ -43,8 +37,8 @@ public final class Routes {
     /** Renewals have their own pool, so that a large response to another call cannot delay them. */
     private final Map<Boolean, ConnectionPool> poolsByIsRenewal = new HashMap<>();
 
-    /** Pools that one attempt uses at a time, so that its request gets the connection that its probe has left idle. */
-    private final List<ConnectionPool> lanes = new ArrayList<>();
+    private final Lanes callLanes;
+    private final Lanes renewalLanes;
 
     private long generation;
     private long address;
@@ -60,6 +54,8 @@ public final class Routes {
         liveness = newLiveness.get();
         this.endpoints = endpoints;
         this.newPool = newPool;
+        callLanes = new Lanes(newPool);
+        renewalLanes = new Lanes(newPool);
     }
 
     int size() {
@@ -103,34 +99,24 @@ public final class Routes {
         return new Lease(routeAt(number), pool, newLiveness.get(), 0, position);
     }
 
-    synchronized Lease leaseLane(Lease attempt, long position) {
+    synchronized Lease leaseLane(Lease attempt, boolean isRenewal, long position) {
         checkOpen();
-        ConnectionPool lane = lanes.stream()
-                .min(Comparator.comparingInt(ConnectionPool::exchanges))
-                .orElse(null);
-        if (lane == null || (lane.exchanges() > 0 && lanes.size() < MAX_LANES)) {
-            lane = newPool.get();
-            lanes.add(lane);
-        }
-
-        lane.acquire();
+        ConnectionPool lane = (isRenewal ? renewalLanes : callLanes).acquire();
         return new Lease(attempt.route(), lane, attempt.liveness(), attempt.responses(), position);
     }
 
-    /** Returns an idle lane on which a renewal succeeded at most {@code age} ago, or null. */
-    synchronized Dispatcher.@Nullable Target leaseRenewedLane(Duration age) {
-        for (ConnectionPool lane : lanes) {
-            String url = lane.acquireIfRenewed(age);
-            if (url != null) {
-                return new Dispatcher.Target(lane, url, true);
-            }
-        }
-        return null;
+    synchronized void noteRenewed(Dispatcher.Target lane) {
+        renewalLanes.noteRenewed(lane);
+    }
+
+    /** Returns a lane on which a renewal has just succeeded, or null. */
+    synchronized Dispatcher.@Nullable Target leaseRenewedLane() {
+        return renewalLanes.acquireRenewed();
     }
 
     synchronized void retireLanes() {
-        lanes.forEach(ConnectionPool::retire);
-        lanes.clear();
+        callLanes.retire(pool -> true);
+        renewalLanes.retire(pool -> true);
     }
 
     synchronized long address() {
@@ -188,7 +174,7 @@ public final class Routes {
         address = size() == 1 ? address + 1 : generation / size();
         liveness = newLiveness.get();
         silentSinceNanos = null;
-        retire(ConnectionPool::hasConnected);
+        retireUnlessRenewalLane(ConnectionPool::hasConnected);
     }
 
     private Duration sinceSilent(String endpoint) {
@@ -203,10 +189,15 @@ public final class Routes {
 
     /** Makes later requests use new connections instead of these pools. */
     synchronized void retire(Predicate<ConnectionPool> which) {
-        var retired = Stream.concat(poolsByIsRenewal.values().stream(), lanes.stream())
-                .filter(which)
-                .toList();
-        lanes.removeAll(retired);
+        renewalLanes.retire(which);
+        retireUnlessRenewalLane(which);
+    }
+
+    /** Renewals keep their lanes in a failover. A failure elsewhere says nothing of them, and they are slow to replace. */
+    private void retireUnlessRenewalLane(Predicate<ConnectionPool> which) {
+        callLanes.retire(which);
+
+        var retired = poolsByIsRenewal.values().stream().filter(which).toList();
         poolsByIsRenewal.values().removeAll(retired);
         retired.forEach(ConnectionPool::retire);
     }

@@ -202,7 +202,9 @@ public final class Transport {
                     noteResponse(response);
                     AttemptFailure failure = check(response, expected);
                     if (failure == null && kind == Kind.RENEWAL && response.status() < 300) {
-                        target.thenAccept(Dispatcher.Target::noteRenewed);
+                        target.thenAccept(dispatcher::noteRenewed);
+                    } else if (failure != null && failure.leavesEndpoint()) {
+                        target.thenAccept(dispatcher::noteRejected);
                     }
                     return failure == null ? completedFuture(response) : fail(lease, failure);
                 },
