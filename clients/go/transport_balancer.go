@@ -99,12 +99,12 @@ func (b *balancer) noteRenewed(used *lane) {
 
 // noteTimeout returns the limit for an attempt's next check. Unless something has succeeded on a lane since the attempt
 // began, the whole URL may be slow, which all attempts learn together.
-func (b *balancer) noteTimeout(limit time.Duration, began time.Time) time.Duration {
+func (b *balancer) noteTimeout(limit time.Duration, began time.Time, isLast bool) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.succeeded.Before(began) {
 		b.patience = min(b.patience*4/3, maxPatience)
-		if limit > maxPatience {
+		if isLast {
 			b.paused = time.Now()
 		}
 	}
@@ -184,7 +184,7 @@ func (t *transport) laneFor(ctx context.Context, request *wire.Request) *lane {
 				return lane
 			}
 		}
-		return t.checkedLane(ctx, route)
+		return t.checkedLane(ctx, route, request.Wait > 0)
 	case <-ctx.Done():
 		return nil
 	}
@@ -192,8 +192,9 @@ func (t *transport) laneFor(ctx context.Context, request *wire.Request) *lane {
 
 func isRenewal(request *wire.Request) bool { return strings.HasSuffix(request.Path, "/renew") }
 
-// checkedLane returns a lane that has just responded, or nil if a probe fails or all are too slow.
-func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
+// checkedLane returns a lane that has just responded, or nil if a probe fails or all are too slow. No probe is too slow
+// for a wait, which would stay at a silent node for its whole length.
+func (t *transport) checkedLane(ctx context.Context, route *route, isWait bool) *lane {
 	balancer := &t.routes.balancer
 	patience, isChecking := balancer.checks()
 	if !isChecking {
@@ -216,11 +217,11 @@ func (t *transport) checkedLane(ctx context.Context, route *route) *lane {
 		if ctx.Err() != nil || time.Since(started) < patience {
 			break
 		}
-		longer := balancer.noteTimeout(patience, began)
-		if patience > maxPatience || !balancer.isChecking() {
+		isLast := patience > maxPatience && !isWait
+		patience = balancer.noteTimeout(patience, began, isLast)
+		if isLast || !balancer.isChecking() {
 			break
 		}
-		patience = longer
 	}
 	return nil
 }

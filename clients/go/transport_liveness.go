@@ -111,7 +111,7 @@ func (t *transport) monitor(route *route) {
 // member.
 func (t *transport) probeChecked(quiet *route) {
 	route := t.routes.current()
-	if lane := t.checkedLane(t.routes.open, route); lane != nil {
+	if lane := t.checkedLane(t.routes.open, route, false); lane != nil {
 		quiet.liveness.noteHeard()
 		t.routes.returnLane(lane)
 	}

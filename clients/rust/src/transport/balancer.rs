@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use coracle_api::Span;
+use reqwest::Url;
 use reqwest::header::HeaderMap;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -85,11 +87,11 @@ impl Balancer {
     }
 
     /// Returns the limit for the next check of an attempt that `began` at that time.
-    fn note_timeout(&mut self, limit: Duration, began: Instant) -> Duration {
+    fn note_timeout(&mut self, limit: Duration, began: Instant, is_last: bool) -> Duration {
         if self.succeeded < Some(began) {
             // The whole URL may be slow, which all attempts learn together.
             self.patience = (self.patience * 4 / 3).min(MAX_PATIENCE);
-            if limit > MAX_PATIENCE {
+            if is_last {
                 self.paused = Some(Instant::now());
             }
         }
@@ -165,6 +167,7 @@ impl Routes {
         let (pool, request) = request.build_split();
         let request = request?;
         let is_renewal = request.url().path().ends_with("/renew");
+        let is_wait = is_wait(request.url());
         let slots = if is_renewal { &self.check_slots.renewals } else { &self.check_slots.calls };
         let slot = slots.acquire().await;
 
@@ -172,7 +175,7 @@ impl Routes {
         let route = self.in_use();
         let checked = match is_renewal.then(|| self.take_renewed_lane()).flatten() {
             Some(lane) => Some(lane),
-            None => self.checked_lane(route).await,
+            None => self.checked_lane(route, is_wait).await,
         };
         drop(slot);
         let Some(mut lane) = checked else { return pool.execute(request).await };
@@ -188,8 +191,9 @@ impl Routes {
         Ok(response)
     }
 
-    /// Returns a lane that has just responded. Gives up if a probe fails, or all are too slow.
-    pub(super) async fn checked_lane(&self, route: Route) -> Option<Lane> {
+    /// Returns a lane that has just responded. Gives up if a probe fails, or all are too slow. No probe is too slow for a
+    /// wait, which would stay at a silent node for its whole length.
+    pub(super) async fn checked_lane(&self, route: Route, is_wait: bool) -> Option<Lane> {
         if !self.balancer().is_checking() {
             return None;
         }
@@ -206,11 +210,11 @@ impl Routes {
                 return Some(Lane { renewed: None, ..lane });
             }
 
-            let longer = self.balancer().note_timeout(patience, began);
-            if patience > MAX_PATIENCE || !self.balancer().is_checking() {
+            let is_last = patience > MAX_PATIENCE && !is_wait;
+            patience = self.balancer().note_timeout(patience, began, is_last);
+            if is_last || !self.balancer().is_checking() {
                 return None;
             }
-            patience = longer;
             lane = self.new_lane(lane.address + 1)?;
         }
     }
@@ -218,6 +222,11 @@ impl Routes {
     pub(super) fn new_lane(&self, address: usize) -> Option<Lane> {
         Some(Lane { pool: self.new_pool(address).ok()?, address, renewed: None })
     }
+}
+
+fn is_wait(url: &Url) -> bool {
+    let wait = url.query_pairs().find(|(name, _)| name == "wait");
+    wait.and_then(|(_, value)| value.parse::<Span>().ok()).is_some_and(|span| !span.as_duration().is_zero())
 }
 
 /// Parses `Coracle-Silent: ID; ms=N`.

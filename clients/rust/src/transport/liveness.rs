@@ -208,7 +208,7 @@ impl Monitor {
     /// Probes while connections are checked. That needs no verdict, because a response reports a further silent member.
     async fn check(&self) {
         let route = self.routes.in_use();
-        if let Some(lane) = self.routes.checked_lane(route).await {
+        if let Some(lane) = self.routes.checked_lane(route, false).await {
             self.node.note_heard();
             self.routes.return_lane(route, lane);
             self.routes.act_on_report();

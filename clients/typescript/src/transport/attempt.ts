@@ -83,7 +83,8 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
   let exchange: Exchange;
   try {
     const request = toRequest(call, token, cluster);
-    exchange = route.balancer?.isChecking ? route.balancer.sendChecked(route, request) : route.pool.send(request);
+    const { balancer, pool } = route;
+    exchange = balancer?.isChecking ? balancer.sendChecked(route, request, Boolean(call.wait)) : pool.send(request);
   } catch (error) {
     const type = error instanceof TlsError ? 'tls' : 'invalid';
     const detail = error instanceof CoracleError ? error.message : `cannot send the request: ${messageOf(error)}`;

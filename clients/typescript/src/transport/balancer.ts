@@ -119,11 +119,11 @@ export class Balancer {
   }
 
   /** Sends a request on a connection that has just responded, or else on the route's own pool. */
-  sendChecked(route: Route, request: HttpRequest): Exchange {
+  sendChecked(route: Route, request: HttpRequest, isWait: boolean): Exchange {
     const cancelled = new AbortController();
     let exchange: Exchange | undefined;
     const send = async (): Promise<HttpResponse> => {
-      const lane = await this.#laneFor(request, cancelled.signal);
+      const lane = await this.#laneFor(request, cancelled.signal, isWait);
       let renewed: number | undefined;
       try {
         cancelled.signal.throwIfAborted();
@@ -154,7 +154,7 @@ export class Balancer {
     };
   }
 
-  async #laneFor(request: HttpRequest, signal: AbortSignal): Promise<Lane | undefined> {
+  async #laneFor(request: HttpRequest, signal: AbortSignal, isWait: boolean): Promise<Lane | undefined> {
     const slots = isRenewal(request) ? this.#renewalChecks : this.#callChecks;
     let leave: (() => void) | undefined;
     await new Promise<void>((admit) => {
@@ -165,14 +165,17 @@ export class Balancer {
       if (signal.aborted || !this.isChecking) return undefined;
       const route = this.#current();
       const renewedLane = isRenewal(request) ? route.takeRenewedLane(now() - RENEWAL_PROOF) : undefined;
-      return renewedLane ?? (await this.checkedLane(route, signal));
+      return renewedLane ?? (await this.checkedLane(route, signal, isWait));
     } finally {
       leave?.();
     }
   }
 
-  /** Returns a lane that has just responded. Gives up if a probe fails, or all are too slow. */
-  async checkedLane(route: Route, signal: AbortSignal): Promise<Lane | undefined> {
+  /**
+   * Returns a lane that has just responded. Gives up if a probe fails, or all are too slow. No probe is too slow for a
+   * wait, which would stay at a silent node for its whole length.
+   */
+  async checkedLane(route: Route, signal: AbortSignal, isWait = false): Promise<Lane | undefined> {
     const began = now();
     let patience = this.#patience;
     for (let lane = route.takeLane(began - RENEWAL_PROOF); ; lane = route.newLane(lane.address + 1)) {
@@ -191,18 +194,18 @@ export class Balancer {
       lane.pool.retire();
       // A timer can fire somewhat early.
       if (signal.aborted || took < patience / 2) return undefined;
-      const longer = this.#noteTimeout(patience, began);
-      if (patience > MAX_PATIENCE || !this.isChecking) return undefined;
-      patience = longer;
+      const isLast = patience > MAX_PATIENCE && !isWait;
+      patience = this.#noteTimeout(patience, began, isLast);
+      if (isLast || !this.isChecking) return undefined;
     }
   }
 
   /** Returns the limit for the next check of an attempt that `began` at that time. */
-  #noteTimeout(limit: number, began: number): number {
+  #noteTimeout(limit: number, began: number, isLast: boolean): number {
     if (this.#succeeded < began) {
       // The whole URL may be slow, which all attempts learn together.
       this.#patience = Math.min((this.#patience * 4) / 3, MAX_PATIENCE);
-      if (limit > MAX_PATIENCE) this.#pausedUntil = now() + CHECK_PAUSE;
+      if (isLast) this.#pausedUntil = now() + CHECK_PAUSE;
     }
     return Math.max((limit * 4) / 3, this.#patience);
   }

@@ -56,8 +56,11 @@ class Balancer:
         self._patience = _MIN_PATIENCE
         self._succeeded = -math.inf
         """When a check or a renewal last succeeded on a lane."""
-        self._slots: dict[Wire, RenewalSlots] = {}
-        """The checks on each event loop. Blocking calls are limited by their threads."""
+        self._slots: dict[tuple[Wire, bool], RenewalSlots] = {}
+        """The checks on each event loop, for renewals and for other attempts.
+
+        Blocking calls are limited by their threads.
+        """
 
     @property
     def is_checking(self) -> bool:
@@ -84,9 +87,9 @@ class Balancer:
         self._searched = now()
         return 1 if now() < previous + _SEARCH_PAUSE else _SEARCH_WIDTH
 
-    async def exchange(self, wire: Wire, attempt: Attempt) -> Response:
+    async def exchange(self, wire: Wire, attempt: Attempt, *, is_wait: bool) -> Response:
         if self.is_checking:
-            response = await self._exchange_checked(wire, attempt)
+            response = await self._exchange_checked(wire, attempt, is_wait)
         else:
             attempt.route.close_lanes()
             response = await wire.exchange(attempt)
@@ -94,12 +97,12 @@ class Balancer:
             self._note_report(response)
         return response
 
-    async def _exchange_checked(self, wire: Wire, attempt: Attempt) -> Response:
+    async def _exchange_checked(self, wire: Wire, attempt: Attempt, is_wait: bool) -> Response:
         route = attempt.route
         end = now() + attempt.timeout
         # Each wire has its own connection for a lane, so only one wire may rely on a renewal.
         is_renewal = isinstance(wire, BackgroundWire) and bool(_RENEWAL.match(attempt.target))
-        slots = self._slots.setdefault(wire, RenewalSlots(_MAX_CHECKS))
+        slots = self._slots.setdefault((wire, is_renewal), RenewalSlots(_MAX_CHECKS))
         async with (
             nullcontext(True)
             if isinstance(wire, BlockingWire)
@@ -108,10 +111,8 @@ class Balancer:
             owner = self._current()  # The client may have failed over meanwhile.
             lane = owner.take_renewed_lane(now() - _RENEWAL_PROOF) if is_renewal else None
             if has_slot and not lane:
-                lane = await self.checked_lane(wire, owner, end, attempt.aborts)
+                lane = await self.checked_lane(wire, owner, end, attempt.aborts, is_wait)
 
-        if lane and is_renewal:
-            lane.lane_of = None  # If the renewal succeeds, its lane outlasts a failover.
         try:
             attempt.route = lane or route
             attempt.timeout = end - now()
@@ -130,9 +131,12 @@ class Balancer:
                 owner.return_lane(lane)
 
     async def checked_lane(
-        self, wire: Wire, route: Route, end: float, aborts: Sequence[Signal]
+        self, wire: Wire, route: Route, end: float, aborts: Sequence[Signal], is_wait: bool = False
     ) -> Route | None:
-        """Returns a lane that has just responded, unless a probe fails or all are too slow."""
+        """Returns a lane that has just responded, unless a probe fails or all are too slow.
+
+        No probe is too slow for a wait, which would stay at a silent node for its whole length.
+        """
         lane: Route | None = None
         patience = self._patience
         began = now()
@@ -160,18 +164,18 @@ class Balancer:
             if took < 0.8 * patience or now() >= end:
                 return None
 
-            longer = self._note_timeout(patience, began)
-            if patience > _MAX_PATIENCE:
+            is_last = patience > _MAX_PATIENCE and not is_wait
+            patience = self._note_timeout(patience, began, is_last)
+            if is_last:
                 return None
-            patience = longer
         return None
 
-    def _note_timeout(self, limit: float, began: float) -> float:
+    def _note_timeout(self, limit: float, began: float, is_last: bool) -> float:
         """Returns the limit for the next check of an attempt that `began` at that time."""
         if self._succeeded < began:
             # The whole URL may be slow, which all attempts learn together.
             self._patience = min(self._patience * 4 / 3, _MAX_PATIENCE)
-            if limit > _MAX_PATIENCE:
+            if is_last:
                 self._paused_until = now() + _CHECK_PAUSE
         return max(limit * 4 / 3, self._patience)
 

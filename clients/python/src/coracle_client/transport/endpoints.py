@@ -112,7 +112,9 @@ class Route:
         """The position of its address among those of the host name."""
         self.lanes: list[Route] = []
         """The lanes that no attempt is using."""
-        self.lane_of: Route | None = None
+        self.is_lane = False
+        self.owner: Route | None = None
+        """The route with which an idle lane ends. A lane that is in use outlasts a failover."""
         self.last_renewal = -math.inf
         """When a renewal last succeeded here."""
         self.last_response = -math.inf
@@ -129,7 +131,7 @@ class Route:
     @property
     def is_over(self) -> bool:
         """Whether its connections are of no further use."""
-        return self.has_failed or (self.lane_of is not None and self.lane_of.has_failed)
+        return self.has_failed or (self.owner is not None and self.owner.has_failed)
 
     def twin(self) -> Route:
         """Returns a route to the same addresses, whose connections outlast a failover."""
@@ -141,7 +143,7 @@ class Route:
     def new_lane(self, address: int) -> Route:
         lane = self.twin()
         lane.address = address
-        lane.lane_of = self
+        lane.is_lane = True
         return lane
 
     def take_lane(self, since: float) -> Route:
@@ -158,12 +160,13 @@ class Route:
             if is_suitable(lane):
                 with contextlib.suppress(ValueError):  # Another thread has taken it.
                     self.lanes.remove(lane)
+                    lane.owner = None
                     lane.last_renewal = -math.inf
                     return lane
         return None
 
     def return_lane(self, lane: Route) -> None:
-        lane.lane_of = self
+        lane.owner = self
         self.lanes.append(lane)
 
     def pass_renewed_lanes(self, successor: Route) -> None:

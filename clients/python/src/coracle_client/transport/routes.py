@@ -141,7 +141,7 @@ class Routes:
         attempt.reminders += (slow,)
         attempt.aborts = (*attempt.aborts, route.silenced)
         try:
-            response = await self.balancer.exchange(wire, attempt)
+            response = await self.balancer.exchange(wire, attempt, is_wait=is_wait)
         except UnreachableError as error:
             if now() >= self._contact_due:
                 self._warn_of_no_contact(str(error))

@@ -123,27 +123,23 @@ class _SocketWire(ABC):
         raise failed
 
     def _take(self, route: Route) -> Connection:
-        if route.lane_of:
-            return self._take_from_lane(route)
-        while True:
+        """Closes the connections of other routes that it finds first, except beside a lane.
+
+        A lane that has renewed is used without a check, so it must keep its connection.
+        """
+        for connection in reversed(self._idle.copy()):
+            other = connection.route
+            if other is not route and (route.is_lane or other.is_lane) and not other.is_over:
+                continue
+
             try:
-                connection = self._idle.pop()
-            except IndexError:
-                return Connection(route, self)
-            if connection.route is route and connection.is_reusable():
+                self._idle.remove(connection)
+            except ValueError:
+                continue  # Another thread has taken it.
+            if other is route and connection.is_reusable():
                 return connection
             connection.close()
-
-    def _take_from_lane(self, lane: Route) -> Connection:
-        """Leaves the connections of the other lanes open."""
-        for connection in self._idle.copy():
-            if connection.route is lane:
-                with contextlib.suppress(ValueError):  # Another thread has closed it.
-                    self._idle.remove(connection)
-                    if connection.is_reusable():
-                        return connection
-                    connection.close()
-        return Connection(lane, self)
+        return Connection(route, self)
 
     def _trim(self, size: int) -> None:
         """Also closes the connections that a burst has left, because the latest is used first."""

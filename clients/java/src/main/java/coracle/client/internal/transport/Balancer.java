@@ -66,9 +66,12 @@ final class Balancer {
         succeededNanos = System.nanoTime();
     }
 
-    /** Returns the limit for the next check of an attempt that began at {@code beganNanos}, unless it gives up. */
-    synchronized Optional<Duration> noteTimeout(Duration limit, long beganNanos) {
-        boolean wasLast = limit.compareTo(MAX_PATIENCE) > 0;
+    /**
+     * Returns the limit for the next check of an attempt that began at {@code beganNanos}, unless it gives up. A wait
+     * does not give up, because it would stay at a silent node for its whole length.
+     */
+    synchronized Optional<Duration> noteTimeout(Duration limit, long beganNanos, boolean isWait) {
+        boolean wasLast = limit.compareTo(MAX_PATIENCE) > 0 && !isWait;
         if (succeededNanos - beganNanos < 0) {
             // The whole URL may be slow, which all attempts learn together.
             patience = Durations.min(patience.multipliedBy(4).dividedBy(3), MAX_PATIENCE);

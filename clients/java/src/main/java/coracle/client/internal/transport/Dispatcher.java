@@ -24,7 +24,8 @@ final class Dispatcher {
     }
 
     /** An attempt that has been looking for a lane since {@code beganNanos}. */
-    private record Attempt(Routes.Lease lease, boolean isRenewal, long beganNanos, Cancellation cancellation) {}
+    private record Attempt(
+            Routes.Lease lease, boolean isRenewal, boolean isWait, long beganNanos, Cancellation cancellation) {}
 
     private final Scheduler scheduler;
     private final Routes routes;
@@ -54,7 +55,7 @@ final class Dispatcher {
     }
 
     /** While a node is silent, returns a lane that has just responded, unless a probe fails or all are too slow. */
-    CompletableFuture<Target> choose(Routes.Lease lease, boolean isRenewal, Cancellation cancellation) {
+    CompletableFuture<Target> choose(Routes.Lease lease, boolean isRenewal, boolean isWait, Cancellation cancellation) {
         if (!balancer.isChecking()) {
             routes.retireLanes();
             return locate(lease, false);
@@ -64,7 +65,7 @@ final class Dispatcher {
         var checked = new Cancellation();
         (isRenewal ? renewalChecks : callChecks).acquire(scheduler.now(), checked, () -> admitted.complete(null));
         return admitted.thenCompose(ignored -> {
-                    var attempt = new Attempt(lease, isRenewal, System.nanoTime(), cancellation);
+                    var attempt = new Attempt(lease, isRenewal, isWait, System.nanoTime(), cancellation);
                     return check(attempt, routes.address(), balancer.patience());
                 })
                 .whenComplete((target, error) -> checked.cancel(new CancellationException("the check has ended")));
@@ -114,7 +115,7 @@ final class Dispatcher {
                         return locate(lease, false);
                     }
 
-                    return balancer.noteTimeout(limit, attempt.beganNanos())
+                    return balancer.noteTimeout(limit, attempt.beganNanos(), attempt.isWait())
                             .map(longer -> check(attempt, address + 1, longer))
                             .orElseGet(() -> locate(lease, false));
                 });

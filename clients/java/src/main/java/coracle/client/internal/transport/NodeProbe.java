@@ -65,7 +65,7 @@ final class NodeProbe {
     /** This needs no verdict, because a response reports a further silent member. */
     private CompletableFuture<Boolean> check(Cancellation cancellation) {
         return dispatcher
-                .choose(suspect, false, cancellation)
+                .choose(suspect, false, false, cancellation)
                 .thenAccept(Dispatcher.Target::release)
                 .whenComplete((ignored, error) -> suspect.pool().release())
                 .thenCompose(ignored -> scheduler.sleep(Liveness.PROBE_INTERVAL, cancellation))

@@ -186,14 +186,15 @@ public final class Transport {
         Routes.Lease lease = routes.lease(kind == Kind.RENEWAL);
         ClusterId expected = affinity.chosen();
         Moment sent = scheduler.now();
-        if (call.waitTime().isZero()) {
+        boolean isWait = !call.waitTime().isZero();
+        if (!isWait) {
             firstContact.expect();
         }
         var exchange = new Exchange(call, lease, sent, kind == Kind.STREAM);
         lease.liveness().add(exchange);
         Runnable forget = balancer.restart().onCancel(reason -> exchange.abandon());
         exchange.ended().onCancel(reason -> forget.run());
-        var target = dispatcher.choose(lease, kind == Kind.RENEWAL, exchange.ended());
+        var target = dispatcher.choose(lease, kind == Kind.RENEWAL, isWait, exchange.ended());
         Runnable detach = call.idleTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
         return Futures.then(
                 exchange.start(target, token, expected, scheduler, limit, cancellation)
