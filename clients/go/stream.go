@@ -139,6 +139,7 @@ func (s *stream) heartbeat() time.Duration {
 func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	s.isBuffered = s.isBuffered && (s.extraFrames > 0 || time.Now().Before(s.pollsUntil))
 	request := s.request.Clone().Param("heartbeat", s.heartbeat())
+	request.IsStream = true
 	s.handler.resume(request)
 	ctx, finish := s.transport.whileResponsive(ctx, route)
 	defer finish()

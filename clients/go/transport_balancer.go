@@ -184,7 +184,7 @@ func (t *transport) laneFor(ctx context.Context, request *wire.Request) *lane {
 				return lane
 			}
 		}
-		return t.checkedLane(ctx, route, request.Wait > 0)
+		return t.checkedLane(ctx, route, request.Wait > 0 || request.IsStream)
 	case <-ctx.Done():
 		return nil
 	}
@@ -193,7 +193,7 @@ func (t *transport) laneFor(ctx context.Context, request *wire.Request) *lane {
 func isRenewal(request *wire.Request) bool { return strings.HasSuffix(request.Path, "/renew") }
 
 // checkedLane returns a lane that has just responded, or nil if a probe fails or all are too slow. No probe is too slow
-// for a wait, which would stay at a silent node for its whole length.
+// for a wait or stream, which would stay at a silent node for its whole length.
 func (t *transport) checkedLane(ctx context.Context, route *route, isWait bool) *lane {
 	balancer := &t.routes.balancer
 	patience, isChecking := balancer.checks()

@@ -25,6 +25,8 @@ type Request struct {
 	Body   []byte
 	// Wait is how long the server may take on purpose. It is added to the timeouts.
 	Wait time.Duration
+	// IsStream means that the response has frames. A proxy can hold them back, which makes it a wait.
+	IsStream bool
 	// IsKeyed gives all attempts of the call one Idempotency-Key.
 	IsKeyed bool
 	// IsAnonymous omits the credentials.

@@ -192,7 +192,7 @@ impl Routes {
     }
 
     /// Returns a lane that has just responded. Gives up if a probe fails, or all are too slow. No probe is too slow for a
-    /// wait, which would stay at a silent node for its whole length.
+    /// wait or stream, which would stay at a silent node for its whole length.
     pub(super) async fn checked_lane(&self, route: Route, is_wait: bool) -> Option<Lane> {
         if !self.balancer().is_checking() {
             return None;
@@ -225,8 +225,11 @@ impl Routes {
 }
 
 fn is_wait(url: &Url) -> bool {
-    let wait = url.query_pairs().find(|(name, _)| name == "wait");
-    wait.and_then(|(_, value)| value.parse::<Span>().ok()).is_some_and(|span| !span.as_duration().is_zero())
+    url.query_pairs().any(|(name, value)| match &*name {
+        "watch" => true,
+        "wait" => value.parse::<Span>().is_ok_and(|span| !span.as_duration().is_zero()),
+        _ => false,
+    })
 }
 
 /// Parses `Coracle-Silent: ID; ms=N`.

@@ -165,7 +165,7 @@ export class Balancer {
       if (signal.aborted || !this.isChecking) return undefined;
       const route = this.#current();
       const renewedLane = isRenewal(request) ? route.takeRenewedLane(now() - RENEWAL_PROOF) : undefined;
-      return renewedLane ?? (await this.checkedLane(route, signal, isWait));
+      return renewedLane ?? (await this.checkedLane(route, signal, isWait || request.stream));
     } finally {
       leave?.();
     }
@@ -173,7 +173,7 @@ export class Balancer {
 
   /**
    * Returns a lane that has just responded. Gives up if a probe fails, or all are too slow. No probe is too slow for a
-   * wait, which would stay at a silent node for its whole length.
+   * wait or stream, which would stay at a silent node for its whole length.
    */
   async checkedLane(route: Route, signal: AbortSignal, isWait = false): Promise<Lane | undefined> {
     const began = now();

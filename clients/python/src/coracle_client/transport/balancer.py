@@ -135,7 +135,7 @@ class Balancer:
     ) -> Route | None:
         """Returns a lane that has just responded, unless a probe fails or all are too slow.
 
-        No probe is too slow for a wait, which would stay at a silent node for its whole length.
+        No probe is too slow for a wait or stream, which would stay long at a silent node.
         """
         lane: Route | None = None
         patience = self._patience

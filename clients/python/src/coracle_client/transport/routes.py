@@ -140,8 +140,12 @@ class Routes:
         slow = Reminder(now() + PROBE_INTERVAL, lambda: self.add_pending(route, ticket))
         attempt.reminders += (slow,)
         attempt.aborts = (*attempt.aborts, route.silenced)
+        is_long = is_wait or attempt.is_stream
         try:
-            response = await self.balancer.exchange(wire, attempt, is_wait=is_wait)
+            if is_long and self.balancer.is_checking:
+                # Its checks do not give up, so only the probe's can show that all are too slow.
+                self.add_pending(route, ticket)
+            response = await self.balancer.exchange(wire, attempt, is_wait=is_long)
         except UnreachableError as error:
             if now() >= self._contact_due:
                 self._warn_of_no_contact(str(error))

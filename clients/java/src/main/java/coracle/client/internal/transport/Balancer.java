@@ -68,7 +68,7 @@ final class Balancer {
 
     /**
      * Returns the limit for the next check of an attempt that began at {@code beganNanos}, unless it gives up. A wait
-     * does not give up, because it would stay at a silent node for its whole length.
+     * or stream does not give up, because it would stay at a silent node for its whole length.
      */
     synchronized Optional<Duration> noteTimeout(Duration limit, long beganNanos, boolean isWait) {
         boolean wasLast = limit.compareTo(MAX_PATIENCE) > 0 && !isWait;

@@ -186,14 +186,14 @@ public final class Transport {
         Routes.Lease lease = routes.lease(kind == Kind.RENEWAL);
         ClusterId expected = affinity.chosen();
         Moment sent = scheduler.now();
-        boolean isWait = !call.waitTime().isZero();
-        if (!isWait) {
+        if (call.waitTime().isZero()) {
             firstContact.expect();
         }
         var exchange = new Exchange(call, lease, sent, kind == Kind.STREAM);
         lease.liveness().add(exchange);
         Runnable forget = balancer.restart().onCancel(reason -> exchange.abandon());
         exchange.ended().onCancel(reason -> forget.run());
+        boolean isWait = kind == Kind.STREAM || !call.waitTime().isZero();
         var target = dispatcher.choose(lease, kind == Kind.RENEWAL, isWait, exchange.ended());
         Runnable detach = call.idleTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
         return Futures.then(
