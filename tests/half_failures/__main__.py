@@ -29,6 +29,8 @@ SAMPLE = [
     "follower:hung-disk",
     *COMMON,
 ]
+# etcd exits when its disk is full, and the large delete uses Coracle's own API.
+ONLY_CORACLE = {"every:full-disks", "every:large-delete"}
 
 
 def trial(kind: str, program: str, nodes: int, case: str) -> Result:
@@ -86,8 +88,7 @@ def main() -> int:
 
     def run(case: str) -> tuple[str, list[str]]:
         ours = trial("coracle", os.environ["CORACLE_BIN"], options.nodes, case)
-        # The large delete uses Coracle's own API.
-        compares = options.etcd and case != "every:large-delete"
+        compares = options.etcd and case not in ONLY_CORACLE
         theirs = describe(trial("etcd", options.etcd, options.nodes, case)) if compares else "- | -"
         row = f"| {case} | {describe(ours)} | {theirs} | {ours.elections} | {ours.problem or '-'} |"
         return row, [f"{case}: {failure}" for failure in failures(case, ours)]
