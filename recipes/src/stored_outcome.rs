@@ -1,6 +1,7 @@
 //! Stores the outcomes of receives and sends for retries in a short form.
 //!
-//! A batch of new messages has consecutive IDs, so its outcome is as short as that of a single send, and is kept as long.
+//! A batch of new messages has consecutive IDs, so its outcome is as short as that of a single send. With duplicates, or in a
+//! barrier queue, it lists each message. Up to the size at which clients combine sends, both are kept as long as a single send's.
 //!
 //! The outcome of a receive omits the bodies, or a drained queue would keep a copy of each for an hour. A retry gets the bodies from the state, and
 //! omits the messages that are gone. A queue has accounted for those, and the reply of a subscription names them.
@@ -26,11 +27,16 @@ enum StoredOutcome {
     Sent(#[n(0)] queue::MessageId, #[n(1)] u64),
 }
 
-/// Shortens the stored outcome of a send of several messages, unless some were duplicates or items of a barrier queue.
-pub(crate) fn shorten_sent(txn: &mut Txn<'_>, sent: &[queue::Sent]) {
+/// Keeps the outcome of a send of several messages from being forgotten early, and shortens it if they are all new.
+pub(crate) fn keep_sent(txn: &mut Txn<'_>, sent: &[queue::Sent]) {
     let [first, _, ..] = sent else { return };
+    if !txn.level().shortens_send_replies() {
+        return;
+    }
+
+    txn.mark_as_batch();
     let count = sent.len() as u64;
-    if txn.level().shortens_send_replies() && consecutive(first.id, count).eq(sent.iter().copied()) {
+    if consecutive(first.id, count).eq(sent.iter().copied()) {
         txn.store_outcome_as(encoded(StoredOutcome::Sent(first.id, count)));
     }
 }

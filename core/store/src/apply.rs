@@ -17,6 +17,7 @@ use crate::command::{
 use crate::entry_context::EntryContext;
 use crate::etcd::ResponseBudget;
 use crate::feature_level::FeatureLevel;
+use crate::idempotency::NewReply;
 use crate::ids::{Key, Revision, Timestamp};
 use crate::limits::{
     CHANGE_BYTES, COMMENT_BYTES, IDEMPOTENCY_KEY_BYTES, KEY_OVERHEAD, OPERATIONS, TRANSACTION_KEYS,
@@ -99,6 +100,7 @@ fn begin_entry(state: &mut State, program: &dyn Program, time: Timestamp) {
     let before = state.now;
     state.comment = None;
     state.short_outcome = None;
+    state.is_batch = false;
     state.now = state.now.max(time);
     state.replies.advance_time(state.level, before, state.now, state.settings.quota_bytes);
 
@@ -166,10 +168,12 @@ fn store_reply(
     idempotency_key: &IdempotencyKey,
     reply: &Reply,
 ) {
-    let short = state.short_outcome.take().filter(|_| matches!(reply.result, Ok(Outcome::Program(_))));
+    let is_from_program = matches!(reply.result, Ok(Outcome::Program(_)));
+    let short = state.short_outcome.take().filter(|_| is_from_program);
     let short = short.map(|outcome| Reply { result: Ok(Outcome::Program(outcome.into())), ..*reply });
     let time = state.calendar.time_at(state.now);
-    let stored = short.as_ref().unwrap_or(reply);
+    let stored =
+        NewReply { reply: short.as_ref().unwrap_or(reply), is_batch: state.is_batch && is_from_program };
     state.replies.insert(level, time, principal, idempotency_key, stored, state.settings.quota_bytes);
 }
 

@@ -337,7 +337,8 @@ rules! {
         charges_session_indexes,
         /// The space for long stored replies follows the quota. Below, it is always 64 MiB.
         scales_long_replies,
-        /// The stored reply of a batch of new messages has only their first ID and their number. Below, it has all IDs.
+        /// The stored reply of a batch of new messages has only their first ID and their number, and that of any batch of up to 100
+        /// messages is kept as long as a single send's. Below, it has all IDs, and counts as long.
         shortens_send_replies,
         /// The timer of a delivery is derived from its record. Below, it is a key of its own.
         derives_delivery_timers,

@@ -40,8 +40,18 @@ pub(crate) use rows::{ReplyRow, ReplyRowValue, is_reply_row, row_without_values}
 const MAX_CLOCK_SKEW: Millis = Millis(60_000);
 /// An encoded reply above this many bytes counts as long.
 const LONG_REPLY_BYTES: usize = 128;
+/// The same for the reply of a batch. It is less than a full block, so one eviction makes room for it.
+const LONG_BATCH_REPLY_BYTES: usize = 2560;
 /// Bytes counted per long reply in addition to its length.
 const LONG_OVERHEAD: usize = 96;
+
+/// A reply to store.
+#[derive(Clone, Copy)]
+pub(crate) struct NewReply<'a> {
+    pub reply: &'a Reply,
+    /// See [`crate::Txn::mark_as_batch`].
+    pub is_batch: bool,
+}
 
 #[derive(Default)]
 pub(crate) struct ReplyCache {
@@ -126,7 +136,7 @@ impl ReplyCache {
         now: Timestamp,
         principal: &Principal,
         request: &IdempotencyKey,
-        reply: &Reply,
+        NewReply { reply, is_batch }: NewReply<'_>,
         quota_bytes: u64,
     ) {
         if reply.result.as_ref().is_err_and(|rejection| !is_final(rejection)) {
@@ -145,7 +155,8 @@ impl ReplyCache {
 
         self.scratch.clear();
         stored_reply::write(reply, &mut self.scratch);
-        if self.scratch.len() > LONG_REPLY_BYTES {
+        let short_bytes = if is_batch { LONG_BATCH_REPLY_BYTES } else { LONG_REPLY_BYTES };
+        if self.scratch.len() > short_bytes {
             self.long_bytes += self.scratch.len() + LONG_OVERHEAD;
             self.long.insert(number, self.scratch.as_slice().into());
             self.scratch = Vec::new();

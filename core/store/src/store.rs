@@ -90,6 +90,8 @@ pub struct State {
     pub(crate) comment: Option<Box<str>>,
     /// See [`crate::Txn::store_outcome_as`].
     pub(crate) short_outcome: Option<Vec<u8>>,
+    /// See [`crate::Txn::mark_as_batch`].
+    pub(crate) is_batch: bool,
 }
 
 impl State {

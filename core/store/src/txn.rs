@@ -158,6 +158,11 @@ impl<'a> Txn<'a> {
     pub fn store_outcome_as(&mut self, short: Vec<u8>) {
         self.state.short_outcome = Some(short);
     }
+    /// Declares that the operation replaces several calls. Its outcome is then kept for retries as long as theirs would be,
+    /// if it has at most about 2.5 kB. It has no effect inside a transaction.
+    pub fn mark_as_batch(&mut self) {
+        self.state.is_batch = true;
+    }
     /// Resolves a request's choice of session to a live session or `None`. Opens a private session if requested.
     ///
     /// # Errors

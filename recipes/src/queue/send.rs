@@ -58,7 +58,7 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
     }
 
     queue_txn.finish();
-    crate::stored_outcome::shorten_sent(txn, &sent);
+    crate::stored_outcome::keep_sent(txn, &sent);
     Ok(Outcome::Sent(sent))
 }
 

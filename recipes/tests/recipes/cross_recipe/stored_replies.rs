@@ -1,9 +1,13 @@
 //! Tests that the stored replies of receives and sends are short, and that a retry still returns all messages.
 
-use coracle_recipes::queue::{self, Message, QueueReceiveOptions, Receipt, Receipts, Send};
+use coracle_recipes::queue::{
+    self, BarrierQueueConfig, Config, Kind, Message, QueueReceiveOptions, Receipt, Receipts, Send,
+};
 use coracle_recipes::topic::{self, NewTopicMessage, Publish, Settings, Start, SubscriptionName};
 use coracle_recipes::{Operation, Outcome};
-use coracle_store::{Action, Attach, Command, ContentType, IdempotencyKey, Principal, Table};
+use coracle_store::{
+    Action, Attach, Command, ContentType, IdempotencyKey, Principal, Rejection, Reply, Table,
+};
 
 use crate::driver::{Driver, message};
 
@@ -11,12 +15,16 @@ const BODY_BYTES: usize = 10_000;
 
 /// Runs an operation with the same idempotency key each time.
 fn run_once(driver: &mut Driver, operation: &Operation) -> Outcome {
-    let idempotency = Some(IdempotencyKey { key: "k".into(), fingerprint: 1 });
-    let principal = Principal("ann".into());
-    let action = Action::One(operation.encode());
-    let reply = driver.command(&Command { principal, idempotency, guards: Vec::new(), action });
+    let reply = run_with_key(driver, "k", operation);
     let Ok(coracle_store::Outcome::Program(bytes)) = reply.result else { panic!("{reply:?}") };
     Outcome::decode(&bytes).unwrap()
+}
+
+fn run_with_key(driver: &mut Driver, key: &str, operation: &Operation) -> Reply {
+    let idempotency = Some(IdempotencyKey { key: key.into(), fingerprint: 1 });
+    let principal = Principal("ann".into());
+    let action = Action::One(operation.encode());
+    driver.command(&Command { principal, idempotency, guards: Vec::new(), action })
 }
 
 fn stored_reply_bytes(driver: &Driver) -> usize {
@@ -30,6 +38,10 @@ fn receive_two(driver: &mut Driver, at_most_once: bool) -> Operation {
         [b'a', b'b'].map(|byte| Message { value: vec![byte; BODY_BYTES].into(), ..message() }).into();
     let send = Send { queue: "q".into(), messages, attach: Attach::None, generation: None, replaces: None };
     driver.run(&Operation::Queue(queue::Operation::Send(send))).unwrap();
+    receive_two_from_queue(at_most_once)
+}
+
+fn receive_two_from_queue(at_most_once: bool) -> Operation {
     let terms = QueueReceiveOptions { max: 2, visibility: None, bound: false, at_most_once, node: None };
     let receive = queue::Receive {
         queue: "q".into(),
@@ -114,4 +126,51 @@ fn the_reply_of_a_batch_is_about_as_short_as_that_of_a_single_send() {
         stored_reply_bytes(&driver)
     };
     assert!(stored_bytes(100) <= stored_bytes(1) + 8);
+}
+
+/// Stores long replies until the first of them is forgotten.
+fn evict_long_replies(driver: &mut Driver) {
+    let settings = coracle_store::Settings { quota_bytes: 32 << 20, ..Default::default() };
+    driver.action(Action::Configure(settings)).unwrap();
+
+    let messages = vec![Message { value: vec![b'a'; 900_000].into(), ..message() }];
+    let send = Send { queue: "q".into(), messages, attach: Attach::None, generation: None, replaces: None };
+    let send = Operation::Queue(queue::Operation::Send(send));
+    let receive = receive_two_from_queue(true);
+    for key in 0..6 {
+        driver.run(&send).unwrap();
+        run_with_key(driver, &key.to_string(), &receive).result.unwrap();
+    }
+
+    let retried = run_with_key(driver, "0", &receive);
+    assert!(matches!(retried.result, Err(Rejection::ReplyForgotten(_))));
+}
+
+/// Sends 100 messages, evicts all long replies, and checks that a retry still gets the first reply.
+fn assert_batch_is_remembered(driver: &mut Driver, messages: Vec<Message>) {
+    assert_eq!(messages.len(), 100);
+    let send =
+        Send { queue: "batch".into(), messages, attach: Attach::None, generation: None, replaces: None };
+    let send = Operation::Queue(queue::Operation::Send(send));
+    let first = run_once(driver, &send);
+
+    evict_long_replies(driver);
+    driver.restart();
+    assert_eq!(run_once(driver, &send), first);
+}
+
+#[test]
+fn a_batch_with_duplicates_outlasts_long_replies() {
+    let named = |number: usize| Message { dedup_id: Some((number / 2).to_string().into()), ..message() };
+    assert_batch_is_remembered(&mut Driver::new(), (0..100).map(named).collect());
+}
+
+#[test]
+fn a_batch_for_a_barrier_queue_outlasts_long_replies() {
+    let mut driver = Driver::new();
+    let barrier = BarrierQueueConfig { size: Some(200), ..BarrierQueueConfig::default() };
+    let config = Config { kind: Kind::Barrier, barrier: Some(barrier), ..Config::default() };
+    driver.run(&Operation::Queue(queue::Operation::Configure("batch".into(), Some(config)))).unwrap();
+
+    assert_batch_is_remembered(&mut driver, vec![message(); 100]);
 }

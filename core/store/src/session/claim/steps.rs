@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::{ClaimCommand, ClaimId, ClaimStep, ClaimedResource, Requester};
 use crate::command::reply::{Outcome, Rejection, Reply};
 use crate::command::{Action, IdempotencyKey, Operation, Principal};
+use crate::idempotency::NewReply;
 use crate::ids::{Key, ResourceType, SessionId};
 use crate::limits::CLAIMS;
 use crate::mvcc::record::Record;
@@ -220,7 +221,7 @@ fn mark_ended(state: &mut State, resource: &ClaimedResource, claim: ClaimId) {
             state.now,
             &principal,
             &name,
-            &Reply::default(),
+            NewReply { reply: &Reply::default(), is_batch: false },
             state.settings.quota_bytes,
         );
     }
