@@ -101,21 +101,44 @@ func (c *pendingSend) finish(result sendResult) {
 
 // fly gives each call of a flight its result.
 func (o object) fly(f *flight) {
+	if len(f.calls) == 1 {
+		o.finishAlone(f.calls[0])
+		return
+	}
+	if mustSplit := o.sendBatch(f); mustSplit {
+		o.repeatAlone(f.calls)
+	}
+}
+
+// repeatAlone sends the calls of a rejected batch one after the other, which keeps their order. It stops waiting for a
+// slow one, and for any once a quarter of the timeout has passed, so that the last calls still have time.
+func (o object) repeatAlone(calls []*pendingSend) {
 	lanes := &o.client.sendLanes
-	if len(f.calls) > 1 {
-		if mustSplit := o.sendBatch(f); !mustSplit {
-			return
-		}
-		for _, call := range f.calls {
-			lanes.move(call, sendInBatch, sendWaiting)
-		}
+	for _, call := range calls {
+		lanes.move(call, sendInBatch, sendWaiting)
 	}
 
-	// One after the other, so that the messages keep their order.
-	for _, call := range f.calls {
-		if lanes.move(call, sendWaiting, sendAlone) {
-			call.finish(o.sendAlone(call))
+	for _, call := range calls {
+		ended := make(chan struct{})
+		o.client.tasks.start(func() {
+			defer close(ended)
+			o.finishAlone(call)
+		})
+
+		timeLeft := o.client.transport.timeout/4 - time.Since(call.started)
+		patience := time.NewTimer(min(lanes.maxHold, timeLeft))
+		select {
+		case <-ended:
+		case <-patience.C:
 		}
+		patience.Stop()
+	}
+}
+
+// finishAlone sends the single request of a waiting call, unless its caller has left.
+func (o object) finishAlone(call *pendingSend) {
+	if o.client.sendLanes.move(call, sendWaiting, sendAlone) {
+		call.finish(o.sendAlone(call))
 	}
 }
 

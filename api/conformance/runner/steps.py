@@ -202,13 +202,15 @@ class Steps:
         return sends.Sends(queue, commands)
 
     async def do_results(self, given: Clause, expected: Clause) -> None:
+        is_ordered = given.take("ordered", True)
         (started,) = given.words
         replies = await self._timeline.wait(started.replies, "all sends to end")
 
         path = f"/v1/queues/{started.queue}/messages"
         stored = await self.do_admin(Clause(["GET", f"{path}?limit=1000"]), Clause([]))
         sends.check_stored(replies, [sends.text_of(item) for item in stored["items"]])
-        sends.check_order(self._seen(Clause(["POST", path])))
+        if is_ordered:
+            sends.check_order(self._seen(Clause(["POST", path])))
         require(sends.summarize(replies), expected.fields, "the results of the sends")
 
     # Single URLs.

@@ -184,7 +184,9 @@ class Lane {
     const { message, signals } = entry;
     end(entry);
     try {
-      const { data } = await this.#core.transport.send(message.call, signals, this.#timeLeft(entry));
+      const timeLeft = this.#timeLeft(entry);
+      if (timeLeft <= 0) throw new UnreachableError(`the timeout passed before a message to ${message.path} was sent`);
+      const { data } = await this.#core.transport.send(message.call, signals, timeLeft);
       entry.resolve(resultsOf(message, data, 1)[0]);
     } catch (error) {
       entry.reject(error);
@@ -192,13 +194,17 @@ class Lane {
   }
 
   async #sendBatch(first: Entry, entries: readonly Entry[]): Promise<void> {
+    const timeLeft = this.#timeLeft(first);
+    // The process was paused. Later calls may have time left.
+    if (timeLeft <= 0) return this.#repeatAlone(entries);
+
     const batch = { callers: entries.length, aborter: new AbortController() };
     const items = entries.map(({ message }) => message.item);
     const call = batchCall(first.message.path, items);
     for (const entry of entries) entry.batch = batch;
 
     try {
-      const { data } = await this.#core.transport.send(call, [batch.aborter.signal], this.#timeLeft(first));
+      const { data } = await this.#core.transport.send(call, [batch.aborter.signal], timeLeft);
       const results = resultsOf(first.message, data, entries.length);
       entries.forEach((entry, index) => {
         end(entry);
@@ -214,15 +220,19 @@ class Lane {
     }
   }
 
+  /** Keeps the order of the calls, but only for a quarter of the timeout, so that the last ones still have time. */
   async #repeatAlone(entries: readonly Entry[]): Promise<void> {
     for (const entry of entries) entry.batch = undefined;
     for (const entry of entries) {
-      if (!entry.hasEnded) await settlesWithin(this.#sendAlone(entry), this.#patience);
+      if (entry.hasEnded) continue;
+      const sending = this.#sendAlone(entry);
+      const patience = Math.min(this.#patience, entry.started + this.#timeout / 4 - now());
+      if (patience > 0) await settlesWithin(sending, patience);
     }
   }
 
   #timeLeft({ started }: Entry): number {
-    return Math.max(started + this.#timeout - now(), 1);
+    return started + this.#timeout - now();
   }
 }
 

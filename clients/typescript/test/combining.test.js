@@ -222,3 +222,17 @@ test('closing reports whether each call has left', async (t) => {
     ['ClosedError', 'none'],
   ]);
 });
+
+test('calls whose timeout has passed while they waited are not sent', async (t) => {
+  const first = gate();
+  const { client, sizes } = await observe(t, { 0: first.step }, { timeout: 2000 });
+  const [stalled, ...waiting] = sendEach(client, 'expired', 3).map(failure);
+
+  // The event loop is blocked, as if the process had been paused.
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2100);
+
+  for (const outcome of await Promise.all(waiting)) assert.deepEqual(outcome, ['UnreachableError', 'none']);
+  await stalled;
+  first.open();
+  assert.ok(sizes().length <= 1);
+});

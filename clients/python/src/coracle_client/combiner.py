@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import copy
-import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
@@ -45,6 +44,8 @@ class _Call:
     patience: float
     leave_at: float
     """When its batch departs even without having the turn."""
+    repeat_by: float
+    """When it stops waiting for the earlier calls of a rejected batch, to have time for its own."""
     batch: _Batch
     woken: Signal = field(default_factory=Signal)
     result: Any = None
@@ -81,7 +82,7 @@ class _Batch:
         self.count = len(self.calls)
         if self.next and self.next.is_repeat:
             for call in self.next.calls:
-                call.leave_at = now() + call.patience
+                call.leave_at = min(now() + call.patience, call.repeat_by)
                 call.woken.set()
 
         if self.count == 1:
@@ -137,7 +138,15 @@ class Combiner:
                 batch = self._last[path] = _Batch(path, has_turn=last is None)
                 if last:
                     last.next = batch
-            call = _Call(alone, item, start + timeout, patience, start + patience, batch)
+            call = _Call(
+                alone,
+                item,
+                deadline=start + timeout,
+                patience=patience,
+                leave_at=start + patience,
+                repeat_by=start + timeout / 4,
+                batch=batch,
+            )
             batch.calls[call] = 0
             batch.size += len(item) + 1
         return call
@@ -248,7 +257,8 @@ class Combiner:
             previous = single
             del rejected.calls[call]
             call.batch = single
-            call.leave_at = math.inf
+            call.leave_at = call.repeat_by
+            call.woken.set()
 
         if self._last.get(rejected.path) is rejected:
             self._last[rejected.path] = previous

@@ -1,11 +1,13 @@
 //! Sends several calls in one request, whose items and idempotency key are the same in every attempt.
 
 use coracle_api::Effect;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use reqwest::Method;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::Combinable;
+use super::{Combinable, MAX_WAIT};
 use crate::call::{ApiCall, Fallback};
 use crate::{Coracle, Error};
 
@@ -81,10 +83,22 @@ pub(super) async fn send<M: Combinable>(path: &str, mut sends: Vec<PendingSend<M
         }
     }
 
-    // One after the other, which keeps their order.
-    for send in sends {
-        send.send_alone().await;
+    repeat_alone(sends).await;
+}
+
+/// Sends the calls one after the other, which keeps their order. It stops waiting for a slow one, and for any once a
+/// quarter of the deadline has passed, so that the last calls still have time.
+async fn repeat_alone<M: Combinable>(sends: Vec<PendingSend<M>>) {
+    let mut running = FuturesUnordered::new();
+    for (index, send) in sends.into_iter().enumerate() {
+        let time_left = (send.message.client().deadline() / 4).saturating_sub(send.started.elapsed());
+        running.push(send.send_alone().map(move |()| index));
+
+        let ended = async { while running.next().await.is_some_and(|ended| ended != index) {} };
+        let _ = tokio::time::timeout(MAX_WAIT.min(time_left), ended).await;
     }
+
+    while running.next().await.is_some() {}
 }
 
 fn batch_call<M: Combinable>(path: &str, sends: &[PendingSend<M>]) -> ApiCall {

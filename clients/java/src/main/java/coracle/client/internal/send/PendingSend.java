@@ -8,6 +8,7 @@ import coracle.client.errors.InterruptedCallException;
 import coracle.client.errors.UnreachableException;
 import coracle.client.internal.Context;
 import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
@@ -82,6 +83,17 @@ final class PendingSend<T> {
                         .thenApply(response -> response.decode(format.single())),
                 result);
         return Futures.ended(result);
+    }
+
+    /**
+     * Sends a call of a rejected batch. The future succeeds when the next one may follow, which is at once after a quarter
+     * of the timeout, so that the last calls still have time.
+     */
+    CompletableFuture<Void> repeat(SendFormat<T> format) {
+        CompletableFuture<Void> ended = sendAlone(format);
+        Duration patience =
+                Durations.min(SendLanes.MAX_WAIT, context.timeout().dividedBy(4).minus(age()));
+        return context.scheduler().endedWithin(patience, ended);
     }
 
     private synchronized boolean advance(State from, State to) {

@@ -34,7 +34,7 @@ final class SendBatch<T> {
         }
     }
 
-    /** Sends the batch with the timeout of its oldest call. The future completes when every call has a result. */
+    /** Sends the batch with the timeout of its oldest call. The future completes when the next request may follow. */
     CompletableFuture<Void> send(Transport transport, String path) {
         if (sends.isEmpty()) {
             return completedFuture(null);
@@ -87,13 +87,13 @@ final class SendBatch<T> {
         return completedFuture(null);
     }
 
-    /** Sends the messages one after the other, which keeps their order. */
+    /** Sends the messages one after the other, which keeps their order unless they are slow. */
     private CompletableFuture<Void> repeatAlone() {
         sends.forEach(PendingSend::leaveBatch);
 
         CompletableFuture<Void> previous = completedFuture(null);
         for (PendingSend<T> send : sends) {
-            previous = previous.thenCompose(ignored -> send.sendAlone(format));
+            previous = previous.thenCompose(ignored -> send.repeat(format));
         }
         return previous;
     }

@@ -21,9 +21,10 @@ import org.jspecify.annotations.Nullable;
  * for a batch to fill. If it has waited for a second, it leaves although the request has not ended.
  */
 public final class SendLanes<T> {
+    static final Duration MAX_WAIT = Duration.ofSeconds(1);
+
     private static final int MAX_ITEMS = 100;
     private static final int MAX_BYTES = 256 << 10;
-    private static final Duration MAX_WAIT = Duration.ofSeconds(1);
 
     /** Calls with different timeouts do not share a request, which would end with the shortest. */
     private record Key(String path, Duration timeout) {}
