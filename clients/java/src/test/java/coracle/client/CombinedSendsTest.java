@@ -220,6 +220,24 @@ class CombinedSendsTest {
     }
 
     @Test
+    void closingDoesNotSendTheRestOfARejectedBatch() throws Exception {
+        Relay.Hold first = occupyLane();
+        queue.send(Message.of("invalid").priority(3));
+        var sends = IntStream.range(0, 90).mapToObj(index -> queue.send("x")).toList();
+        relay.hold(SINGLE);
+        first.release();
+        eventually("the first call is repeated", () -> relay.count(SINGLE) >= 2);
+        coracle.close();
+
+        long unknown = sends.stream()
+                .map(send -> send.handle((sent, error) -> error).join())
+                .filter(error -> error instanceof ClosedException closed && closed.effect() == Effect.UNKNOWN)
+                .count();
+        // On a slow machine, one repeat can have overtaken the held one.
+        assertTrue(unknown <= 1, unknown + " calls have an unknown effect");
+    }
+
+    @Test
     void aStalledRequestDoesNotHoldLaterCalls() throws Exception {
         Relay.Hold first = relay.hold(SINGLE);
         var stalled = queue.send("stalled");

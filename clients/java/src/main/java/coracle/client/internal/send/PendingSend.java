@@ -67,7 +67,8 @@ final class PendingSend<T> {
 
     /** Sends the single request, unless the call was cancelled. The future succeeds when the call has any result. */
     CompletableFuture<Void> sendAlone(SendFormat<T> format) {
-        if (!advance(State.WAITING, State.ALONE)) {
+        // A closing client cancels its calls one by one, so this call's cancellation may still be on its way.
+        if (context.engine().calls().isCancelled() || !advance(State.WAITING, State.ALONE)) {
             return completedFuture(null);
         }
 
