@@ -111,8 +111,14 @@ class Steps:
 
     async def do_start(self, given: Clause, _: Clause) -> Command:
         copies = given.take("copies", 1)
-        commands = [self.driver.send(given.words[0], given.arguments()) for _ in range(copies)]
-        return commands[0]
+        interval = given.take("interval", 0)
+        first = self.driver.send(given.words[0], given.arguments())
+
+        for _ in range(copies - 1):
+            if interval:
+                await asyncio.sleep(interval)
+            self.driver.send(given.words[0], given.arguments())
+        return first
 
     async def do_call(self, given: Clause, expected: Clause) -> Any:
         within = given.take("within", DEADLINE)

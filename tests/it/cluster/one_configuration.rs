@@ -108,9 +108,15 @@ async fn an_outdated_directory_is_replaced_only_while_the_others_have_a_leader()
     nodes[2].http().put("/v1/kv/later", "x").expect(201).await;
     // A follower can apply an entry before it has acknowledged it. Until then, the copy is not outdated.
     wait::until("all members have acknowledged the write", || async {
-        let members = nodes[0].http().get("/v1/members").expect(200).await.json();
-        let matched = |index: usize| members["items"][index]["matched_index"].as_u64();
-        matched(0).is_some() && (1..3).all(|index| matched(index) == matched(0))
+        // Only the leader knows that, and the restart may have changed it.
+        for node in &*nodes {
+            let members = node.http().get("/v1/members").expect(200).await.json();
+            let matched = |index: usize| members["items"][index]["matched_index"].as_u64();
+            if matched(0).is_some() && (1..3).all(|index| matched(index) == matched(0)) {
+                return true;
+            }
+        }
+        false
     })
     .await;
     nodes[2].kill9();

@@ -13,6 +13,24 @@ async fn items(node: &Node, path: &str) -> Vec<Value> {
     node.http().get(path).expect(200).await.json()["items"].as_array().unwrap().clone()
 }
 
+/// A node that starts from a fixture soon drops the messages whose retention has ended since the recording. This waits for
+/// that, and then gives the queue `recent` a dead letter and a delivery, which the test can rely on at any date.
+async fn replace_expired_messages(node: &Node) {
+    wait::until("the fixture's dead letter is dropped", || async {
+        node.http().get("/v1/queues/mail.dead").expect(200).await.number("dropped") == 1
+    })
+    .await;
+
+    node.http().put("/v1/queues/recent", r#"{"visibility":"12h"}"#).expect(201).await;
+    node.http().post("/v1/queues/recent/messages", "dead").expect(201).await;
+    let delivery = node.http().post("/v1/queues/recent/receive", "").expect(200).await.json();
+    let receipt = delivery["items"][0]["receipt"].as_str().unwrap();
+    node.http().post(&format!("/v1/queues/recent/nack?receipt={receipt}&fatal=true"), "").expect(200).await;
+
+    node.http().post("/v1/queues/recent/messages", "in flight").expect(201).await;
+    node.http().post("/v1/queues/recent/receive", "").expect(200).await;
+}
+
 /// The state is that of `every-family.sh`, as the first release stored it.
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_keeps_data_and_releases_claims() {
@@ -30,6 +48,7 @@ async fn restore_keeps_data_and_releases_claims() {
     let node = &mut cluster.nodes[0];
     crate::storage::formats::unpack(include_bytes!("../../fixtures/format-1/stopped.lz4"), node.data());
     node.restart().await;
+    replace_expired_messages(node).await;
     node.http().post("/v1/settings", r#"{"history_count":777}"#).expect(200).await;
     node.http().post("/v1/rates/mail/take?rate=1/24h", "").expect(200).await;
     node.http().put("/v1/schedules/launch", r#"{"at":"2200-01-01T00:00:00Z"}"#).expect(201).await;
@@ -41,7 +60,7 @@ async fn restore_keeps_data_and_releases_claims() {
         let mut keys = items(node, "/v1/kv?prefix=&limit=1000").await;
         keys.retain(|key| key["key"] != "app/ann");
         let mut messages = Vec::new();
-        for queue in ["mail", "mail.dead", "jobs", "gather"] {
+        for queue in ["mail", "jobs", "gather", "recent", "recent.dead"] {
             messages.extend(items(node, &format!("/v1/queues/{queue}/messages")).await);
         }
         all.extend([keys, messages.iter().map(|it| json!([it["id"], it["value"]])).collect()]);
@@ -50,6 +69,7 @@ async fn restore_keeps_data_and_releases_claims() {
     let (before, messages) = read(node).await;
     assert!(before.iter().all(|items| !items.is_empty()));
     assert!(messages.iter().any(|message| message["state"] == "in_flight"));
+    assert!(messages.iter().any(|message| message["value"] == "dead"));
     let file = save(node, "all.snapshot");
     lose(node);
 
