@@ -17,7 +17,7 @@ async fn items(node: &Node, path: &str) -> Vec<Value> {
 /// that, and then gives the queue `recent` a dead letter and a delivery, which the test can rely on at any date.
 async fn replace_expired_messages(node: &Node) {
     wait::until("the fixture's dead letter is dropped", || async {
-        node.http().get("/v1/queues/mail.dead").expect(200).await.number("dropped") == 1
+        node.http().get("/v1/queues/mail.dead").expect(200).await.json()["dropped"] == 1
     })
     .await;
 
