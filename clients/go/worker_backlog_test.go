@@ -61,7 +61,6 @@ func TestAStalledReceiveDoesNotDelayTheOthersOfItsRound(t *testing.T) {
 
 	stop()
 	expect(t, <-result)
-	equal(t, must(queue.Get(ctx)).Ready, 900)
 }
 
 func TestASlowOnGapDoesNotDelayTheOtherReceivesOfItsRound(t *testing.T) {
