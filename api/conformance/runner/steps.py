@@ -114,7 +114,7 @@ class Steps:
         interval = given.take("interval", 0)
         first = self.driver.send(given.words[0], given.arguments())
 
-        for _ in range(copies - 1):
+        for _copy in range(copies - 1):
             if interval:
                 await asyncio.sleep(interval)
             self.driver.send(given.words[0], given.arguments())
