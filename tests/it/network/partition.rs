@@ -102,8 +102,10 @@ async fn behind_one_url(is_secure: bool) {
     let nodes = &wired.cluster.nodes;
     let protocol = &wired.protocol;
     let balancer = Forwarder::to(nodes[alone].address()).await;
-    let guard =
-        protocol.client(&balancer.address).lock("l").ttl(Duration::from_secs(9)).acquire().await.unwrap();
+    // Up to a third of the TTL passes before the partition, and about 3 s until the switch. The rest must cover new
+    // connections on a busy machine.
+    let ttl = Duration::from_secs(15);
+    let guard = protocol.client(&balancer.address).lock("l").ttl(ttl).acquire().await.unwrap();
     let mut watch = protocol.client(&balancer.address).events(Some("kv")).from_now();
     assert!(matches!(watch.next().await, Some(Ok(Update::Synced { .. }))));
     // These two clients reuse their connections until the node closes them.
@@ -112,7 +114,7 @@ async fn behind_one_url(is_secure: bool) {
     reader.get("/livez").expect(200).await;
     let mut frames = watcher.watch("/v1/events").await;
     wired.cut_off(alone).await;
-    nodes[leader].http().put("/v1/kv/clock?ttl=10s", "").expect(201).await;
+    nodes[leader].http().put("/v1/kv/clock?ttl=16s", "").expect(201).await;
     frames.until("bye", TIMEOUT).await;
     assert_eq!(frames.next_within(TIMEOUT).await, None);
     // Switch targets, as a load balancer does when a node is not ready.
