@@ -50,9 +50,12 @@ async fn each_output_format_has_all_items() {
             (&count("ndjson"), "one two\n"),
             (&count("table"), "one two\n"),
             (&format!("{SEND_TWO}; c queue receive q --ack -o raw"), "one\ntwo\n"),
-            (&format!("{}; {SEND_TWO}; c queue receive q -o raw", barrier(2, "broadcast")), "one\ntwo\n"),
         ],
     );
+
+    // The first queue cannot change its delivery mode until a later entry has removed the acknowledged items.
+    let broadcast = format!("{}; {SEND_TWO}; c queue receive q -o raw", barrier(2, "broadcast"));
+    prints(&Scene::new().await, &[(&broadcast, "one\ntwo\n")]);
 }
 
 #[tokio::test]
