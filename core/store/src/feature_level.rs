@@ -43,7 +43,7 @@ impl FeatureLevel {
     /// Level 10: sessions run out across leader changes, and keys can have deadlines. `CHANGELOG.md` marks
     /// its changes with (10).
     pub const SESSION_COUNTDOWN: Self = Self(10);
-    /// Level 11 (unreleased): subscriptions can forward into queues, and no write uses a key after its deadline.
+    /// Level 11: subscriptions can forward into queues, and no write uses a key after its deadline.
     /// `CHANGELOG.md` marks its changes with (11).
     pub const FORWARDING: Self = Self(11);
     /// The highest level that this build supports.
