@@ -82,7 +82,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: "coracle"}
       containers:
         - name: coracle
-          image: "coracle:0.1.6"
+          image: "coracle:0.1.7"
           args: [serve]
           env:
             - name: POD_NAME

@@ -2,6 +2,6 @@ module coracle.invalid/examples/web_service
 
 go 1.24
 
-require coracle.invalid/client v0.1.6
+require coracle.invalid/client v0.1.7
 
 replace coracle.invalid/client => ../../clients/go

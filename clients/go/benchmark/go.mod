@@ -3,7 +3,7 @@ module coracle.invalid/client/benchmark
 go 1.26.0
 
 require (
-	coracle.invalid/client v0.1.6
+	coracle.invalid/client v0.1.7
 	go.etcd.io/etcd/client/v3 v3.7.4
 	go.uber.org/zap v1.27.1
 )

@@ -3,7 +3,7 @@ module coracle.invalid/client/adapters/grpc
 go 1.25.0
 
 require (
-	coracle.invalid/client v0.1.6
+	coracle.invalid/client v0.1.7
 	google.golang.org/grpc v1.83.2
 )
 

@@ -3,7 +3,7 @@ module coracle.invalid/client/adapters/watermill
 go 1.24
 
 require (
-	coracle.invalid/client v0.1.6
+	coracle.invalid/client v0.1.7
 	github.com/ThreeDotsLabs/watermill v1.5.1
 	github.com/stretchr/testify v1.11.0
 )

@@ -41,7 +41,7 @@
     <dependency>
       <groupId>coracle</groupId>
       <artifactId>coracle-spring-boot-starter</artifactId>
-      <version>0.1.6</version>
+      <version>0.1.7</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.cloud</groupId>
