@@ -3,6 +3,7 @@
 //! The new cluster is not started, because its log would not be part of the ledger. Its on-disk state is checked
 //! instead.
 
+use std::fmt::Debug;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -12,8 +13,8 @@ use coracle_raft::restore::{
 use coracle_raft::storage::checkpoint::{Checkpoint, Options};
 use coracle_recipes::{Operation, Recipes, counter, fence, queue, topic};
 use coracle_store::{
-    Action, Cause, Command, Event, FeatureLevel, Key, Loader, Millis, Principal, Record, Reply, ResourceType,
-    Row, Selection, Store, Table,
+    Action, Cause, Change, Command, Event, FeatureLevel, Key, Loader, Millis, Principal, Record, Reply,
+    ResourceType, Revision, Row, Selection, Store, Table,
 };
 
 use super::{FaultContext, trace_fault};
@@ -54,47 +55,92 @@ pub async fn recovery(injection: &FaultContext) {
 async fn recover() -> Result<(RestoreReport, Store), String> {
     let source = RestoreSource::Directory(Path::new(DATA));
     let data = Path::new(NEW);
-    let mut see = Rows::default();
-    let made = restore_cluster(source, data, RestoreOptions::default(), || Box::new(Recipes), &mut see).await;
+    let mut copied = Contents::default();
+    let made =
+        restore_cluster(source, data, RestoreOptions::default(), || Box::new(Recipes), &mut copied).await;
     let made = made.map_err(|error| error.to_string())?;
+
     let mut loader = Loader::new(Box::new(Recipes));
     let opened = Checkpoint::open(&data.join("state"), Options::default());
     let read = opened.and_then(|(it, _)| it.load(|table, key, value| loader.row(table, key, value)));
     read.map_err(|error| error.to_string())?;
     let mut store = loader.finish().map_err(|error| error.to_string())?;
-    let on_disk = Rows::of(&store);
-    if on_disk != see.0 {
-        let extra = on_disk.iter().find(|row| !see.0.contains(row));
-        let missing = see.0.iter().find(|row| !on_disk.contains(row));
-        return Err(format!(
-            "the rows on disk differ from the restored rows: extra={extra:?} missing={missing:?}"
-        ));
-    }
+    copied.compare(&Contents::of(&store))?;
+
     let principal = Principal("cluster".into());
     let action = Action::BeginEpoch(made.epoch);
     store.apply(store.now(), &Command { principal, idempotency: None, guards: Vec::new(), action }.encode());
     Ok((made, store))
 }
 
-/// The rows of the source, except for the head and the history, which a restore changes.
+/// What a restore must copy from its source.
 #[derive(Default)]
-struct Rows(Vec<Row>);
+struct Contents {
+    /// All rows but the head, which a restore changes.
+    rows: Vec<Row>,
+    /// The changes after `tail_start`, without their traces, which are not stored.
+    changes: Vec<Change>,
+    tail_start: Revision,
+    etcd_compact_revision: Revision,
+}
 
-impl Rows {
-    fn of(store: &Store) -> Vec<Row> {
-        store.rows().into_iter().skip(1).filter(|row| row.table != Table::Changes).collect()
+impl Contents {
+    fn of(store: &Store) -> Self {
+        let tail_start = store.tail_start();
+        let tail = store.changes_after(tail_start).expect("the tail is in memory");
+        let changes =
+            tail.map(|it| Change::new(it.revision, it.time, it.events.clone(), it.annotations.clone()));
+        Self {
+            rows: store.rows().split_off(1),
+            changes: changes.collect(),
+            tail_start,
+            etcd_compact_revision: store.etcd_compact_revision(),
+        }
+    }
+
+    /// Checks that `restored` is the same, except that it may lack changes that an etcd client has compacted.
+    fn compare(&self, restored: &Self) -> Result<(), String> {
+        if restored.tail_start > self.tail_start.max(self.etcd_compact_revision) {
+            return Err(format!(
+                "the restore dropped readable history: tail_start={:?}",
+                restored.tail_start
+            ));
+        }
+
+        let remaining = self.changes.iter().filter(|change| change.revision > restored.tail_start);
+        check_same("changes", remaining, &restored.changes)?;
+
+        // Dropping a change moves the boundaries of the history's rows, and adds a tombstone for each deleted key.
+        let is_comparable =
+            |row: &&Row| row.table != Table::Changes || restored.tail_start == self.tail_start;
+        check_same("rows", self.rows.iter().filter(is_comparable), restored.rows.iter().filter(is_comparable))
     }
 }
 
-impl RestoreAmendment for Rows {
+impl RestoreAmendment for Contents {
     fn plan(&mut self, store: &Store) -> Vec<coracle_store::Operation> {
-        self.0 = Self::of(store);
+        *self = Self::of(store);
         Vec::new()
     }
 
     fn check(&mut self, _: Vec<Reply>) -> Result<(), String> {
         Ok(())
     }
+}
+
+fn check_same<T: PartialEq + Debug>(
+    what: &str,
+    source: impl IntoIterator<Item = T>,
+    on_disk: impl IntoIterator<Item = T>,
+) -> Result<(), String> {
+    let source = Vec::from_iter(source);
+    let on_disk = Vec::from_iter(on_disk);
+    if source == on_disk {
+        return Ok(());
+    }
+    let extra = on_disk.iter().find(|item| !source.contains(item));
+    let missing = source.iter().find(|item| !on_disk.contains(item));
+    Err(format!("the {what} on disk differ from those of the source: extra={extra:?} missing={missing:?}"))
 }
 
 /// R1: keys, counters, fences and messages are as they were.
