@@ -128,10 +128,10 @@ packages *args:
 bench *args:
     cargo run --release -p coracle-bench -- "$@"
 
-# Measure python, typescript, go, java or console against CORACLE_BIN
+# Measure the web console against CORACLE_BIN
 [group('Measure')]
-bench-client client *args:
-    "clients/$1/bench" "${@:2}"
+bench-console *args:
+    clients/console/bench "$@"
 
 # Measure all libraries at scale and beside a frozen node
 [group('Measure')]

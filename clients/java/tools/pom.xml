@@ -59,21 +59,6 @@
         </dependency>
       </dependencies>
     </profile>
-    <profile>
-      <id>etcd</id>
-      <dependencies>
-        <dependency>
-          <groupId>io.etcd</groupId>
-          <artifactId>jetcd-core</artifactId>
-          <version>0.8.4</version>
-        </dependency>
-        <dependency>
-          <groupId>org.slf4j</groupId>
-          <artifactId>slf4j-nop</artifactId>
-          <version>2.0.16</version>
-        </dependency>
-      </dependencies>
-    </profile>
   </profiles>
 
   <build>

@@ -99,7 +99,7 @@ pub async fn close(hosts: &[String]) -> Result<()> {
 }
 
 /// Creates a role and a token called `name`. Authentication must still be disabled.
-pub async fn add(host: &str, name: &str, role: &Value) -> Result<Access> {
+async fn add(host: &str, name: &str, role: &Value) -> Result<Access> {
     let token = generate_token()?;
     make(host, "PUT", &format!("roles/{name}"), role).await?;
     make(host, "PUT", &format!("tokens/{name}"), &json!({ "roles": [name], "token": token })).await?;

@@ -17,25 +17,22 @@ use crate::delay::{self, Delay};
 use crate::http1::{Connection, Request};
 use crate::service::{Client, Service};
 use crate::workload::{Connections, Shape, Workload};
-use crate::{coracle, etcd, gateway, nats, zookeeper};
+use crate::{coracle, etcd, zookeeper};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServiceKind {
     Coracle,
     Etcd,
     ZooKeeper,
-    Nats,
 }
 
 impl ServiceKind {
     /// Whether the service and its benchmark client support the workload.
-    pub const fn supports(self, workload: Workload, connections: Connections) -> bool {
-        match (self, connections) {
-            (Self::Coracle, _) => !matches!(workload, Workload::Update),
-            (Self::Etcd, Connections::Gateway) => gateway::Gateway::does(workload),
-            (Self::Etcd, _) => etcd::Etcd::does(workload),
-            (Self::ZooKeeper, _) => zookeeper::ZooKeeper::does(workload),
-            (Self::Nats, _) => nats::Nats::does(workload),
+    pub const fn supports(self, workload: Workload) -> bool {
+        match self {
+            Self::Coracle => !matches!(workload, Workload::Update),
+            Self::Etcd => etcd::Etcd::does(workload),
+            Self::ZooKeeper => zookeeper::ZooKeeper::does(workload),
         }
     }
 }
@@ -75,7 +72,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 impl Program {
     pub fn connections(&self) -> &[Connections] {
         match self.kind {
-            ServiceKind::Coracle | ServiceKind::ZooKeeper | ServiceKind::Nats => &[Connections::Each],
+            ServiceKind::Coracle | ServiceKind::ZooKeeper => &[Connections::Each],
             ServiceKind::Etcd => &self.connections,
         }
     }
@@ -83,7 +80,7 @@ impl Program {
     /// The name of this side of the comparison.
     pub fn side(&self, connections: Connections) -> String {
         match self.kind {
-            ServiceKind::Coracle | ServiceKind::ZooKeeper | ServiceKind::Nats => self.title.clone(),
+            ServiceKind::Coracle | ServiceKind::ZooKeeper => self.title.clone(),
             ServiceKind::Etcd => format!("{}, {connections}", self.title),
         }
     }
@@ -138,7 +135,6 @@ impl Program {
             match self.kind {
                 ServiceKind::Coracle => coracle_arguments(&mut command, &name, &data, listen, advertised),
                 ServiceKind::Etcd => etcd_arguments(&mut command, &name, &data, listen, advertised, number),
-                ServiceKind::Nats => nats_arguments(&mut command, &name, &data, client, peers, number),
                 ServiceKind::ZooKeeper => {
                     zookeeper_arguments(&mut command, &self.path, &data, client, [peers, third], number)?;
                 }
@@ -225,10 +221,9 @@ impl Cluster {
     async fn wait_until_serving(&mut self, first: usize) -> Result<()> {
         let deadline = Instant::now() + START_TIME_MAX;
         let kind = self.kind;
-        let of = self.nodes.len();
         for node in &mut self.nodes[first..] {
             loop {
-                let failure = match serves(kind, &node.host, of).await {
+                let failure = match serves(kind, &node.host).await {
                     Ok(()) => break,
                     Err(failure) => failure,
                 };
@@ -265,7 +260,7 @@ impl Drop for Cluster {
 }
 
 /// A write through the node itself: it knows its leader, and the leader has a majority.
-async fn serves(kind: ServiceKind, host: &str, of: usize) -> Result<()> {
+async fn serves(kind: ServiceKind, host: &str) -> Result<()> {
     let attempt = async {
         if kind == ServiceKind::Coracle {
             let mut connection = Connection::dial(host).await?;
@@ -278,20 +273,19 @@ async fn serves(kind: ServiceKind, host: &str, of: usize) -> Result<()> {
             let status = connection.call(ready).await?.status;
             anyhow::ensure!(status == 200, "/readyz returned status {status}");
         }
-        write_through(kind, host, of).await
+        write_through(kind, host).await
     };
     tokio::time::timeout(Duration::from_secs(2), attempt).await.context("no response within 2 s")?
 }
 
-/// Writes once, on a new connection to one of `of` nodes.
-pub async fn write_through(kind: ServiceKind, host: &str, of: usize) -> Result<()> {
+/// Writes once, on a new connection to the node.
+pub async fn write_through(kind: ServiceKind, host: &str) -> Result<()> {
     let shape = Shape { clients: 1, keys: 1, value_bytes: 1, sessions: 1 };
     let hosts = [host.to_owned()];
     match kind {
         ServiceKind::Coracle => write_once(&coracle::Coracle::new(&hosts, shape)).await,
         ServiceKind::Etcd => write_once(&etcd::Etcd::open(&hosts, shape, Connections::Each).await?).await,
         ServiceKind::ZooKeeper => write_once(&zookeeper::ZooKeeper::new(&hosts, shape)).await,
-        ServiceKind::Nats => write_once(&nats::Nats::new(&hosts, of, shape)).await,
     }
 }
 
@@ -330,22 +324,6 @@ fn etcd_arguments(
     command.args(["--initial-cluster", &members(peers, "http://"), "--initial-cluster-state", "new"]);
     // The default of 2 GiB would end a long series of measurements; it changes no speed.
     command.args(["--quota-backend-bytes", "8589934592"]);
-}
-
-fn nats_arguments(command: &mut Command, name: &str, data: &Path, client: u16, peers: &[u16], number: usize) {
-    command.args(["--addr", "127.0.0.1", "--port", &client.to_string(), "--name", name]);
-    command.arg("--jetstream").arg("--store_dir").arg(data);
-    if peers.len() > 1 {
-        let routes: Vec<String> = peers.iter().map(|port| format!("nats://127.0.0.1:{port}")).collect();
-        command.args([
-            "--cluster_name",
-            "bench",
-            "--cluster",
-            &routes[number],
-            "--routes",
-            &routes.join(","),
-        ]);
-    }
 }
 
 fn zookeeper_arguments(

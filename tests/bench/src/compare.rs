@@ -71,10 +71,7 @@ async fn perform(
     setting: &Setting,
     mut file: Option<&mut File>,
 ) -> Result<Vec<Record>> {
-    let busy = |program: &&Program| {
-        let does = |plan: &Plan, &connections| program.kind.supports(plan.workload, connections);
-        program.connections().iter().any(|connections| stage.plans.iter().any(|plan| does(plan, connections)))
-    };
+    let busy = |program: &&Program| stage.plans.iter().any(|plan| program.kind.supports(plan.workload));
     let mut clusters: Vec<(&Program, Cluster)> = Vec::new();
     for (number, program) in programs.iter().enumerate().filter(|(_, program)| busy(program)) {
         let data = campaign.directory.join(format!("{number}-{}", stage.nodes));

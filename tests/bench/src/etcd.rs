@@ -109,9 +109,7 @@ impl Etcd {
     async fn channel(&self, number: usize) -> Result<Channel> {
         match self.connections {
             Connections::Shared(_) => Ok(self.shared[number % self.shared.len()].clone()),
-            Connections::Each | Connections::Gateway => {
-                Channel::dial(&self.nodes[number % self.nodes.len()]).await
-            }
+            Connections::Each => Channel::dial(&self.nodes[number % self.nodes.len()]).await,
         }
     }
 }

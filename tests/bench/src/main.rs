@@ -8,14 +8,11 @@ mod delay;
 mod delivery;
 mod dns;
 mod etcd;
-mod flood;
-mod gateway;
 mod grpc;
 mod http1;
 mod instructions;
 mod load;
 mod measure;
-mod nats;
 mod observed;
 mod overload;
 mod peers;
@@ -25,9 +22,7 @@ mod programs;
 mod protobuf;
 mod record;
 mod scale;
-mod schedules;
 mod service;
-mod steady;
 mod table;
 mod tail;
 mod targets;
@@ -53,7 +48,6 @@ use crate::measure::{Subject, publish};
 use crate::processes::Watched;
 use crate::programs::{ProgramOptions, ServiceName, existing};
 use crate::record::{Machine, Record, Setting};
-use crate::steady::Steady;
 use crate::workload::{Connections, Shape, Work, Workload};
 
 #[derive(Parser)]
@@ -77,14 +71,8 @@ enum Command {
     Tail(tail::Tail),
     /// Offer ten times the peak throughput, and measure goodput, rejections and session renewals
     Overload(overload::Overload),
-    /// Measure other clients' throughput while one principal sends ten times its rate limit
-    Flood(flood::Flood),
-    /// Measure the CPU usage and the punctuality of many schedules
-    Schedules(schedules::Schedules),
     /// Compare DNS queries per second with coredns on etcd
     Dns(dns::Dns),
-    /// Run a mixed load at half of peak throughput and report whether memory usage stays flat
-    Steady(SteadyRun),
     /// Measure restarts, mass expiry, backups, memory and learners with large numbers of objects
     Scale(scale::Scale),
     /// Repeat one operation on a node that runs under a profiler, to count its instructions
@@ -138,19 +126,6 @@ struct Compare {
 }
 
 #[derive(Args)]
-struct SteadyRun {
-    #[arg(long, default_value_t = 10.0)]
-    minutes: f64,
-    /// Seconds between memory samples
-    #[arg(long, default_value_t = 3.0)]
-    every: f64,
-    #[command(flatten)]
-    sizes: Sizes,
-    #[command(flatten)]
-    programs: ProgramOptions,
-}
-
-#[derive(Args)]
 struct LoadOptions {
     /// Workloads to measure, each as `NAME[@CLIENTS[/NODES]]`, such as put@1,put,put@64/1
     #[arg(
@@ -178,8 +153,8 @@ struct LoadOptions {
     /// Sessions of renew-many: each is renewed every 5 s
     #[arg(long, default_value_t = 100_000)]
     sessions: u32,
-    /// HTTP/2 connections per etcd node, shared by the clients; `each` for one per client; or `gateway` for the JSON
-    /// gateway. Several values are measured in turn
+    /// HTTP/2 connections per etcd node, shared by the clients, or `each` for one per client. Several values are
+    /// measured in turn
     #[arg(long, value_delimiter = ',', default_value = "2,each")]
     connections: Vec<Connections>,
     /// Also show the CPU time and the sleeps of the servers' threads, per operation
@@ -258,11 +233,8 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Targets(options) => targets::run(options).await,
         Command::Report(options) => targets::report::run(&options),
         Command::Tail(options) => tail::run(options).await,
-        Command::Flood(options) => flood::run(options).await,
-        Command::Schedules(options) => schedules::run(options).await,
         Command::Dns(options) => dns::run(options).await,
         Command::Overload(options) => overload::run(options).await,
-        Command::Steady(run) => run_steadily(&run).await,
         Command::Scale(options) => scale::run(options).await,
         Command::Instructions(options) => instructions::run(options).await,
         Command::Table { file, into } => print_table(&file, into.as_deref()),
@@ -295,19 +267,6 @@ async fn run_clusters(
         eprintln!("warning: {errors} operations failed; they are excluded from the results above");
     }
     options.kept(directory.path());
-    Ok(())
-}
-
-async fn run_steadily(run: &SteadyRun) -> Result<()> {
-    let length = seconds("minutes", run.minutes * 60.0)?;
-    let every = seconds("every", run.every)?;
-    let program = run.programs.program(ServiceName::Coracle, &[])?;
-    let directory = run.programs.directory()?;
-    println!("{}, commit {}", program.version()?, record::commit());
-    let cluster = program.start(run.programs.nodes, directory.path()).await?;
-    let steady = Steady { length, every, keys: run.sizes.keys, value_bytes: run.sizes.value_size };
-    println!("{}", steady.measure(&cluster).await?);
-    run.programs.kept(directory.path());
     Ok(())
 }
 

@@ -10,9 +10,7 @@ use anyhow::Result;
 use crate::cluster::ServiceKind;
 use crate::coracle::Coracle;
 use crate::etcd::Etcd;
-use crate::gateway::Gateway;
 use crate::load::{self, Plan};
-use crate::nats::Nats;
 use crate::processes::{Reading, Watched};
 use crate::record::{Record, Setting};
 use crate::service::Service;
@@ -44,7 +42,7 @@ impl Subject {
 
     /// Whether the service supports the plan's workload.
     pub fn does(&self, plan: &Plan) -> bool {
-        self.kind.supports(plan.workload, self.connections)
+        self.kind.supports(plan.workload)
     }
 
     pub async fn measure(&mut self, plan: &Plan, pair: u32) -> Result<Record> {
@@ -54,14 +52,8 @@ impl Subject {
                 let service = Coracle::new(&self.hosts, plan.shape);
                 self.measure_on(&service, plan, pair).await
             }
-            ServiceKind::Etcd if self.connections == Connections::Gateway => {
-                self.measure_on(&Gateway::new(&self.hosts, plan.shape), plan, pair).await
-            }
             ServiceKind::ZooKeeper => {
                 self.measure_on(&ZooKeeper::new(&self.hosts, plan.shape), plan, pair).await
-            }
-            ServiceKind::Nats => {
-                self.measure_on(&Nats::new(&self.hosts, self.hosts.len(), plan.shape), plan, pair).await
             }
             ServiceKind::Etcd => {
                 let service = Etcd::open(&self.hosts, plan.shape, self.connections).await?;

@@ -27,9 +27,6 @@ pub struct ProgramOptions {
     /// etcd's binary; default: the fetched one
     #[arg(long)]
     pub etcd: Option<PathBuf>,
-    /// NATS's server
-    #[arg(long, default_value = "/usr/sbin/nats-server")]
-    pub nats: PathBuf,
     /// ZooKeeper's jar, with its dependencies in the same directory; run with `java` from the PATH
     #[arg(long, default_value = "/usr/share/java/zookeeper.jar")]
     pub zookeeper: PathBuf,
@@ -51,7 +48,6 @@ pub enum ServiceName {
     Etcd,
     #[value(name = "zookeeper")]
     ZooKeeper,
-    Nats,
 }
 
 impl ProgramOptions {
@@ -81,7 +77,6 @@ impl ProgramOptions {
             ServiceName::ZooKeeper => {
                 existing(&self.zookeeper).context("install the Debian package zookeeper")?
             }
-            ServiceName::Nats => existing(&self.nats).context("install the Debian package nats-server")?,
         };
 
         let arguments =
@@ -106,7 +101,6 @@ impl ServiceName {
             Self::Coracle | Self::Closed | Self::Tls => ServiceKind::Coracle,
             Self::Etcd => ServiceKind::Etcd,
             Self::ZooKeeper => ServiceKind::ZooKeeper,
-            Self::Nats => ServiceKind::Nats,
         }
     }
 
@@ -125,7 +119,6 @@ impl ServiceName {
             Self::Tls => "Coracle, TLS",
             Self::Etcd => "etcd",
             Self::ZooKeeper => "ZooKeeper",
-            Self::Nats => "NATS JetStream, no fsync",
         }
     }
 }

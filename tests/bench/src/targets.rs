@@ -70,7 +70,6 @@ const PRELOAD: Duration = Duration::from_secs(8);
 const REST: Duration = Duration::from_secs(2);
 
 pub async fn run(mut options: Targets) -> Result<()> {
-    ensure!(options.connections != Connections::Gateway, "this measures gRPC, not the JSON gateway");
     load::check(&options.plan()?)?;
     let selected = |row: &Row| options.rows.is_empty() || options.rows.contains(row);
     options.rows = Row::value_variants().iter().copied().filter(selected).collect();

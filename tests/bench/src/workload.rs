@@ -259,15 +259,13 @@ pub enum Connections {
     Shared(usize),
     /// One for each client, as HTTP/1.1 has.
     Each,
-    /// One connection per client to etcd's gateway, using JSON over HTTP/1.1.
-    Gateway,
 }
 
 impl Connections {
     pub const fn total(self, nodes: usize, clients: usize) -> usize {
         match self {
             Self::Shared(per_node) => per_node * nodes,
-            Self::Each | Self::Gateway => clients,
+            Self::Each => clients,
         }
     }
 }
@@ -280,8 +278,7 @@ impl FromStr for Connections {
             Ok(0) => bail!("at least one connection is needed"),
             Ok(per_node) => Ok(Self::Shared(per_node)),
             Err(_) if text == "each" => Ok(Self::Each),
-            Err(_) if text == "gateway" => Ok(Self::Gateway),
-            Err(_) => bail!("expected a number, `each` or `gateway` connections={text}"),
+            Err(_) => bail!("expected a number or `each` connections={text}"),
         }
     }
 }
@@ -292,7 +289,6 @@ impl fmt::Display for Connections {
             Self::Shared(1) => f.write_str("1 connection a node"),
             Self::Shared(per_node) => write!(f, "{per_node} connections per node"),
             Self::Each => f.write_str("a connection each"),
-            Self::Gateway => f.write_str("JSON gateway"),
         }
     }
 }

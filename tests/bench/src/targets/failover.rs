@@ -77,7 +77,7 @@ async fn outages(cluster: &Cluster, signal: Signal, clients: usize) -> Result<Ve
         connected.push(Coracle::connect(endpoints.map(|host| format!("http://{host}"))).await?);
     }
     // This is the worst case, because the followers have just heard from the leader.
-    write_through(cluster.kind, &hosts[0], hosts.len()).await?;
+    write_through(cluster.kind, &hosts[0]).await?;
     let signaled = Instant::now();
     cluster.signal(leader, signal)?;
     let puts = try_join_all(connected.iter().map(async |client| {
@@ -94,13 +94,12 @@ async fn outages(cluster: &Cluster, signal: Signal, clients: usize) -> Result<Ve
 async fn probe(kind: ServiceKind, followers: &[String]) -> Instant {
     let mut writes = JoinSet::new();
     let mut ticks = interval(PROBE_INTERVAL);
-    let nodes = followers.len() + 1;
     let mut followers = followers.iter().cycle();
     loop {
         tokio::select! {
             _ = ticks.tick() => {
                 let host = followers.next().expect("the cluster has followers").clone();
-                writes.spawn_local(timeout(PROBE_TIMEOUT, async move { write_through(kind, &host, nodes).await }));
+                writes.spawn_local(timeout(PROBE_TIMEOUT, async move { write_through(kind, &host).await }));
             }
             Some(written) = writes.join_next() => if matches!(written, Ok(Ok(Ok(())))) {
                 return Instant::now();

@@ -6,9 +6,6 @@ use std::fmt::Write;
 use std::rc::Rc;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -212,8 +209,6 @@ impl State {
                 self.published += 1;
                 (201, format!(r#"{{"seq":{},"revision":1}}"#, self.published).into_bytes())
             }
-            // etcd's gateway.
-            ("post", ["kv", what @ ("put" | "range" | "txn")]) => self.gateway(what, &body),
             _ => problem(404, "route_not_found"),
         };
         Some(answer)
@@ -286,32 +281,6 @@ impl State {
             _ => problem(404, "route_not_found"),
         };
         Some(answer)
-    }
-
-    fn gateway(&mut self, what: &str, body: &[u8]) -> (u16, Vec<u8>) {
-        let body: serde_json::Value = serde_json::from_slice(body).unwrap();
-        let decoded = |text: &serde_json::Value| BASE64_STANDARD.decode(text.as_str().unwrap()).unwrap();
-        let key = |text: &serde_json::Value| String::from_utf8(decoded(text)).unwrap();
-        let mut answer = match what {
-            "put" => {
-                self.put(&key(&body["key"]), None, decoded(&body["value"]));
-                json!({})
-            }
-            "range" => {
-                self.stale_reads += u64::from(body["serializable"] == true);
-                let (_, value) = &self.keys[&key(&body["key"])];
-                json!({ "kvs": [{ "value": BASE64_STANDARD.encode(value) }] })
-            }
-            _ => {
-                let compare = &body["compare"][0];
-                let put = &body["success"][0]["requestPut"];
-                let expected = compare["mod_revision"].as_str().unwrap().parse().unwrap();
-                let (status, _) = self.put(&key(&put["key"]), Some(expected), decoded(&put["value"]));
-                json!({ "succeeded": status == 200 })
-            }
-        };
-        answer["header"] = json!({ "revision": self.revision.to_string() });
-        (200, serde_json::to_vec(&answer).unwrap())
     }
 
     fn put(&mut self, key: &str, expected: Option<u64>, value: Vec<u8>) -> (u16, Vec<u8>) {

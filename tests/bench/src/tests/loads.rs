@@ -7,28 +7,17 @@ use std::time::Duration;
 use super::fake::{Shared, serve};
 use super::on_one_thread;
 use crate::coracle::Coracle;
-use crate::gateway::Gateway;
 use crate::load::{LoadResults, Plan, offer, prepare};
-use crate::service::Service;
 use crate::workload::{Shape, Workload};
 
 const SHAPE: Shape = Shape { clients: 4, keys: 50, value_bytes: 64, sessions: 30 };
 
 /// A short load of the workload, and the server's state after it.
 fn load(workload: Workload, state: &Shared, rate: Option<f64>) -> LoadResults {
-    load_on(workload, state, rate, |nodes| Coracle::new(nodes, SHAPE))
-}
-
-fn load_on<S: Service>(
-    workload: Workload,
-    state: &Shared,
-    rate: Option<f64>,
-    service: impl FnOnce(&[String]) -> S,
-) -> LoadResults {
     let state = state.clone();
     on_one_thread(async move {
         let nodes = [serve(state.clone()).await, serve(state).await];
-        let service = service(&nodes);
+        let service = Coracle::new(&nodes, SHAPE);
         if let Some(found) = workload.initial_data() {
             prepare(&service, found, SHAPE).await.unwrap();
         }
@@ -226,18 +215,6 @@ fn instances_are_picked_and_messages_published() {
     assert_eq!(clean(Workload::Pick).1.borrow().instances, 50);
     let (tally, state) = clean(Workload::Publish);
     assert!(state.borrow().published >= tally.latencies.len());
-}
-
-#[test]
-fn gateway_runs_the_same_workloads() {
-    for workload in [Workload::Put, Workload::Get, Workload::StaleGet, Workload::Mixed, Workload::Cas] {
-        assert!(Gateway::does(workload));
-        let state = Shared::default();
-        let tally = load_on(workload, &state, None, |nodes| Gateway::new(nodes, SHAPE));
-        assert_eq!(tally.errors, [].into(), "{workload:?}");
-        assert!(tally.latencies.len() > 10, "{workload:?}: {} operations", tally.latencies.len());
-        assert_eq!(state.borrow().stale_reads > 0, workload == Workload::StaleGet);
-    }
 }
 
 #[test]

@@ -8,11 +8,10 @@ mod fake;
 mod fake_etcd;
 mod formats;
 mod loads;
-mod others;
 mod peers;
-mod steadiness;
 mod tables;
 mod targets;
+mod zookeeper;
 
 use coracle_test_support::clock;
 
