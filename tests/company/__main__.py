@@ -1,8 +1,12 @@
-"""Injects each fault alone and then random pairs, and checks the recovery after each round."""
+"""Injects each fault alone and then random pairs, and checks the recovery after each round.
+
+After a few rounds, called a shift, each team restarts its programs in the next topology.
+"""
 
 import argparse
 import asyncio
 import contextlib
+import itertools
 import os
 import shutil
 import signal
@@ -14,19 +18,27 @@ from random import Random
 from runner.matching import Failure
 from runner.timeline import Timeline
 
-from . import proxies, single_url
+from . import topologies
 from .faults import NAMES, Faults
-from .programs import Programs
+from .programs import TEAMS, Programs
 from .servers import PATIENCE, Servers
 
 
-def plan(faults: Faults, random: Random, seconds: float) -> Iterator[list[str]]:
+def plan(faults: Faults, random: Random, seconds: float, min_rounds: int) -> Iterator[list[str]]:
     end = time.monotonic() + seconds
     yield from ([name] for name in random.sample(NAMES, len(NAMES)))
+
     print(f"{faults.restartable.pop(0).name} keeps running from here on, so that a leak shows")
-    yield random.sample(NAMES, 2)
+    for _ in range(len(NAMES), min_rounds):
+        yield random.sample(NAMES, 2)
     while time.monotonic() < end:
         yield random.sample(NAMES, 2)
+
+
+def rotation(names: list[str], first: int) -> Iterator[dict[str, str]]:
+    """Yields the topology of each team, for one shift after another."""
+    for shift in itertools.count(first):
+        yield {team: names[(shift + place) % len(names)] for place, team in enumerate(TEAMS)}
 
 
 async def check_summary(servers: Servers) -> None:
@@ -42,40 +54,53 @@ async def check_summary(servers: Servers) -> None:
     raise Failure(f"the summary does not clear: {summary['attention']} {summary['members']}")
 
 
+async def run_round(
+    names: list[str], random: Random, faults: Faults, programs: Programs, servers: Servers
+) -> None:
+    await faults.inject(names, random)
+    ended = time.monotonic()
+    await programs.check_progress()
+    await check_summary(servers)
+
+    usage = ", ".join(map(servers.usage, servers.nodes))
+    print(f"  recovered in {time.monotonic() - ended:.0f} s; {usage}")
+
+
 async def run(options: argparse.Namespace, directory: Path, timeline: Timeline) -> None:
-    binary, random = os.environ["CORACLE_BIN"], Random(options.seed)
+    binary = os.environ["CORACLE_BIN"]
+    (directory / "coracle").symlink_to(binary)
+    random = Random(options.seed)
+
     this_task = asyncio.current_task()
     assert this_task
     # A disk that stays frozen would keep its node from ever exiting.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, this_task.cancel)
+
     async with asyncio.TaskGroup() as tasks, contextlib.AsyncExitStack() as cleanup:
-        node_settings = proxies.NODE_SETTINGS if options.proxy else single_url.NODE_SETTINGS
-        servers = Servers(binary, directory, node_settings)
+        servers = Servers(binary, directory, topologies.NODE_SETTINGS)
         cleanup.push_async_callback(servers.close)
         await servers.start()
         servers.nodes.sort(key=lambda node: node.name)
-        urls, settings = servers.urls, {}
-        if options.proxy:
-            authority = await proxies.start(options.proxy, binary, directory, cleanup)
-            urls, settings = [proxies.URL], {"CORACLE_CACERT": str(authority)}
-        elif options.one_url:
-            await single_url.start(options.one_url, servers, directory, cleanup)
-            urls = [single_url.URL]
-        programs = Programs(servers, urls, settings, timeline, tasks, cleanup)
-        try:
-            await programs.start(binary, directory)
-        finally:
-            cleanup.callback(programs.stop)
-        await programs.check_progress()
+        started = await topologies.start(servers, binary, directory, cleanup)
+
+        programs = Programs(servers, timeline, tasks)
         faults = Faults(servers, programs)
-        for names in options.rounds or plan(faults, random, options.seconds):
-            print(f"{timeline.now():.0f} s: {'+'.join(names)}")
-            await faults.inject(names, random)
-            ended = timeline.now()
-            await programs.check_progress()
-            await check_summary(servers)
-            usage = ", ".join(map(servers.usage, servers.nodes))
-            print(f"  recovered in {timeline.now() - ended:.0f} s; {usage}")
+        min_rounds = options.shift * len(topologies.NAMES)
+        rounds = iter(options.rounds or plan(faults, random, options.seconds, min_rounds))
+        shifts = rotation(
+            [options.topology] if options.topology else topologies.NAMES, options.seed
+        )
+
+        while first_round := next(rounds, None):
+            shift = next(shifts)
+            print("topologies:", *(f"{team}={name}" for team, name in shift.items()))
+            by_team = {team: started[name] for team, name in shift.items()}
+            async with programs.running(by_team, directory):
+                await programs.check_progress()
+                later_rounds = itertools.islice(rounds, options.shift - 1)
+                for names in itertools.chain([first_round], later_rounds):
+                    print(f"{timeline.now():.0f} s: {'+'.join(names)}")
+                    await run_round(names, random, faults, programs, servers)
         print(f"ok: {len(programs.sent)} jobs in {timeline.now():.0f} s")
 
 
@@ -84,16 +109,17 @@ def main() -> None:
     add = parser.add_argument
     default_seed = os.environ.get("CORACLE_SEED", "1")
     add("--seed", type=int, default=default_seed, help="default: CORACLE_SEED, or 1")
-    add("--seconds", type=float, default=1200, help="when the last pair starts (default: 1200)")
-    setup = parser.add_mutually_exclusive_group().add_argument
-    setup("--one-url", choices=single_url.KINDS, help="give all programs one URL of this kind")
-    setup("--proxy", choices=proxies.COMMANDS, help="connect all programs through this proxy")
+    add("--seconds", type=float, default=0, help="add pairs of faults until this time has passed")
+    add("--shift", type=int, default=4, metavar="ROUNDS", help="rounds per shift (default: 4)")
+    add("--topology", choices=topologies.NAMES, help="the only topology, for all teams")
     add("rounds", nargs="*", type=lambda text: text.split("+"), help="only these, as in kill+stall")
     options = parser.parse_args()
     if unknown := {name for names in options.rounds for name in names} - set(NAMES):
         parser.error(f"unknown faults {sorted(unknown)}; use {', '.join(NAMES)}")
-    label = options.proxy or options.one_url or "direct"
-    directory = Path(f"target/company/{label}-{options.seed}").resolve()
+    if options.shift < 1:
+        parser.error(f"--shift must be at least 1, not {options.shift}")
+
+    directory = Path(f"target/company/{options.topology or 'all'}-{options.seed}").resolve()
     timeline = Timeline()
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)

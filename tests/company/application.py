@@ -60,9 +60,9 @@ class Application:
             await self._result(hold, excused)
             await asyncio.sleep(1)
 
-    async def produce(self, report: Report, queue: str, sent: set[str]) -> None:
+    async def produce(self, report: Report, queue: str, shift: int, sent: set[str]) -> None:
         for number in itertools.count():
-            job = f"{self.team}-{number}"
+            job = f"{self.team}-{shift}-{number}"
             send = self.driver.send("send", {"queue": queue, "text": job})
             if await self._result(send, TEMPORARY | {"quota_exceeded"}) is not None:
                 sent.add(job)

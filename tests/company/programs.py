@@ -1,4 +1,4 @@
-"""Runs the company's programs, each started once, and records their progress."""
+"""Runs the company's programs, and records their progress."""
 
 import asyncio
 import contextlib
@@ -7,7 +7,7 @@ import itertools
 import os
 import re
 from collections import Counter
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Coroutine
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
 
@@ -20,10 +20,12 @@ from runner.timeline import Timeline
 
 from .application import Application, Report
 from .servers import PATIENCE, Servers
+from .topologies import Topology
 
 LIBRARIES = ["python", "typescript", "go", "java", "rust"]
+TEAMS = ["cli", *LIBRARIES]
 # Each team calls the service of the next one, and sends it jobs.
-NEXT = dict(itertools.pairwise(["cli", *LIBRARIES, "cli"]))
+NEXT = dict(itertools.pairwise([*TEAMS, "cli"]))
 # Each of these prints a line for each piece of work.
 SHELL_WORKERS = {
     "leader": "coracle elect cron --rejoin -- sh -c 'while sleep 1; do echo; done'",
@@ -38,28 +40,22 @@ SHELL_WATCHERS = {
     "sh -c 'coracle kv export etc --prefix config/ --delete >/dev/null && awk 1 etc/release-*'",
     "resolver": "coracle service watch canary -- cat",
     "subscriber": "coracle topic sub releases --from first",
-    "events": "coracle events --family kv --prefix config/ --after 0",
+    "events": "coracle events --family kv --prefix config/ --after $FIRST_REVISION",
 }
 # This prints each job that was accepted.
 SHELL_PRODUCER = (
-    "sh -c 'while sleep 3; do coracle queue send python cli-$((n+=1)) >&2 && echo cli-$n; done'"
+    "sh -c 'while sleep 3; do job=cli-$SHIFT-$((n+=1)); "
+    "coracle queue send python $job >&2 && echo $job; done'"
 )
 # These programs depend on new messages, which a full quota rejects.
 MESSAGING = ("schedule", "worker", "producer", "subscriber", "subscription")
 
 
 class Programs:
-    def __init__(
-        self,
-        servers: Servers,
-        urls: list[str],
-        settings: dict[str, str],
-        timeline: Timeline,
-        tasks: asyncio.TaskGroup,
-        cleanup: contextlib.AsyncExitStack,
-    ) -> None:
-        self._servers, self._timeline, self._cleanup = servers, timeline, cleanup
-        self._urls, self._shared_settings = urls, settings
+    def __init__(self, servers: Servers, timeline: Timeline, tasks: asyncio.TaskGroup) -> None:
+        self._servers = servers
+        self._timeline = timeline
+        self._cleanup = contextlib.AsyncExitStack()
         self._tasks, self._running = tasks, list[asyncio.Task[None]]()
         self.processes: list[asyncio.subprocess.Process] = []
         self.sent: set[str] = set()
@@ -67,25 +63,30 @@ class Programs:
         # The steps that each program must make after a fault, and those that it has made.
         self._needed, self._steps = Counter[str](), Counter[str]()
         self._round = 0
+        # Each start of the programs has a number, which keeps the names of jobs unique.
+        self._shift = 0
 
-    async def start(self, binary: str, directory: Path) -> None:
-        for team in LIBRARIES:
-            await self._start_library(team)
-        (directory / "coracle").symlink_to(binary)
-        port = await self._listen("cli")
-        register = f"coracle service register cli --address 127.0.0.1 --port {port} --check tcp"
-        lines = [(self._counter(f"cli {name}"), line) for name, line in SHELL_WORKERS.items()]
-        lines += [(self._watcher(f"cli {name}"), line) for name, line in SHELL_WATCHERS.items()]
-        lines += [(self._counter("cli leader"), SHELL_WORKERS["leader"])]
-        lines += [(lambda _: None, line) for line in (register, "coracle group join staff cli")]
-        lines += [(self.sent.add, SHELL_PRODUCER)]
-        for report, line in lines:
-            await self._start_shell(line, report, directory)
+    @contextlib.asynccontextmanager
+    async def running(
+        self, topologies: dict[str, Topology], directory: Path
+    ) -> AsyncIterator[None]:
+        """Runs the programs of each team in its topology. `directory` has the program `coracle`."""
+        self._shift += 1
+        async with self._cleanup:
+            try:
+                for team in LIBRARIES:
+                    await self._start_library(team, topologies[team])
+                await self._start_cli(topologies["cli"], directory)
+                yield
+            finally:
+                # All work stops before any process does, because the teams depend on each other.
+                while self._running:
+                    self._running.pop().cancel()
+                self.processes.clear()
 
-    def stop(self) -> None:
-        """Stops all work. Call it before the cleanup, because the teams depend on each other."""
-        for task in self._running:
-            task.cancel()
+        # The next programs must not call the instances of these, or wait for their locks.
+        for session in (await self._servers.request("GET", "/v1/sessions?limit=1000"))["items"]:
+            await self._servers.request("DELETE", f"/v1/sessions/{session['id']}", also=404)
 
     async def check_progress(self, *, with_messages: bool = True, node: Node | None = None) -> None:
         """Rolls out a release, and waits until every program has seen it or has done new work."""
@@ -147,20 +148,40 @@ class Programs:
         self._cleanup.callback(server.close)
         return int(server.sockets[0].getsockname()[1])
 
-    def _settings(self) -> dict[str, str]:
+    def _settings(self, topology: Topology) -> dict[str, str]:
         """Spreads the programs over the nodes."""
-        first = len(self.processes) % len(self._urls)
-        urls = ",".join(self._urls[first:] + self._urls[:first])
-        return self._shared_settings | {"CORACLE_URL": urls, "no_proxy": "*"}
+        first = len(self.processes) % len(topology.urls)
+        urls = ",".join(topology.urls[first:] + topology.urls[:first])
+        return topology.settings | {"CORACLE_URL": urls, "no_proxy": "*"}
 
-    async def _start_shell(self, line: str, report: Report, directory: Path) -> None:
-        settings = self._settings() | {"PATH": f"{directory}:{os.environ['PATH']}"}
+    async def _start_cli(self, topology: Topology, directory: Path) -> None:
+        port = await self._listen("cli")
+        register = f"coracle service register cli --address 127.0.0.1 --port {port} --check tcp"
+        lines = [(self._counter(f"cli {name}"), line) for name, line in SHELL_WORKERS.items()]
+        lines += [(self._watcher(f"cli {name}"), line) for name, line in SHELL_WATCHERS.items()]
+        lines += [(self._counter("cli leader"), SHELL_WORKERS["leader"])]
+        lines += [(lambda _: None, line) for line in (register, "coracle group join staff cli")]
+        lines += [(self.sent.add, SHELL_PRODUCER)]
+
+        revision = (await self._servers.request("GET", "/v1/kv?prefix=config/"))["revision"]
+        variables = {
+            "PATH": f"{directory}:{os.environ['PATH']}",
+            "FIRST_REVISION": str(revision),
+            "SHIFT": str(self._shift),
+        }
+        for report, line in lines:
+            await self._start_shell(line, report, self._settings(topology) | variables, directory)
+
+    async def _start_shell(
+        self, line: str, report: Report, settings: dict[str, str], directory: Path
+    ) -> None:
         with (directory / "cli.log").open("ab") as log:
             streams = {"stdin": DEVNULL, "stdout": PIPE, "stderr": log, "cwd": directory}
             process = await processes.spawn(["sh", "-c", f"exec {line}"], settings, **streams)
         self._cleanup.push_async_callback(processes.kill, process)
         self.processes.append(process)
-        self._spawn(self._read_output(process, line, report))
+        # This outlives the process, whose last lines can name jobs that it has acknowledged.
+        self._tasks.create_task(self._read_output(process, line, report))
 
     async def _read_output(
         self, process: asyncio.subprocess.Process, line: str, report: Report
@@ -168,10 +189,12 @@ class Programs:
         assert process.stdout
         async for output in process.stdout:
             report(output.decode().strip())
-        raise Failure(f"`{line}` has exited with code {await process.wait()}")
+        if process in self.processes:
+            raise Failure(f"`{line}` has exited with code {await process.wait()}")
 
-    async def _start_library(self, team: str) -> None:
-        driver = await Driver.start([f"clients/{team}/driver"], self._settings(), self._timeline)
+    async def _start_library(self, team: str, topology: Topology) -> None:
+        settings = self._settings(topology)
+        driver = await Driver.start([f"clients/{team}/driver"], settings, self._timeline)
         self._cleanup.push_async_callback(driver.close)
         self.processes.append(driver.process)
         hello = await driver.wait_for_hello(BUILD_TIMEOUT)
@@ -193,7 +216,7 @@ class Programs:
             app.poll(self._watcher(f"{team} resolver"), "pick", service="canary"),
             app.take_turns(self._counter(f"{team} leader"), "election", "boss"),
             app.take_turns(self._counter(f"{team} lock"), "lock", "ledger"),
-            app.produce(self._counter(f"{team} producer"), NEXT[team], self.sent),
+            app.produce(self._counter(f"{team} producer"), NEXT[team], self._shift, self.sent),
             app.call_service(self._counter(f"{team} caller"), NEXT[team]),
         ):
             self._spawn(program)

@@ -1,6 +1,6 @@
 """Runs nginx or HAProxy with the manual's configuration, unchanged.
 
-The test's own namespaces provide the addresses, the host name and the files that it names.
+The test's own namespaces provide the addresses and the files that it names.
 """
 
 import asyncio
@@ -8,17 +8,15 @@ import contextlib
 from pathlib import Path
 from subprocess import DEVNULL, STDOUT, check_output
 
-from half_failures.machines import OWN_ADDRESS, run
+from half_failures.machines import Machine, connect, run
 from runner import processes
 from runner.cluster import ClusterError
 
 from .servers import PATIENCE
 
 PAGE = Path("docs/operations/reverse-proxy.md")
-HOST = "ops.example"
-URL = f"https://{HOST}/coracle"
-# What that page tells the operator to set on each node.
-NODE_SETTINGS = {"CORACLE_ALLOWED_HOST": HOST, "CORACLE_TRUSTED_PROXY": OWN_ADDRESS}
+# The name of the certificate's files on that page.
+CERTIFICATE = "ops.example"
 COMMANDS = {
     "nginx": ["nginx", "-e", "stderr", "-p", ".", "-c"],
     "haproxy": ["haproxy", "-db", "-f"],
@@ -34,30 +32,35 @@ http {
 """
 
 
-async def start(name: str, binary: str, logs: Path, cleanup: contextlib.AsyncExitStack) -> Path:
-    """Starts the proxy at `URL`, and returns the file of its CA."""
-    folder = logs / name
+async def start(
+    name: str, host: str, machine: Machine, binary: str, cleanup: contextlib.AsyncExitStack
+) -> Path:
+    """Starts the proxy on a new machine, with a certificate for `host`. Returns its CA's file."""
+    connect(machine)
+    folder = machine.disk
     folder.mkdir()
-    for arguments in ["authority"], ["node", HOST, HOST]:
+    for arguments in ["authority"], ["node", CERTIFICATE, host]:
         check_output([binary, "cert", *arguments, "--dir", folder], stderr=STDOUT)
+
     configuration = PAGE.read_text().split(f"```{name}\n")[1].split("```")[0]
     if name == "nginx":
         configuration = NGINX_MAIN % configuration
     else:
-        with (folder / f"{HOST}.pem").open("a") as certificate:
-            certificate.write((folder / f"{HOST}.key").read_text())
+        with (folder / f"{CERTIFICATE}.pem").open("a") as certificate:
+            certificate.write((folder / f"{CERTIFICATE}.key").read_text())
     (folder / "proxy.conf").write_text(configuration)
-    (folder / "hosts").write_text(f"127.0.0.1 localhost\n{OWN_ADDRESS} {HOST}\n")
-    run("mount", "--bind", str(folder / "hosts"), "/etc/hosts")
     run("mount", "--bind", str(folder), f"/etc/{name}")
+
     with (folder / "proxy.log").open("wb") as log:
         streams = {"stdin": DEVNULL, "stdout": log, "stderr": log, "cwd": folder}
-        process = await processes.spawn([*COMMANDS[name], "proxy.conf"], {}, **streams)
+        command = machine.inside(*COMMANDS[name], "proxy.conf")
+        process = await processes.spawn(command, {}, **streams)
     cleanup.push_async_callback(processes.kill, process)
+
     async with asyncio.timeout(PATIENCE):
         while process.returncode is None:
             with contextlib.suppress(ConnectionRefusedError):
-                _, writer = await asyncio.open_connection(HOST, 443)
+                _, writer = await asyncio.open_connection(machine.host("clients"), 443)
                 writer.close()
                 return folder / "nodes-ca.pem"
             await asyncio.sleep(0.1)

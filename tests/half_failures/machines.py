@@ -64,12 +64,12 @@ def create(count: int, directory: Path, disk_bytes: int = 4 << 30) -> list[Machi
     run("ip", "address", "add", f"{OWN_ADDRESS}/24", "dev", "clients")
     machines = [Machine(number, directory / f"n{number}") for number in range(1, count + 1)]
     for machine in machines:
-        _connect(machine)
+        connect(machine)
         _mount_disk(machine, disk_bytes)
     return machines
 
 
-def _connect(machine: Machine) -> None:
+def connect(machine: Machine) -> None:
     run("ip", "netns", "add", machine.name)
     run(*machine.inside("ip", "link", "set", "lo", "up"))
     for bridge in SUBNETS:
