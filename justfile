@@ -53,10 +53,15 @@ compatibility:
     tests/api-compat/openapi
     clients/compatibility
 
-# Run the gate, or these steps; --list names them, and --full runs all
+# Run the gate, or these steps; --list names them
 [group('Check')]
 ci *steps:
     .ci/run "$@"
+
+# Print the steps that the changes since a commit or the last release need
+[group('Check')]
+needed *base:
+    @.ci/run --needed "$@"
 
 # Run the fast tier
 [group('Test')]
@@ -147,6 +152,11 @@ cost *curves:
 [group('Measure')]
 instructions:
     tests/bench/instructions/run
+
+# Run the gate and the release check; `just ci --full` adds the on-change steps
+[group('Release')]
+release-check:
+    .ci/run --release
 
 # Build the release artifacts
 [group('Release')]

@@ -3,8 +3,8 @@
 # and builds what it needs, so that it can run alone. The README's commands run as written there.
 
 # Each string is a phase, and lists its steps as NAME:TIMEOUT. A timeout is at least three times the step's usual time.
-# A `|` divides a phase into two lanes that run at the same time. They must not build in the same folder, only one may install
-# Debian packages, and neither may start a server, which a compiler beside it would make miss deadlines.
+# A `|` divides a phase into two lanes that run at the same time, and that must not build in the same folder. A step whose
+# clusters keep both cores busy, or that has tight deadlines, runs alone. One that mostly waits can run beside a compiler.
 gate=(
 	'format:10m tidy:5m | generated:5m runner:5m'
 	'clippy:40m build:60m api_compatibility:15m |
@@ -13,41 +13,31 @@ gate=(
 	'round_trips:10m'
 	'fast_tests:20m message_matrix:20m'
 )
-extended=(
-	'release:30m old_binaries:30m simulation_build:30m'
-	'readme:40m slow_tests:90m debug_crashes:40m threaded_faults:45m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
-	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
-	client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m
-	company:75m company_balancer:60m company_name:60m company_nginx:60m company_haproxy:60m
-	half_failures:75m memory:150m library_benchmarks:30m job_benchmarks:30m
-	generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
-	doc_links:20m other_systems:30m server_packages:40m packages:60m kubernetes:150m release_artifacts:45m'
+# The budget is two hours on two cores, after the gate.
+release=(
+	'release_build:60m | simulation:75m'
+	'company:75m half_failures:40m | old_binaries:90m crate_tests:75m advisories:15m'
+	'process_tests:60m readme:20m memory_sample:20m client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m'
+	'etcd_go:45m etcd_programs:45m | release_artifacts:45m server_packages:40m'
+)
+on_change=(
+	'client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m half_failure_sizes:60m
+	generators:10m compatibility_self_test:15m | injected_bugs:90m debug_simulation:120m doc_links:20m other_systems:30m'
+	'debug_crashes:40m threaded_faults:45m memory:90m memory_soak:60m instructions:45m openapi_fuzzing:40m
+	client_console:40m client_mutations:45m library_benchmarks:30m job_benchmarks:30m packages:60m kubernetes:150m'
 )
 
-# The paths that decide a step's result, besides .ci. The default is all files. An `external` step is never skipped.
-simulated='.cargo Cargo.toml Cargo.lock api core recipes server'
+# Each step after the gate states its inputs as git pathspecs: the files whose changes it is meant to check.
+declare -A inputs
+manifests='.cargo Cargo.toml Cargo.lock'
+simulated="$manifests api/Cargo.toml api/src core recipes server"
 # Without the manual and the console, which the program only embeds.
 program="$simulated clients/cli clients/rust"
-company="$program clients tests/company tests/half_failures"
-declare -A inputs=(
-	[advisories]=external
-	[simulation_build]="$simulated tests/sim"
-	[simulation]="$simulated tests/sim"
-	[injected_bugs]="$simulated tests/sim"
-	[debug_crashes]="$program tests"
-	[threaded_faults]="$program tests"
-	[half_failures]="$program tests/half_failures"
-	[memory]="$program tests/memory"
-	[instructions]="$program tests/bench tests/src tests/support"
-	[openapi_fuzzing]="$program tests/schemathesis"
-	[company]="$company"
-	[company_balancer]="$company"
-	[company_name]="$company"
-	[company_nginx]="$company docs/operations/reverse-proxy.md"
-	[company_haproxy]="$company docs/operations/reverse-proxy.md"
-	[library_benchmarks]="$company tests/bench/libraries"
-	[job_benchmarks]="$program clients/go tests/bench/jobs"
-)
+rust_tests='tests/Cargo.toml tests/build.rs tests/releases tests/slow tests/src tests/support'
+# What the checks of all client libraries share, besides the server.
+client_tests='api/openapi.json api/conformance clients/check clients/install-from-git clients/with-node'
+libraries='clients/python clients/typescript clients/go clients/java clients/rust'
+celery='clients/python/adapters clients/python/src clients/python/pyproject.toml'
 
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
 export PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
@@ -112,19 +102,61 @@ step_api_compatibility() { tests/api-compat/run; }
 step_round_trips() { need_maven && with_quick_go clients/round-trips; }
 step_fast_tests() { some_test_passes with_test_times readme_command 'Run the tests' --no-fail-fast; }
 
-# The fast tier's build has no simulator. Selecting `coracle` too reuses the third-party libraries. The slow tier runs all cells.
+# The fast tier's build has no simulator. Selecting `coracle` too reuses the third-party libraries. `simulation` runs all cells.
 step_message_matrix() {
 	cargo build -p coracle -p coracle-sim --features simulation --locked --bin coracle-sim
 	"${CARGO_TARGET_DIR:-target}/debug/coracle-sim" matrix --sample 80
 }
 
-# --- The extended checks
+# --- The release check
 
-step_release() { CARGO_INSTALL_ROOT=$PWD/target/installed readme_command 'That build is unoptimized'; }
+inputs[release_build]="$program README.md"
+step_release_build() { CARGO_INSTALL_ROOT=$PWD/target/installed readme_command 'That build is unoptimized'; }
+
+# The simulator's tests include all drills and the whole message matrix. Optimized, they share one build with the seeds.
+inputs[simulation]="$simulated tests/sim"
+step_simulation() {
+	some_test_passes with_test_times \
+		cargo test --profile sim -p coracle-sim --features simulation --locked --no-fail-fast --lib --test simulation -- --include-ignored
+	cargo sim run --from 1 --runs 200
+	cargo sim run --from 201 --runs 50 --twice
+}
+
+inputs[company]="$program $libraries api/conformance tests/company tests/half_failures docs/operations/reverse-proxy.md"
+step_company() {
+	install_packages libfaketime iproute2 nftables e2fsprogs nginx haproxy
+	need_python
+	need_maven
+	with_release tests/company/run
+}
+
+inputs[half_failures]="$program tests/half_failures"
+step_half_failures() { run_half_failures; }
+
+inputs[old_binaries]='tests/old-binary tests/releases'
 step_old_binaries() { tests/old-binary/build; }
-step_simulation_build() { cargo build --profile sim -p coracle-sim --features simulation --locked; }
+
+inputs[crate_tests]="$program $rust_tests api/tests api/openapi.json tests/bench/src tests/bench/Cargo.toml tests/fixtures examples docs/reference"
+step_crate_tests() { run_slow_tests crates; }
+
+# The advisory database is a git repository on the internet, which a build machine may not be allowed to reach.
+inputs[advisories]='Cargo.lock deny.toml'
+never_skipped=advisories
+step_advisories() {
+	install_packages curl ca-certificates
+	if [ -n "${CORACLE_REQUIRE_ADVISORIES:-}" ] ||
+		curl --silent --fail --head --max-time 30 --output /dev/null https://github.com/RustSec/advisory-db; then
+		cargo_deny advisories
+	else
+		echo "NOT CHECKED: security advisories, because the RustSec database on GitHub is not reachable"
+	fi
+}
+
+inputs[process_tests]="$program $rust_tests tests/it tests/fixtures tests/old-binary examples docs README.md deploy/monitoring"
+step_process_tests() { run_slow_tests processes; }
 
 # Starts the README's server, then types the README's examples against it with the same build.
+inputs[readme]="$program README.md examples"
 step_readme() {
 	local command server code=0
 	install_packages curl
@@ -144,12 +176,84 @@ step_readme() {
 	return $code
 }
 
-step_slow_tests() {
-	install_packages curl iproute2 btrfs-progs prometheus haproxy bind9-dnsutils dnsmasq-base nginx
-	with_test_times readme_command 'Run the slow tests'
+inputs[memory_sample]="$program api/conformance/runner tests/memory"
+step_memory_sample() { with_release tests/memory/run large_values locks queues; }
+
+# The gate has run the lints.
+inputs[client_python]="$program $client_tests clients/python examples/work_queue"
+step_client_python() { need_python && with_release clients/check --no-lint python; }
+
+inputs[client_typescript]="$program $client_tests clients/typescript examples/live_config"
+step_client_typescript() { with_release clients/check --no-lint typescript; }
+
+inputs[client_go]="$program $client_tests clients/go examples/web_service"
+step_client_go() { with_release clients/check --no-lint go; }
+
+inputs[client_java]="$program $client_tests clients/java examples/map_reduce"
+step_client_java() { need_maven && with_release clients/check --no-lint java; }
+
+inputs[client_rust]="$program $client_tests"
+step_client_rust() { with_release clients/check rust; }
+
+inputs[etcd_go]="$program tests/etcd/go tests/etcd/moving"
+step_etcd_go() { with_release tests/etcd/go/run; }
+
+inputs[etcd_programs]="$program tests/etcd/programs tests/etcd/configuration"
+step_etcd_programs() { with_release tests/etcd/programs/run; }
+
+inputs[release_artifacts]="$program $libraries clients/server-packages deploy/release deploy/debian deploy/systemd deploy/third-party-notices"
+step_release_artifacts() {
+	install_packages dpkg-dev xz-utils && rm -rf target/artifacts && with_release deploy/release target/artifacts
 }
 
-# The slow tier runs these against the release build, which has no debug assertions.
+inputs[server_packages]="$program clients/server-packages clients/python/src clients/typescript/src deploy/third-party-notices"
+step_server_packages() { install_packages binutils && with_release clients/check server-packages; }
+
+# --- The on-change steps
+
+inputs[client_applications]='clients/python clients/typescript clients/java'
+step_client_applications() { need_python && need_maven && with_release clients/check applications; }
+
+inputs[client_adapters]='api/openapi.json clients/python clients/go clients/java docs/adapters'
+step_client_adapters() { need_python && need_maven && with_release clients/check adapters; }
+
+inputs[celery_suites]="$celery api/openapi.json"
+step_celery_suites() { need_python && with_release with_tool redis-server 8.8.0 clients/python/adapters/run upstream; }
+
+inputs[celery_oldest]=$celery
+step_celery_oldest() { need_python && with_release clients/python/adapters/run oldest; }
+
+inputs[airflow]=$celery
+step_airflow() { need_python && with_release clients/python/adapters/run airflow; }
+
+inputs[half_failure_sizes]='Cargo.lock core/raft tests/half_failures'
+step_half_failure_sizes() { run_half_failures --nodes 1 && run_half_failures --nodes 5; }
+
+inputs[generators]='api/openapi.json tests/generators'
+step_generators() { need_python && need_maven && with_release clients/check generators; }
+
+inputs[compatibility_self_test]='api/codegen clients/compatibility clients/*/compare clients/*/tools/*'
+step_compatibility_self_test() { need_python && need_maven && clients/compatibility --self-test; }
+
+inputs[injected_bugs]='core recipes server/app tests/sim'
+step_injected_bugs() { cargo sim mutations; }
+
+# `simulation` runs the same tests without debug assertions.
+inputs[debug_simulation]='core recipes server/app tests/sim'
+step_debug_simulation() { with_test_times tests/slow --part simulator; }
+
+# A public item may link to a private one, because most crates are read only with their private items.
+inputs[doc_links]='*.rs clients/rust/README.md'
+step_doc_links() {
+	RUSTDOCFLAGS='-D warnings -A rustdoc::private_intra_doc_links' \
+		cargo doc --workspace --all-features --locked --keep-going --no-deps --document-private-items
+}
+
+inputs[other_systems]="$program .ci/other-systems"
+step_other_systems() { install_packages rustc-web cargo-web rust-web-src && .ci/other-systems; }
+
+# `process_tests` runs these against the release build, which has no debug assertions.
+inputs[debug_crashes]='core recipes server tests/it/faults tests/it/cluster tests/it/process tests/src'
 step_debug_crashes() {
 	step_build
 	CORACLE_BIN=$PWD/target/debug/coracle some_test_passes \
@@ -157,93 +261,55 @@ step_debug_crashes() {
 }
 
 # On two cores a node has one worker thread, which hides races between threads.
+inputs[threaded_faults]='core recipes server tests/it/faults tests/it/network tests/it/recipes tests/it/claims tests/src'
 step_threaded_faults() {
 	install_packages curl iproute2
 	CORACLE_THREADS=4 tests/slow faults:: network:: recipes:: claims::
 }
 
-step_half_failures() {
-	install_packages iproute2 nftables e2fsprogs
-	with_release tests/half_failures/run --nodes 1
-	with_release tests/half_failures/run
-	with_release tests/half_failures/run --nodes 5
-}
-
+inputs[memory]='Cargo.lock core recipes server tests/memory'
 step_memory() {
 	with_release tests/memory/run
 	with_release tests/memory/run --rounds 8000 locks values
 	with_release tests/memory/run --limit 1024
-	with_release tests/memory/run soak
 }
 
-step_simulation() { cargo sim run --from 1 --runs 200 && cargo sim run --from 201 --runs 50 --twice; }
-step_etcd_go() { with_release tests/etcd/go/run; }
-step_etcd_programs() { with_release tests/etcd/programs/run; }
-step_openapi_fuzzing() { need_python && with_release tests/schemathesis/run; }
+inputs[memory_soak]='Cargo.lock core recipes server tests/memory'
+step_memory_soak() { with_release tests/memory/run soak; }
+
+inputs[instructions]="$simulated tests/bench/instructions tests/bench/src"
 step_instructions() { install_packages valgrind && tests/bench/instructions/run; }
 
-step_client_python() { need_python && with_release clients/check python; }
-step_client_typescript() { with_release clients/check typescript; }
-step_client_go() { with_release clients/check go; }
-step_client_java() { need_maven && with_release clients/check java; }
-step_client_rust() { with_release clients/check rust; }
+inputs[openapi_fuzzing]='api/openapi.json api/src server/http tests/schemathesis'
+step_openapi_fuzzing() { need_python && with_release tests/schemathesis/run; }
+
+inputs[client_console]='api/openapi.json clients/console clients/typescript server/http server/manual'
 step_client_console() { install_packages chromium fonts-dejavu-core && with_release clients/check console browser; }
-step_client_applications() { need_python && need_maven && with_release clients/check applications; }
-step_client_adapters() { need_python && need_maven && with_release clients/check adapters; }
-step_company() { run_company; }
-step_company_balancer() { run_company --one-url balancer --seconds 900; }
-step_company_name() { run_company --one-url name --seconds 900; }
-step_company_nginx() { install_packages nginx && run_company --proxy nginx --seconds 900; }
-step_company_haproxy() { install_packages haproxy && run_company --proxy haproxy --seconds 900; }
+
+inputs[client_mutations]='api/conformance clients/python/src clients/python/tools'
+step_client_mutations() { need_python && with_release clients/check mutations; }
+
 # This only shows that the measurements still work. Their figures depend on the machine.
+inputs[library_benchmarks]='api/conformance/runner clients/go/internal/driver tests/bench/libraries tests/company/application.py'
 step_library_benchmarks() { with_release tests/bench/libraries/run --library go; }
-step_celery_suites() { need_python && with_release with_tool redis-server 8.8.0 clients/python/adapters/run upstream; }
-step_celery_oldest() { need_python && with_release clients/python/adapters/run oldest; }
-step_airflow() { need_python && with_release clients/python/adapters/run airflow; }
-step_generators() { need_python && need_maven && with_release clients/check generators; }
-step_compatibility_self_test() { need_python && need_maven && clients/compatibility --self-test; }
 
 # This too only shows that the measurements still work. RabbitMQ is unpacked and not installed, so no system service starts.
+inputs[job_benchmarks]='tests/bench/jobs'
 step_job_benchmarks() {
 	apt-get update -qq
 	go -C tests/bench/jobs test ./...
 	with_release tests/bench/jobs/run --rounds 1 --duration 1s --rate 20 --waiting 3000
 }
 
-step_injected_bugs() { cargo sim mutations; }
-step_client_mutations() { need_python && with_release clients/check mutations; }
-
-# The advisory database is a git repository on the internet, which a build machine may not be allowed to reach.
-step_advisories() {
-	install_packages curl ca-certificates
-	if [ -n "${CORACLE_REQUIRE_ADVISORIES:-}" ] ||
-		curl --silent --fail --head --max-time 30 --output /dev/null https://github.com/RustSec/advisory-db; then
-		cargo_deny advisories
-	else
-		echo "NOT CHECKED: security advisories, because the RustSec database on GitHub is not reachable"
-	fi
-}
-
-# A public item may link to a private one, because most crates are read only with their private items.
-step_doc_links() {
-	RUSTDOCFLAGS='-D warnings -A rustdoc::private_intra_doc_links' \
-		cargo doc --workspace --all-features --locked --keep-going --no-deps --document-private-items
-}
-
-step_server_packages() { install_packages binutils && with_release clients/check server-packages; }
-step_other_systems() { install_packages rustc-web cargo-web rust-web-src && .ci/other-systems; }
-
+inputs[packages]="$manifests .dockerignore api/Cargo.toml core/tls/Cargo.toml clients/rust/Cargo.toml deploy"
 step_packages() {
 	install_packages dpkg-dev xz-utils curl iproute2 lintian systemd buildah busybox docker-compose && deploy/checks/run
 }
 
+inputs[kubernetes]="$manifests deploy server/host server/process/src"
 step_kubernetes() {
 	install_packages iproute2 nftables procps openssl binutils buildah busybox haproxy prometheus bind9-dnsutils &&
 		with_release deploy/checks/run kubernetes
-}
-
-step_release_artifacts() {
-	install_packages dpkg-dev xz-utils && rm -rf target/artifacts && with_release deploy/release target/artifacts
 }
 
 # --- What the steps share
@@ -251,8 +317,11 @@ step_release_artifacts() {
 need_maven() { command -v mvn >/dev/null || install_packages maven; }
 need_python() { python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv; }
 
-run_company() {
-	install_packages libfaketime iproute2 nftables e2fsprogs && need_python && need_maven && with_release tests/company/run "$@"
+run_half_failures() { install_packages iproute2 nftables e2fsprogs && with_release tests/half_failures/run "$@"; }
+
+run_slow_tests() { # PART
+	install_packages curl iproute2 btrfs-progs prometheus haproxy bind9-dnsutils dnsmasq-base nginx
+	with_test_times readme_command 'Run the slow tests' --part "$1"
 }
 
 # with_tool NAME VERSION COMMAND...: runs the command with that program on PATH. A missing one comes from conda-forge.
@@ -278,8 +347,9 @@ install_packages() {
 	done
 	[ ${#missing[@]} -gt 0 ] || return 0
 	[ "$(id -u)" -eq 0 ] || as_root=(sudo)
-	"${as_root[@]}" apt-get update -qq &&
-		"${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "${missing[@]}"
+	# apt-get fails if it is already running in the other lane.
+	flock --close .ci "${as_root[@]}" apt-get update -qq &&
+		flock --close .ci "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "${missing[@]}"
 }
 
 # Prints the code block that follows the README's line starting with $1.

@@ -1,6 +1,7 @@
 # UNTESTED: this workflow passes actionlint, but has never run on GitHub.
 #
-# Runs the gate on each change, and the extended checks every night (docs/internals/testing.md).
+# Runs the gate on each change. Every night, it runs the release check, and each on-change step whose inputs have changed since
+# the last release (docs/internals/testing.md).
 name: ci
 
 on:
@@ -23,7 +24,37 @@ defaults:
     shell: bash
 
 jobs:
+  plan:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    outputs:
+      runs: ${{ steps.plan.outputs.runs }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - name: List the arguments of each run of .ci/run
+        id: plan
+        run: |
+          runs=('')
+          if [[ $GITHUB_EVENT_NAME == schedule || $GITHUB_EVENT_NAME == workflow_dispatch ]]; then
+            runs=(--release)
+            on_change=$(.ci/run --list | sed -n '/^on change:/,$p')
+            needed=$(.ci/run --needed)
+            for step in $needed; do
+              if [[ $on_change == *[[:space:]]$step:* ]]; then runs+=("release_build $step"); fi
+            done
+          fi
+          echo "runs=$(printf '%s\n' "${runs[@]}" | jq --raw-input . | jq --slurp --compact-output .)" >>"$GITHUB_OUTPUT"
+
   check:
+    needs: plan
+    name: .ci/run ${{ matrix.arguments }}
+    strategy:
+      fail-fast: false
+      matrix:
+        arguments: ${{ fromJSON(needs.plan.outputs.runs) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
@@ -52,16 +83,12 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - name: Run the gate
-        if: github.event_name == 'push' || github.event_name == 'pull_request'
-        run: .ci/run
-      - name: Run the gate and the extended checks
-        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+      - name: Run the checks
         env:
           CORACLE_REQUIRE_ADVISORIES: 1
-        run: .ci/run --full
+        run: .ci/run ${{ matrix.arguments }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs
+          name: logs-${{ strategy.job-index }}
           path: target/ci

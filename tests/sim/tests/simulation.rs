@@ -1,5 +1,5 @@
-//! Performs a few simulation runs and the whole message matrix, with debug assertions enabled in all crates.
-//! `.ci/run --full` performs more runs, and the mutation check.
+//! Performs a few simulation runs and the whole message matrix. `tests/slow` does so with debug assertions.
+//! `.ci/run simulation injected_bugs` performs more runs, and the mutation check.
 
 use std::ops::ControlFlow;
 use std::process::Command;
