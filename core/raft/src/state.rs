@@ -14,6 +14,7 @@ pub(crate) mod peer_tracker;
 pub(crate) mod pending_writes;
 pub(crate) mod progress;
 pub(crate) mod queues;
+pub(crate) mod raft_state;
 pub(crate) mod read_barrier;
 pub(crate) mod session_deadlines;
 pub(crate) mod shared;

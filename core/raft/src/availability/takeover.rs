@@ -12,6 +12,7 @@ use super::rehearsal::TRANSFER_TIME;
 use crate::messages::progress::Resignation;
 use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
 use crate::state::inner::NodeInner;
+use crate::state::raft_state;
 use crate::types::{NodeId, Vote};
 
 impl NodeInner {
@@ -49,7 +50,7 @@ impl NodeInner {
 
     /// Asks Raft's task, so that the entries in its queue are included.
     async fn log_end_as_candidate(&self) -> Option<(u64, u64)> {
-        let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()??;
+        let last = raft_state::read(&self.raft, |state| state.log_ids.last().copied()).await.ok()??;
         self.may_lead().then_some((last.leader_id.term, last.index))
     }
 

@@ -16,6 +16,7 @@ use crate::errors::{MemberError, StartError};
 use crate::messages::notice::AddressNotice;
 use crate::options::Options;
 use crate::state::inner::NodeInner;
+use crate::state::raft_state;
 use crate::storage::identity::NodeIdentity;
 use crate::types::{Member, Membership, NodeId};
 
@@ -30,7 +31,8 @@ impl NodeInner {
         options: &Options,
     ) -> Result<(), StartError> {
         let Options { member: own, is_advertised, .. } = options;
-        let membership = self.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
+        let membership =
+            raft_state::read(&self.raft, |state| state.membership_state.effective().clone()).await;
         let membership = membership.map_err(|error| StartError::Data(error.to_string()))?;
 
         // So far, the transport has the identity file's members and addresses. It would ignore a listed address that

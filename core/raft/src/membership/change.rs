@@ -24,6 +24,7 @@ use crate::errors::{MemberError, Unavailable};
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime;
 use crate::state::inner::NodeInner;
+use crate::state::raft_state;
 use crate::status::MemberStatus;
 use crate::types::{EntryPayload, MAX_INITIAL_MEMBERS, Member, Membership, NodeId, Payload, RaftTypes};
 
@@ -104,7 +105,7 @@ impl NodeInner {
     /// openraft logs an error for each change that it rejects, so the two rejections that can last are checked here
     /// first.
     async fn try_write_members(&self, change: &MembershipEdit) -> Result<(), MemberError> {
-        let state = self.raft.with_raft_state(|state| {
+        let state = raft_state::read(&self.raft, |state| {
             let effective = state.membership_state.effective();
             let committed = state.membership_state.committed();
             (effective.clone(), effective.log_id() != committed.log_id())

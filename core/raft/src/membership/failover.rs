@@ -18,6 +18,7 @@ use crate::availability::campaign::RESIGNATION_MEMORY;
 use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
 use crate::request::confirm_leader::is_quorum;
 use crate::state::inner::NodeInner;
+use crate::state::raft_state;
 use crate::types::NodeId;
 
 /// The pause after each attempt. A process closes its sockets one at a time, and each follower notices at another moment.
@@ -92,7 +93,7 @@ impl NodeInner {
         if !timeout(self.timing.election_timeout, self.peers.has_exited(leader)).await.ok()? {
             return None;
         }
-        let state = self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
+        let state = raft_state::read(&self.raft, |state| (*state.vote_ref(), state.log_ids.last().copied()));
         let (vote, last) = state.await.ok()?;
         let follows = vote.committed && vote.leader_id.term == term && *vote.leader_id.node_id() == leader;
         last.filter(|_| follows).map(|last| (last.leader_id.term, last.index))

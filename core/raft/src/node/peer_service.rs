@@ -18,6 +18,7 @@ use crate::runtime::{self, wall_clock};
 use crate::state::committed_log::CommittedLog;
 use crate::state::inner::{NodeInner, Raft};
 use crate::state::peer_tracker::PeerTracker;
+use crate::state::raft_state;
 use crate::status::Outage;
 use crate::storage::state_storage::{RaftSnapshotData, SnapshotReceiver};
 use crate::timing::millis;
@@ -84,7 +85,8 @@ impl RaftService for RaftRpcHandler {
             seen.check_member(&request.vote)?;
             if is_transfer {
                 // A term has one leader. If this node follows the leader of the term before, that one has asked.
-                let own = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(raft_unavailable)?;
+                let own =
+                    raft_state::read(&raft, |state| *state.vote_ref()).await.map_err(raft_unavailable)?;
                 let is_previous = request.vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
                 request.leadership_transfer_from = is_previous.then_some(own);
             }

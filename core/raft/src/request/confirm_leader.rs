@@ -36,6 +36,7 @@ use crate::errors::Unavailable;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse, VoterLog};
 use crate::state::committed_log::contradicts;
 use crate::state::inner::NodeInner;
+use crate::state::raft_state;
 use crate::types::{CommittedLeaderId, LogId, NodeId, RaftTypes, StoredMembership, Vote};
 
 /// This node's leadership state at the start of a round.
@@ -121,14 +122,14 @@ impl NodeInner {
             return None;
         }
         let Leadership { vote, index, membership } =
-            self.raft.with_raft_state(Leadership::from_state).await.ok()??;
+            raft_state::read(&self.raft, Leadership::from_state).await.ok()??;
         let agree = BTreeSet::from([self.id, follower]);
         (term == vote.leader_id.term && is_quorum(membership.get_joint_config(), &agree)).then_some(index)
     }
 
     async fn run_quorum_round(&self, deadline: Instant) -> Option<u64> {
         let Leadership { vote, index, membership } =
-            self.raft.with_raft_state(Leadership::from_state).await.ok()??;
+            raft_state::read(&self.raft, Leadership::from_state).await.ok()??;
 
         let voters = membership.get_joint_config();
         let mut agree = BTreeSet::new();
@@ -175,7 +176,7 @@ impl NodeInner {
             return leader.is_none_or(|leader| leader == self.id) || InjectedBug::ForkedLogIgnored.is_on();
         }
         let theirs = LogId::new(CommittedLeaderId::new(term), index);
-        let nearest = self.raft.with_raft_state(move |state| {
+        let nearest = raft_state::read(&self.raft, move |state| {
             let ids = &state.log_ids;
             [ids.get(theirs.index), ids.purged().copied(), ids.last().copied()]
         });
