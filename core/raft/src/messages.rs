@@ -1,7 +1,8 @@
 //! The messages that a node sends to the leader or another peer: writes, read-index queries, session renewals and
 //! membership changes.
 //!
-//! They are the bodies of forward frames and their responses. A write is one tag byte followed by the encoded command.
+//! They are the bodies of forward frames and their responses. A write is one tag byte, the session that it renews if
+//! there is one, and the encoded command.
 
 pub(crate) mod gossip;
 pub(crate) mod health;
@@ -25,6 +26,7 @@ use crate::types::{Member, NodeId};
 
 const WRITE: u8 = 0;
 const QUERY: u8 = 1;
+const WRITE_AND_RENEW: u8 = 2;
 
 /// What a leader needs to see whether a voter's log agrees with its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -40,8 +42,9 @@ pub struct VoterLog {
 /// A request to the leader or, for some queries, to any peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerRequest {
-    /// Appends this encoded command to the log.
-    Write(Bytes),
+    /// Appends this encoded command to the log, and renews the session if it succeeds. A session requires
+    /// [`FeatureLevel::writes_carry_renewals`].
+    Write(Bytes, Option<SessionId>),
     Query(PeerQuery),
 }
 
@@ -116,8 +119,9 @@ pub enum PeerQuery {
 /// The response to a [`PeerRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum PeerResponse {
+    /// With the TTL of the session that the write has renewed.
     #[n(0)]
-    Reply(#[n(0)] Reply),
+    Reply(#[n(0)] Reply, #[n(1)] Option<Millis>),
     #[n(1)]
     ReadIndex(#[n(0)] u64),
     /// The session's TTL, counted from the arrival of the renewal at the requesting node.
@@ -233,9 +237,14 @@ impl PeerRequest {
     /// Appends the request to a frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Write(command) => {
+            Self::Write(command, None) => {
                 out.reserve(command.len() + 1);
                 out.push(WRITE);
+                out.extend_from_slice(command);
+            }
+            Self::Write(command, Some(session)) => {
+                out.push(WRITE_AND_RENEW);
+                out.extend_from_slice(&session.0.to_le_bytes());
                 out.extend_from_slice(command);
             }
             Self::Query(query) => {
@@ -249,7 +258,11 @@ impl PeerRequest {
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         match *bytes.first()? {
-            WRITE => Some(Self::Write(bytes.slice(1..))),
+            WRITE => Some(Self::Write(bytes.slice(1..), None)),
+            WRITE_AND_RENEW => {
+                let (session, command) = bytes[1..].split_first_chunk()?;
+                Some(Self::Write(bytes.slice_ref(command), Some(SessionId(u64::from_le_bytes(*session)))))
+            }
             QUERY => minicbor::decode(&bytes[1..]).ok().map(Self::Query),
             _ => None,
         }
@@ -358,9 +371,21 @@ mod tests {
     }
 
     #[test]
+    fn a_reply_without_a_renewal_is_encoded_as_in_the_releases() {
+        #[derive(Encode)]
+        enum Released {
+            #[n(0)]
+            Reply(#[n(0)] Reply),
+        }
+        let old = minicbor::to_vec(Released::Reply(Reply::default())).unwrap();
+        assert_eq!(minicbor::to_vec(PeerResponse::Reply(Reply::default(), None)).unwrap(), old);
+    }
+
+    #[test]
     fn requests_and_responses_round_trip() {
         for request in [
-            PeerRequest::Write(Bytes::from_static(b"command")),
+            PeerRequest::Write(Bytes::from_static(b"command"), None),
+            PeerRequest::Write(Bytes::from_static(b"command"), Some(SessionId(7))),
             PeerRequest::Query(PeerQuery::ReadIndex),
             PeerRequest::Query(PeerQuery::ReadIndexWithTerm(3)),
             PeerRequest::Query(PeerQuery::Renew(SessionId(7))),
@@ -372,7 +397,8 @@ mod tests {
             assert_eq!(PeerRequest::decode(&bytes.into()), Some(request));
         }
         for response in [
-            PeerResponse::Reply(Reply::default()),
+            PeerResponse::Reply(Reply::default(), None),
+            PeerResponse::Reply(Reply::default(), Some(Millis(3))),
             PeerResponse::RemainingTtls(vec![None, Some(Millis(3))]),
             PeerResponse::MemberRejected(MemberRejection::NotCaughtUp(1, 2)),
             PeerResponse::Failed(PeerFailure::Unknown),
@@ -393,6 +419,7 @@ mod tests {
             assert_eq!(PeerResponse::decode(&bytes), Some((response, Some(took.unwrap()))));
         }
         assert_eq!(PeerRequest::decode(&Bytes::new()), None);
+        assert_eq!(PeerRequest::decode(&Bytes::from_static(&[WRITE_AND_RENEW, 7])), None);
         assert_eq!(PeerRequest::decode(&Bytes::from_static(&[9])), None);
     }
 }

@@ -64,7 +64,24 @@ impl Node {
     /// # Errors
     /// If the node cannot serve the request. [`Unavailable::effect_unknown`] tells whether it may have been applied.
     pub async fn propose(&self, command: &Command, deadline: Instant) -> Result<Reply, Unavailable> {
-        self.0.propose(request_trace::encode_with_trace(command), deadline).await
+        Ok(self.0.propose(request_trace::encode_with_trace(command), None, deadline).await?.0)
+    }
+
+    /// Like [`Self::propose`], and renews the session `renews` if the command succeeds. That takes no further round trip,
+    /// but requires [`coracle_store::FeatureLevel::writes_carry_renewals`]. If a TTL is returned, it counts from this call.
+    /// Otherwise only [`Self::renew`] can tell whether the session lives.
+    ///
+    /// # Errors
+    /// As [`Self::propose`].
+    pub async fn propose_and_renew(
+        &self,
+        command: &Command,
+        renews: Option<SessionId>,
+        deadline: Instant,
+    ) -> Result<(Reply, Option<Duration>), Unavailable> {
+        let (reply, ttl) =
+            self.0.propose(request_trace::encode_with_trace(command), renews, deadline).await?;
+        Ok((reply, ttl.map(|ttl| Duration::from_millis(ttl.0))))
     }
 
     /// Waits until this node's state reflects every write that any node acknowledged before the call. Concurrent
@@ -152,6 +169,13 @@ impl Node {
         self.0.availability.staleness()
     }
 
+    /// Whether this node has completed a read barrier since it started. Before that, it may lack writes that it
+    /// acknowledged itself before a crash.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        self.0.availability.has_caught_up()
+    }
+
     /// Records that a read barrier requested at `at` has completed. Staleness is measured from that moment.
     pub fn mark_fresh(&self, at: Instant) {
         self.0.availability.mark_fresh(at);
@@ -190,8 +214,9 @@ impl Node {
         }
     }
 
-    /// Returns the remaining TTL of each session, as measured by the leader. An element is `None` if the leader does
-    /// not know the session or cannot be reached. The values are for display only.
+    /// Returns the remaining TTL of each session, without renewing it. An element is `None` if the leader does not know
+    /// the session or cannot be reached. A deposed leader may respond, so the values hold only if they are counted from
+    /// before a read barrier or a committed write.
     pub async fn remaining_ttls(&self, sessions: &[SessionId], deadline: Instant) -> Vec<Option<Duration>> {
         match self.0.query_leader(PeerQuery::RemainingTtls(sessions.to_vec()), deadline).await {
             Ok(PeerResponse::RemainingTtls(left)) if left.len() == sessions.len() => {

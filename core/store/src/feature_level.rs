@@ -46,8 +46,10 @@ impl FeatureLevel {
     /// Level 11: subscriptions can forward into queues, and no write uses a key after its deadline.
     /// `CHANGELOG.md` marks its changes with (11).
     pub const FORWARDING: Self = Self(11);
+    /// Level 12 (unreleased): a write can carry a session's renewal. `CHANGELOG.md` marks its changes with (12).
+    pub const RENEWING_WRITES: Self = Self(12);
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::FORWARDING;
+    pub const NEWEST: Self = Self::RENEWING_WRITES;
 
     /// Whether this build knows the rules of this level.
     #[must_use]
@@ -381,5 +383,10 @@ rules! {
         lists_losses,
         /// An operator can override an instance's status and weight. Below, the operation is rejected as malformed.
         overrides_instances,
+    }
+
+    RENEWING_WRITES {
+        /// A write that is forwarded to the leader can carry a session's renewal. Below, the renewal follows the write.
+        writes_carry_renewals,
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coracle_api::{ErrorCode, Span};
+use coracle_api::ErrorCode;
 use coracle_host::log_throttle::LogReminder;
 use coracle_host::{Config, otlp};
 use coracle_raft::node::{Node, Outage};
@@ -29,7 +29,6 @@ use crate::request::body_budget::BodyBudget;
 use crate::request::legacy_aliases::LegacyAliases;
 use crate::resources::queue::KeptPositions;
 use crate::wait::local_queue::LocalWaitQueues;
-use crate::wait::renewals::RenewalTracker;
 use crate::wait::wakeup::EvictionReason;
 
 tokio::task_local! {
@@ -57,7 +56,6 @@ pub struct AppState {
     pub(crate) node: Node,
     pub config: Config,
     /// Renewals acknowledged through this node.
-    pub renewals: RenewalTracker,
     pub aliases: LegacyAliases,
     /// Cached pools from which service instances are picked.
     pub pools: PoolCache,
@@ -109,7 +107,6 @@ impl App {
     pub fn new(node: Node, config: Config) -> Self {
         Self(Arc::new(AppState {
             node,
-            renewals: RenewalTracker::new(config.budget.cached_renewals),
             aliases: LegacyAliases::default(),
             pools: PoolCache::new(config.budget.pool_cache),
             service_lists: ServiceListCache::new(config.budget.service_list_cache),
@@ -336,25 +333,12 @@ impl App {
         Instant::now() + self.config.request_timeout.as_duration()
     }
 
-    /// A session's remaining TTL: from renewals through this node, otherwise from the leader, otherwise zero.
-    pub async fn remaining_ttl(&self, session: SessionId) -> Span {
-        if let Some(left) = self.renewals.valid_for(session, Instant::now()) {
-            return left.into();
-        }
-        let left = self.node.remaining_ttls(&[session], self.deadline()).await;
-        left.first().copied().flatten().unwrap_or(Duration::ZERO).into()
-    }
-
-    /// The remaining TTL of several sessions, for display. It comes from the leader if reachable, otherwise from
-    /// renewals through this node.
+    /// The remaining TTL of several sessions, if the leader is reachable. See [`Node::remaining_ttls`].
     pub async fn remaining_ttls(&self, sessions: &[SessionId]) -> Vec<Option<Duration>> {
         if sessions.is_empty() {
             return Vec::new();
         }
-        let from_leader = self.node.remaining_ttls(sessions, self.deadline()).await;
-        let now = Instant::now();
-        let known = sessions.iter().map(|session| self.renewals.valid_for(*session, now));
-        from_leader.into_iter().zip(known).map(|(from_leader, known)| from_leader.or(known)).collect()
+        self.node.remaining_ttls(sessions, self.deadline()).await
     }
 }
 

@@ -75,7 +75,7 @@ pub async fn service(
     selector: &Selector,
 ) -> Result<Arc<Endpoints>, LookupError> {
     // A node that restarts during an outage cannot catch up, and what it has on disk is better than nothing.
-    let has_caught_up = has_caught_up(app);
+    let has_caught_up = app.node.has_caught_up();
     if !has_caught_up && !app.is_cut_off() {
         return Err(LookupError::Loading);
     }
@@ -108,7 +108,7 @@ pub fn service_name(app: &App, service: &str) -> Option<String> {
 /// # Errors
 /// The election does not exist, the DNS role may not read it, or this node's state may be out of date.
 pub async fn leader(app: &App, client: IpAddr, name: &str) -> Result<Arc<Endpoints>, LookupError> {
-    if !has_caught_up(app) && !app.is_cut_off() {
+    if !app.node.has_caught_up() && !app.is_cut_off() {
         return Err(LookupError::Loading);
     }
     if !app.can_serve() || app.node.staleness() > app.node.timing().scale(LEADER_MAX_STALENESS) {
@@ -123,15 +123,11 @@ pub async fn leader(app: &App, client: IpAddr, name: &str) -> Result<Arc<Endpoin
     Box::pin(existence::empty_or_absent(app, Family::Elections, name, allowed)).await
 }
 
-fn has_caught_up(app: &App) -> bool {
-    app.node.staleness() < Duration::MAX
-}
-
 /// Catches up after the start. Then it logs whenever `--dns-role` is unusable, and evicts unused services from the
 /// cache. Runs until it is dropped.
 pub async fn monitor(app: App) {
     // The node's own probe would take a quarter of a second longer than the readiness check.
-    while !has_caught_up(&app) {
+    while !app.node.has_caught_up() {
         let began = Instant::now();
         match app.read_barrier(app.deadline()).await {
             Ok(()) => app.node.mark_fresh(began),

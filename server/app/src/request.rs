@@ -6,6 +6,7 @@ pub mod body_budget;
 pub(crate) mod caller;
 pub(crate) mod delivery;
 mod feature_level;
+pub(crate) mod grant_validity;
 pub mod legacy_aliases;
 pub(crate) mod lookback;
 mod name_resolution;

@@ -18,8 +18,6 @@ const FIXED_BYTES: u64 = 80 * MIB;
 const CONNECTION_BYTES: u64 = 64 * KIB;
 /// One of the watches on an etcd stream.
 const ETCD_WATCH_BYTES: u64 = 500;
-/// The record of a session's last renewal, in a table that is half empty.
-const RENEWAL_BYTES: u64 = 50;
 
 /// The limits that fit into an amount of memory. Sizes are in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,8 +38,6 @@ pub struct MemoryBudget {
     pub log_cache: usize,
     pub pool_cache: usize,
     pub service_list_cache: usize,
-    /// The number of sessions whose last renewal is cached.
-    pub cached_renewals: usize,
     pub connections: usize,
     /// Connections beyond the limit, for renewals, releases and claims.
     pub reserved_connections: usize,
@@ -69,7 +65,6 @@ impl MemoryBudget {
             log_cache: to_usize((memory / 64).min(8 * MIB)),
             pool_cache: to_usize((divisible / 24).min(128 * MIB)),
             service_list_cache: to_usize((divisible / 96).min(32 * MIB)),
-            cached_renewals: to_usize((divisible / 48 / RENEWAL_BYTES).min(200_000)),
             connections,
             reserved_connections: (connections / 16).clamp(64, 256),
             requests: connections.min(4096),

@@ -35,22 +35,21 @@ async fn ended_claim_is_not_granted_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retried_session_open_returns_the_remaining_ttl() {
+async fn a_retried_session_open_renews_the_session() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
     let call = || http.post("/v1/sessions?ttl=10m&idempotency_key=k", "");
     let id = call().expect(201).await.string("id");
-    let begun = Instant::now();
-    wait::until("the remaining ttl decreases", || async {
-        let left: Span = call().expect(201).await.string("valid_for").parse()?;
-        ensure!(
-            !left.is_zero() && left.as_duration() < Duration::from_secs(599),
-            "{left} after {:?}",
-            begun.elapsed()
-        );
-        Ok(())
+    let aged = wait::until("the remaining ttl decreases", || async {
+        let left: Span =
+            http.get(&format!("/v1/sessions/{id}")).expect(200).await.string("valid_for").parse()?;
+        ensure!(left.as_duration() < Duration::from_secs(595), "{left}");
+        Ok(left)
     })
     .await;
+
+    let renewed: Span = call().expect(201).await.string("valid_for").parse().unwrap();
+    assert!(renewed > aged, "{renewed}");
     http.delete(&format!("/v1/sessions/{id}")).expect(200).await;
     call().expect_error(410, "session_expired").await;
 }

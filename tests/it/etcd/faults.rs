@@ -144,8 +144,23 @@ async fn last_node_serves_a_snapshot_and_its_leases() {
     cluster.nodes[2].kill9();
     let snapshot = http.post("/v3/maintenance/snapshot", "{}").timeout(4 * TIMEOUT).expect(200).await.text();
     assert!(snapshot.contains("blob"), "{snapshot}");
+    assert!(snapshot.contains(r#""version":"3.7.0""#), "{snapshot}");
     assert!(!snapshot.contains("error"), "{snapshot}");
     assert_eq!(v3(&http, "lease/leases", json!({})).await["leases"], json!([{"ID": "7"}]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_are_listed_in_the_order_of_their_expiry() {
+    let mut cluster = Cluster::start_stable(3).await;
+    let follower = cluster.follower().await;
+    let http = cluster.nodes[follower].http();
+    for (id, ttl) in [(1, 7200), (9, 3600), (3, 3600), (7, 3600), (5, 3600), (8, 600)] {
+        v3(http, "lease/grant", json!({"ID": id, "TTL": ttl})).await;
+    }
+
+    let listed = v3(http, "lease/leases", json!({})).await;
+    let ids: Vec<_> = listed["leases"].as_array().unwrap().iter().map(|lease| number(&lease["ID"])).collect();
+    assert_eq!(ids, [8, 9, 3, 7, 5, 1]);
 }
 
 /// A follower acknowledges a write before it has applied it.

@@ -9,6 +9,7 @@ mod metrics;
 mod migration;
 mod protocol;
 mod shared_state;
+mod starting;
 mod v2;
 
 use base64::Engine;

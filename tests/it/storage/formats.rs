@@ -100,6 +100,10 @@ pub fn missing(was: &Value, is: &Value, at: &str) -> Option<String> {
             let is = |name| is.get(name).unwrap_or(&Value::Null);
             was.iter().find_map(|(name, was)| missing(was, is(name), &format!("{at}.{name}")))
         }
+        // Their order depends on the release, and on when they were renewed.
+        (Value::Array(was), Value::Array(is)) if at.ends_with(".leases") && was.len() == is.len() => {
+            was.iter().find(|lease| !is.contains(lease)).map(|lease| format!("{at}: lacks {lease}"))
+        }
         (Value::Array(was), Value::Array(is)) if was.len() == is.len() => {
             (0..).zip(was.iter().zip(is)).find_map(|(n, (was, is))| missing(was, is, &format!("{at}[{n}]")))
         }

@@ -13,6 +13,7 @@ use coracle_store::{
 };
 
 use crate::trace::{self, Time};
+use crate::validity;
 use crate::verdict::{Verdict, Violation, ensure};
 use crate::world::START_TIME;
 
@@ -137,6 +138,7 @@ impl Ledger {
             EntryPayload::Membership(membership) => self.membership = membership.clone(),
             EntryPayload::Blank => {}
         }
+        validity::observe(store, command.as_ref().is_some_and(|it| matches!(it.action, Action::Expire(_))));
         self.entries.push(Entry {
             at: trace::now(),
             term,

@@ -24,6 +24,7 @@ mod run;
 mod scripted;
 mod search;
 mod trace;
+mod validity;
 mod verdict;
 mod world;
 

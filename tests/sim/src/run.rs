@@ -18,6 +18,7 @@ use crate::load_context::LoadContext;
 use crate::plan::Plan;
 use crate::rng::SeededRng;
 use crate::trace::{self, Time, Trace, TraceLine};
+use crate::validity;
 use crate::verdict::{Verdict, Violation};
 
 /// The time limit for the faults, including membership changes.
@@ -54,6 +55,7 @@ pub(crate) fn run<F: Future<Output = Verdict> + 'static>(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("a timer-only runtime needs no system resources").block_on(async {
         trace::begin(is_traced);
+        validity::begin();
         let cluster = Cluster::bootstrap(plan.clone());
         let scheduler = &cluster.world.scheduler;
         scheduler.run(course(cluster.clone()).unwrap_or_else(trace::report_violation)).await;

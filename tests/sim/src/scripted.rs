@@ -7,6 +7,7 @@ mod endurance;
 mod new_member;
 mod slow;
 mod timing;
+mod validity;
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -59,7 +59,7 @@ pub async fn propose(node: &Arc<NodeInner>, target: Revision) -> Result<(), Unav
     let principal = Principal("cluster".into());
     let action = Action::Compact(target);
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
-    node.propose(command.encode().into(), Instant::now() + PROPOSE_TIMEOUT).await.map(drop)
+    node.propose(command.encode().into(), None, Instant::now() + PROPOSE_TIMEOUT).await.map(drop)
 }
 
 /// Returns the end of the next slice of history to compact, if any exceeds the limits at `revision` and `now`. On a

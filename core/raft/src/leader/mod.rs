@@ -10,7 +10,7 @@ pub mod incarnation;
 mod retention;
 mod session_countdown;
 mod session_expiry;
-mod session_renewals;
+pub mod session_renewals;
 pub mod settings;
 mod timers;
 

@@ -1,6 +1,7 @@
 //! Logs the remaining TTLs of inherited sessions while leaders keep changing, so that a dead holder still expires.
 //!
-//! `coracle_store::Countdown` explains why that is safe. A single failover in a long-running cluster logs nothing.
+//! `coracle_store::Countdown` explains why that is safe. A single failover in a long-running cluster logs nothing, and
+//! neither do sessions with short TTLs.
 
 use std::time::Duration;
 
@@ -14,6 +15,9 @@ use crate::state::shared::AppliedState;
 use crate::timing::millis;
 use crate::types::CommittedLeaderId;
 
+/// A shorter TTL restarts with each new leader. The renewal of a listed session waits for the disks, and only the holder
+/// of a long TTL has the time for that.
+const MIN_TTL: Duration = Duration::from_mins(1);
 /// A session is listed if the previous leader took over less than its TTL plus this time ago.
 const RECENT_ELECTION: Duration = Duration::from_mins(10);
 /// The most sessions that one entry lists, and the most that it removes from the list.
@@ -36,11 +40,16 @@ pub fn inherit(
     let mut table = SessionDeadlines::new(term.term, node.timing, now);
     let mut to_list = Vec::new();
     for session in store.sessions() {
+        let ttl = Duration::from_millis(session.ttl.0);
+        if ttl < MIN_TTL {
+            table.inherit(session, ttl);
+            continue;
+        }
+
         // An older list is void, because the leaders in between have not logged their renewals.
         let remaining = previous.and_then(|it| store.remaining_ttl_after(it.term, session));
         table.inherit(session, Duration::from_millis(remaining.unwrap_or(session.ttl).0));
 
-        let ttl = Duration::from_millis(session.ttl.0);
         if can_list && previous.is_some_and(|it| it.began.elapsed() < ttl + RECENT_ELECTION) {
             to_list.push(ListedSession {
                 id: session.id,
@@ -71,7 +80,7 @@ pub async fn run(node: &NodeInner, term: CommittedLeaderId, mut to_list: Vec<Lis
             let renewed = table.renewals_to_log(BATCH);
             let is_due = table.elapsed() >= logged + MIN_INTERVAL.max(logged / 5);
             (is_due || !listed.is_empty() || !renewed.is_empty()).then(|| {
-                logged = table.announce_elapsed(&renewed);
+                logged = table.elapsed();
                 Countdown { term: term.term, elapsed: millis(logged), listed, renewed }
             })
         };

@@ -143,7 +143,7 @@ pub async fn change_on_leader(node: &NodeInner, change: SettingsChange, deadline
     let action = Action::Configure(requested.apply_to(&present));
     let command = Command { principal, idempotency, guards, action };
     match propose(node, guard, &command, deadline).await {
-        Ok(reply) => PeerResponse::Reply(reply),
+        Ok(reply) => PeerResponse::Reply(reply, None),
         Err(cause) => PeerResponse::Failed(PeerFailure::from(&cause)),
     }
 }
@@ -251,7 +251,7 @@ impl NodeInner {
         }
 
         match self.query_leader(PeerQuery::Settings(Some(Box::new(change))), deadline).await {
-            Ok(PeerResponse::Reply(reply)) => Ok(reply),
+            Ok(PeerResponse::Reply(reply, _)) => Ok(reply),
             Ok(PeerResponse::Settings(flags)) => Err(SettingsError::Flags(flags)),
             Ok(_) => Err(SettingsError::Unavailable(Unavailable::Lost)),
             Err(cause) => Err(SettingsError::Unavailable(cause)),

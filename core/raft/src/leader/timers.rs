@@ -32,8 +32,8 @@ pub async fn run(node: Arc<NodeInner>) {
             };
 
             let before = node.shared.read().store.revision();
-            match node.propose(command.encode().into(), Instant::now() + PROPOSE_TIMEOUT).await {
-                Ok(reply) if reply.revision > before => {}
+            match node.propose(command.encode().into(), None, Instant::now() + PROPOSE_TIMEOUT).await {
+                Ok((reply, _)) if reply.revision > before => {}
                 // The timers have already fired, or the proposal failed. Wait for the next tick instead of spinning.
                 Ok(_) | Err(_) => break,
             }

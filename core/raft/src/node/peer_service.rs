@@ -177,13 +177,15 @@ impl PeerService for PeerHandler {
             Some(_) if node.shared.rejection().is_some() => failed(PeerFailure::Stopping, reply),
             // So that the followers know that they cannot serve either.
             Some(
-                PeerRequest::Write(_)
+                PeerRequest::Write(..)
                 | PeerRequest::Query(PeerQuery::ReadIndex | PeerQuery::ReadIndexWithTerm(_)),
             ) if node.availability.outage() == Some(Outage::CannotCommit) => {
                 failed(PeerFailure::NotLeader, reply);
             }
-            Some(PeerRequest::Write(command)) if node.is_leader() => node.submit_forwarded(command, reply),
-            Some(PeerRequest::Write(_)) => failed(PeerFailure::NotLeader, reply),
+            Some(PeerRequest::Write(command, renews)) if node.is_leader() => {
+                node.submit_forwarded(command, renews, reply)
+            }
+            Some(PeerRequest::Write(..)) => failed(PeerFailure::NotLeader, reply),
             Some(PeerRequest::Query(PeerQuery::ReadIndex)) => node.reply_after_round(reply),
             Some(PeerRequest::Query(PeerQuery::ReadIndexWithTerm(term))) => {
                 runtime::spawn(async move {
@@ -211,10 +213,21 @@ impl PeerService for PeerHandler {
 
 impl NodeInner {
     /// Proposes a follower's command, and responds with its result.
-    fn submit_forwarded(&self, command: Bytes, reply: ReplySender) {
+    fn submit_forwarded(self: &Arc<Self>, command: Bytes, renews: Option<SessionId>, reply: ReplySender) {
+        let renewal = renews.map(|session| (Arc::downgrade(self), session, Instant::now()));
         self.submit(command, move |result, took| {
             let response = match result {
-                Ok(applied) => PeerResponse::Reply(applied),
+                Ok(applied) => {
+                    let ttl = renewal.and_then(|(node, session, arrival)| {
+                        leader::session_renewals::renew_with_write(
+                            &*node.upgrade()?,
+                            session,
+                            arrival,
+                            &applied,
+                        )
+                    });
+                    PeerResponse::Reply(applied, ttl)
+                }
                 Err(cause) => PeerResponse::Failed(PeerFailure::from(&cause)),
             };
             reply.send_with(|out| response.encode_timed(took, out));
@@ -332,7 +345,7 @@ impl NodeInner {
         let applied = self.shared.read();
         let deadlines = self.deadlines();
         let now = Instant::now();
-        let left = |id: &SessionId| deadlines.as_ref()?.remaining(applied.store.session(*id)?, now);
+        let left = |id: &SessionId| Some(deadlines.as_ref()?.remaining(applied.store.session(*id)?, now));
         sessions.iter().map(|id| left(id).map(millis)).collect()
     }
 }

@@ -9,13 +9,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_store::{Reply, Trace};
+use coracle_store::{Millis, Reply, SessionId, Trace};
 use futures::FutureExt;
 use openraft::errors::ClientWriteError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::errors::Unavailable;
+use crate::leader::session_renewals::renew_with_write;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::request::linger::LingerPolicy;
 use crate::request::stopwatch::EntryStopwatch;
@@ -42,13 +43,19 @@ const SLOW_COMMIT: Duration = Duration::from_millis(20);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl NodeInner {
-    pub async fn propose(&self, command: Bytes, deadline: Instant) -> Result<Reply, Unavailable> {
+    /// Returns the command's reply, and the TTL of the session `renews` if the leader has renewed it.
+    pub async fn propose(
+        &self,
+        command: Bytes,
+        renews: Option<SessionId>,
+        deadline: Instant,
+    ) -> Result<(Reply, Option<Millis>), Unavailable> {
         // The command may hold a session id that was generated for the epoch of the backup.
         if self.shared.is_epoch_pending() {
             return self.check_running().and(Err(Unavailable::NoLeader));
         }
 
-        let request = PeerRequest::Write(command.clone());
+        let request = PeerRequest::Write(command.clone(), renews);
         let mut paced_for = Duration::ZERO;
         loop {
             self.check_serving()?;
@@ -56,10 +63,14 @@ impl NodeInner {
                 match self.leader() {
                     None => Err(Unavailable::NoLeader),
                     Some(leader) if leader == self.id => {
-                        self.propose_locally(command.clone(), deadline).await
+                        let renewal = renews.map(|session| (session, Instant::now()));
+                        let reply = self.propose_locally(command.clone(), deadline).await?;
+                        let ttl =
+                            renewal.and_then(|(session, at)| renew_with_write(self, session, at, &reply));
+                        Ok((reply, ttl))
                     }
                     Some(leader) => match self.call_peer(leader, &request, deadline).await? {
-                        PeerResponse::Reply(reply) => Ok(reply),
+                        PeerResponse::Reply(reply, ttl) => Ok((reply, ttl)),
                         PeerResponse::Failed(failure) => Err(failure.into()),
                         _ => Err(Unavailable::Lost),
                     },
@@ -135,7 +146,7 @@ impl NodeInner {
         deadline: Instant,
     ) -> Result<PeerResponse, Unavailable> {
         let timer =
-            matches!(request, PeerRequest::Write(_)).then(|| request_trace::time_stage(TraceStage::Forward));
+            matches!(request, PeerRequest::Write(..)).then(|| request_trace::time_stage(TraceStage::Forward));
 
         match self.peers.forward_async(peer, deadline, |out| request.encode(out)).await {
             Ok(bytes) => {

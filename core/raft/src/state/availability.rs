@@ -128,6 +128,10 @@ impl Availability {
         lock(&self.fresh).map_or(Duration::MAX, |fresh| fresh.elapsed())
     }
 
+    pub fn has_caught_up(&self) -> bool {
+        lock(&self.fresh).is_some()
+    }
+
     pub fn mark_fresh(&self, at: Instant) {
         let mut fresh = lock(&self.fresh);
         *fresh = fresh.max(Some(at));

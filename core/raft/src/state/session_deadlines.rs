@@ -30,8 +30,6 @@ const MAX_CONFIRMATION_GAP: Duration = Duration::from_millis(750);
 const LONG_OUTAGE: Duration = Duration::from_secs(2);
 /// A pause leaves a session at least this much running time, in which a renewal that has waited for it arrives.
 const TIME_AFTER_PAUSE: Duration = Duration::from_millis(500);
-/// etcd's clients get whole seconds, and take zero for an expiry.
-const MIN_VALIDITY: Duration = Duration::from_secs(1);
 
 /// The deadlines of all live sessions.
 pub struct SessionDeadlines {
@@ -42,8 +40,6 @@ pub struct SessionDeadlines {
     confirmed: Instant,
     /// For how long it had accepted them by then.
     elapsed: Duration,
-    /// The greatest value of `elapsed` that the log has, or soon may.
-    announced: Duration,
     /// For how long this process has been paused since the last confirmation, and when that ended.
     pause: Option<(Duration, Instant)>,
     /// When it took over, or its last long outage ended.
@@ -93,10 +89,8 @@ impl SessionDeadline {
 /// The result of renewing a session in the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RenewalOutcome {
-    /// The session is valid for this long from the renewal's arrival.
+    /// The session is valid for this TTL from the renewal's arrival.
     Renewed(Duration),
-    /// Until the renewal is logged, it is valid only for this long, which is what a successor would grant.
-    Unlogged(Duration),
     /// An expiry is in the log, or the renewal must be logged first. Retry once that entry is decided.
     Pending,
     /// The session is not in the table.
@@ -121,7 +115,6 @@ impl SessionDeadlines {
             timing,
             confirmed: now,
             elapsed: Duration::ZERO,
-            announced: Duration::ZERO,
             pause: None,
             resumed: now,
             sessions: BTreeMap::new(),
@@ -266,31 +259,31 @@ impl SessionDeadlines {
                 if known.suspect {
                     self.renewed.insert(id);
                 }
-                if let Some(ends) = self.listed.get(&id)
-                    && !InjectedBug::CountdownIgnoresRenewal.is_on()
-                {
+                if self.listed.contains_key(&id) && !InjectedBug::CountdownIgnoresRenewal.is_on() {
                     self.renewals_to_log.insert(id);
-                    let valid_for = ends.saturating_sub(self.announced).min(known.ttl);
-                    let lasts_until_next_renewal = valid_for >= MIN_VALIDITY.max(known.ttl / 2);
-                    return if lasts_until_next_renewal {
-                        RenewalOutcome::Unlogged(valid_for)
-                    } else {
-                        RenewalOutcome::Pending
-                    };
+                    return RenewalOutcome::Pending;
                 }
                 RenewalOutcome::Renewed(known.ttl)
             }
         }
     }
 
-    /// Returns the remaining TTL, or zero if it is overdue. Returns the full TTL if the table has not yet seen a logged
-    /// renewal, or that the ID was granted again.
+    /// Returns the time for which neither this leader nor a successor expires the session. That is the full TTL if the
+    /// table has not yet seen the entry that opened or renewed it.
     #[must_use]
-    pub fn remaining(&self, session: &Session, now: Instant) -> Option<Duration> {
-        let known = self.sessions.get(&session.id)?;
+    pub fn remaining(&self, session: &Session, now: Instant) -> Duration {
         let ttl = Duration::from_millis(session.ttl.0);
-        let is_behind = known.ttl != ttl || known.generation < session.generation;
-        Some(if is_behind { ttl } else { known.at.saturating_duration_since(now) })
+        let is_current =
+            |known: &&SessionDeadline| known.ttl == ttl && known.generation >= session.generation;
+        let Some(known) = self.sessions.get(&session.id).filter(is_current) else { return ttl };
+        if known.expiring {
+            return Duration::ZERO;
+        }
+
+        // A renewal that waits to be logged has moved the deadline, but a successor would not know of it.
+        let countdown_ends = |ends: &Duration| self.confirmed + ends.saturating_sub(self.elapsed);
+        let at = self.listed.get(&session.id).map_or(known.at, |ends| known.at.min(countdown_ends(ends)));
+        at.saturating_duration_since(now)
     }
 
     /// Begins the countdown of a session in the log, unless it has been renewed. Returns the value of [`Self::elapsed`]
@@ -309,15 +302,6 @@ impl SessionDeadlines {
 
     pub fn renewals_to_log(&self, limit: usize) -> Vec<SessionId> {
         self.renewals_to_log.iter().copied().take(limit).collect()
-    }
-
-    /// Returns the elapsed time for an entry that logs these renewals. It stands still if others remain, because it would
-    /// shorten the validity that they have been promised.
-    pub fn announce_elapsed(&mut self, renewed: &[SessionId]) -> Duration {
-        if renewed.len() == self.renewals_to_log.len() {
-            self.announced = self.elapsed;
-        }
-        self.announced
     }
 
     /// Records that the log no longer counts these sessions down.
@@ -367,10 +351,13 @@ impl SessionDeadlines {
         due
     }
 
-    /// Called when the expiry entry for these sessions is applied or lost. Those that remain are checked again at once.
+    /// Called when the expiry entry for these sessions is applied or lost. Those that remain are checked again at once,
+    /// unless their ID was granted again and the expiry of that lease is in the log too.
     pub fn finish_expiry(&mut self, expiries: &[Expiry], now: Instant) {
         for expiry in expiries {
-            if let Some(known) = self.sessions.get_mut(&expiry.session) {
+            if let Some(known) = self.sessions.get_mut(&expiry.session)
+                && (known.generation == expiry.generation || !known.expiring)
+            {
                 known.expiring = false;
                 known.queued = known.next_check(self.resumed).max(now);
                 self.queue.insert((known.queued, expiry.session));

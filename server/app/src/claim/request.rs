@@ -37,6 +37,7 @@ impl ClaimRequest {
         options: &WaitOptions,
         claim: &C,
     ) -> Result<Self, ApiError> {
+        let caller = caller.renewing(&options.attach);
         let session = options.session();
         let is_private = options.private.is_some();
         // No other request can learn the ID of this private session.

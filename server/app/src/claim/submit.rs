@@ -57,7 +57,7 @@ impl App {
         let valid_for = if claim.ends_on_grant(self, &grant) {
             Span::ZERO
         } else {
-            self.initial_ttl(options.private, session, received).await
+            self.grant_validity(&request.caller, options.private, session).await
         };
         request.undo_guard.disarm();
         let valid = GrantValidity { waited: request.waited, valid_for };
@@ -111,27 +111,6 @@ impl App {
             let _ = Box::pin(self.catch_up(revision)).await;
         }
         claim.not_granted_error(self, conflict).at_revision(revision)
-    }
-
-    /// The remaining TTL of the session of a claim that was granted immediately.
-    pub async fn initial_ttl(
-        &self,
-        private: Option<(SessionId, Span)>,
-        session: SessionId,
-        received: tokio::time::Instant,
-    ) -> Span {
-        match private {
-            Some((id, ttl)) if id == session => {
-                self.renewals.record(session, received, ttl.as_duration());
-                ttl
-            }
-            // An earlier request opened the session and it may have ended since, so the local record is unreliable.
-            Some(_) => {
-                self.renewals.forget(session);
-                self.remaining_ttl(session).await
-            }
-            None => self.remaining_ttl(session).await,
-        }
     }
 
     /// Fills in the remaining TTL of each blocker's session.

@@ -9,7 +9,7 @@ use super::WaitOptions;
 use crate::error::rejection::{private_session_lost, session_expired};
 use crate::wait::renewals::{RenewalAttempt, SESSION_EXPIRED, SessionRenewer};
 use crate::wait::wakeup::{WaiterWatches, WakeReason};
-use crate::{AdmissionSlot, ApiError, App, UndoGuard};
+use crate::{AdmissionSlot, ApiError, App, Caller, UndoGuard};
 
 /// The timeout, private session and admission slot of one request in a replicated wait queue.
 pub struct WaitLoop {
@@ -79,12 +79,19 @@ impl WaitLoop {
         }
     }
 
-    /// The remaining TTL to report with a grant to `holder`. A private session is renewed first.
+    /// The remaining TTL to report with a grant to `holder`. A private session always gets its full TTL.
     ///
     /// # Errors
     /// The private session is lost.
-    pub async fn ttl_at_grant(&mut self, app: &App, holder: SessionId) -> Result<Span, ApiError> {
-        let Some(renewal) = &mut self.renewal else { return Ok(app.remaining_ttl(holder).await) };
+    pub async fn ttl_at_grant(
+        &mut self,
+        app: &App,
+        caller: &Caller,
+        holder: SessionId,
+    ) -> Result<Span, ApiError> {
+        let Some(renewal) = &mut self.renewal else {
+            return Ok(app.grant_validity(caller, None, holder).await);
+        };
         match renewal.renew(app).await {
             RenewalAttempt::Lost(_) => Err(private_session_lost(holder)),
             RenewalAttempt::Renewed | RenewalAttempt::RetryLater => Ok(renewal.valid_for().into()),

@@ -125,7 +125,7 @@ impl<C: Claim> ClaimWaiter<C> {
         let valid_for = if self.claim_watch.claim.ends_on_grant(&self.app, &grant) {
             Span::ZERO
         } else {
-            self.wait_loop.ttl_at_grant(&self.app, holder).await?
+            self.wait_loop.ttl_at_grant(&self.app, &self.request.caller, holder).await?
         };
         Ok(self.succeed(
             revision,
@@ -233,7 +233,7 @@ impl<C: Claim> ClaimWaiter<C> {
         Err(self.app.conflict_error(&self.claim_watch.claim, conflict, revision).await)
     }
 
-    /// How long a kept position lasts without a renewal. A private session is renewed first, if that is due.
+    /// How long a kept position lasts without a renewal. Its session is renewed first, if that is due.
     async fn kept_position_ttl(&mut self, session: SessionId) -> Span {
         match &mut self.wait_loop.renewal {
             Some(renewal) => {
@@ -243,7 +243,7 @@ impl<C: Claim> ClaimWaiter<C> {
                 renewal.valid_for().into()
             }
             None if session == NO_SESSION => Span::ZERO,
-            None => self.app.remaining_ttl(session).await,
+            None => self.app.grant_validity(&self.request.caller, None, session).await,
         }
     }
 

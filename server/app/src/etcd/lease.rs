@@ -1,13 +1,15 @@
 //! The operations of etcd's Lease service. Every lease is a session, and every session can be used as a lease.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use coracle_api::ErrorCode;
 use coracle_raft::node::{RenewError, Unavailable};
 use coracle_store::etcd::EtcdCommand;
-use coracle_store::{Key, Millis, ResourceType, Revision, Selection, SessionId};
+use coracle_store::{Key, Millis, ResourceType, Revision, Selection, SessionId, Store};
+use tokio::time::Instant;
 
-use super::{ensure_ready, prepare_read, prepare_read_or_local, propose_request};
+use super::{await_catch_up, ensure_ready, prepare_read, prepare_read_or_local, propose_request};
 use crate::auth::AuthContext;
 use crate::request::backoff::Backoff;
 use crate::{ApiError, App, Caller, generate_session_id};
@@ -34,9 +36,7 @@ pub async fn grant(
 /// # Errors
 /// There is no such lease, or the write fails.
 pub async fn revoke(app: &App, caller: Caller, id: SessionId) -> Result<Revision, ApiError> {
-    let done = propose_request(app, caller, EtcdCommand::Revoke(id)).await?;
-    app.renewals.forget(id);
-    Ok(done.revision)
+    Ok(propose_request(app, caller, EtcdCommand::Revoke(id)).await?.revision)
 }
 
 /// Renews a lease. Returns its TTL, or `None` if it has ended.
@@ -44,7 +44,7 @@ pub async fn revoke(app: &App, caller: Caller, id: SessionId) -> Result<Revision
 /// # Errors
 /// The leader cannot be reached in time.
 pub async fn renew(app: &App, caller: &Caller, id: SessionId) -> Result<Option<Duration>, ApiError> {
-    super::await_first_leader(app).await?;
+    await_catch_up(app, caller.deadline, false).await?;
     ensure_ready(app, caller).await?;
     let mut backoff = Backoff::UNTIL_DEADLINE;
     loop {
@@ -83,7 +83,7 @@ pub async fn read(
     with_keys: bool,
 ) -> Result<Option<LiveLease>, ApiError> {
     prepare_read(app, caller, &Selection::Session(id), false).await?;
-    let left = app.node.remaining_ttls(&[id], caller.deadline).await.pop().flatten();
+    let Some(left) = remaining_ttl(app, id, caller.deadline).await? else { return Ok(None) };
     auth.recheck(app)?;
 
     let filter = auth.read_filter();
@@ -94,36 +94,67 @@ pub async fn read(
             .filter(|it| filter.allows_session(store.view(), it))
             .map(|session| (session.ttl, keys.cloned().collect()))
     });
-    let Some((ttl, keys)) = found else { return Ok(None) };
-
-    if left.is_none() && app.leader().is_none() {
-        return Err(Unavailable::NoLeader.into());
-    }
-    // The leader starts a lease's timer shortly after the grant, with the full TTL.
-    Ok(Some(LiveLease { ttl, left: left.unwrap_or(Duration::from_millis(ttl.0)), keys }))
+    Ok(found.map(|(ttl, keys)| LiveLease { ttl, left, keys }))
 }
 
-/// Lists all leases that the principal may see, ordered by ID.
+/// Asks the leader for a lease's remaining TTL, until it knows. Returns `None` if the lease has ended.
+async fn remaining_ttl(app: &App, id: SessionId, deadline: Instant) -> Result<Option<Duration>, ApiError> {
+    let mut backoff = Backoff::UNTIL_DEADLINE;
+    while app.node.read(|store| store.session(id).is_some()) {
+        if let Some(left) = app.node.remaining_ttls(&[id], deadline).await.pop().flatten() {
+            return Ok(Some(left));
+        }
+        if !app.can_serve() || !Box::pin(backoff.pause(deadline)).await {
+            return Err(Unavailable::NoLeader.into());
+        }
+    }
+    Ok(None)
+}
+
+/// Lists all leases that the principal may see, in the order in which they would expire. Without a leader, that is the
+/// order of their grants.
 ///
 /// # Errors
-/// The leader cannot be reached in time.
+/// This node cannot be read in time.
 pub async fn all(app: &App, caller: &Caller, auth: &AuthContext) -> Result<Vec<SessionId>, ApiError> {
     prepare_read_or_local(app, caller, &Selection::Prefix(vec![ResourceType::SESSION.0])).await?;
     auth.recheck(app)?;
     let filter = auth.read_filter();
-    let mut ids = Vec::new();
+    // Log time has whole milliseconds, in which several leases can be granted.
+    let grant_order = app.node.read(recent_grant_order);
+
+    let mut leases = Vec::new();
     let mut last = None;
     loop {
+        let mut visible = Vec::new();
         last = app.node.read(|store| {
             let slice: Vec<_> = store.view().sessions(last).take(BATCH_SIZE).collect();
-            ids.extend(slice.iter().filter(|it| filter.allows_session(store.view(), it)).map(|it| it.id));
+            let allowed = slice.iter().filter(|it| filter.allows_session(store.view(), it));
+            visible.extend(allowed.map(|it| (it.id, it.opened)));
             slice.get(BATCH_SIZE - 1).map(|it| it.id)
         });
+
+        let ids: Vec<_> = visible.iter().map(|(id, _)| *id).collect();
+        let remaining = app.node.remaining_ttls(&ids, caller.deadline).await;
+        let now = Instant::now();
+        for ((id, opened), left) in visible.into_iter().zip(remaining) {
+            let expires = left.map(|left| now + left);
+            leases.push((expires, opened, grant_order.get(&id).copied(), id));
+        }
+
         if last.is_none() {
-            return Ok(ids);
+            leases.sort_unstable();
+            return Ok(leases.into_iter().map(|(.., id)| id).collect());
         }
         tokio::task::yield_now().await;
     }
+}
+
+/// Numbers the leases that were granted most recently.
+fn recent_grant_order(store: &Store) -> HashMap<SessionId, usize> {
+    let count = store.lease_events_after(u64::MAX).0;
+    let events = store.lease_events_after(count.saturating_sub(BATCH_SIZE as u64)).1;
+    events.into_iter().flatten().enumerate().map(|(number, (id, _))| (id, number)).collect()
 }
 
 /// Whether a request failed because its lease has ended.

@@ -8,6 +8,7 @@ use coracle_store::{Action, ClaimId, Command, IdempotencyKey, Principal};
 use tokio::time::Instant;
 
 use crate::auth::dry_run::DryRunRequest;
+use crate::request::grant_validity::PiggybackedRenewal;
 
 /// The principal, guards, idempotency key and deadline of a request.
 #[derive(Debug, Clone)]
@@ -30,6 +31,8 @@ pub struct Caller {
     pub legacy_fingerprint: Option<u64>,
     /// Which of its session's claims the request refers to.
     pub claim: ClaimId,
+    /// The renewal that its writes carry. See [`Self::renewing`].
+    pub renewal: Option<PiggybackedRenewal>,
     /// When the request arrived. The TTL of a session that it opens can safely be counted from this time.
     pub received: Instant,
     pub deadline: Instant,
@@ -51,6 +54,7 @@ impl Caller {
             idempotency: None,
             legacy_fingerprint: None,
             claim,
+            renewal: None,
             received,
             deadline,
         }
@@ -100,7 +104,7 @@ impl Caller {
     /// request was undone.
     #[must_use]
     pub fn for_undo(&self) -> Self {
-        Self { guards: Vec::new(), ..self.part(u64::MAX) }
+        Self { guards: Vec::new(), renewal: None, ..self.part(u64::MAX) }
     }
 
     /// The same caller with a different deadline.

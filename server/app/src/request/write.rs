@@ -4,6 +4,7 @@ use coracle_api::ErrorCode;
 use coracle_raft::node::Unavailable;
 use coracle_recipes::{self as recipes, RecipeOperation};
 use coracle_store::{Action, Operation, Outcome, Rejection, Reply, Revision};
+use tokio::time::Instant;
 
 use crate::auth::Redactor;
 use crate::error::rejection::rejection_to_error;
@@ -97,6 +98,7 @@ impl App {
         let mut legacy = caller.legacy_fingerprint;
         let write_only_rights = caller.write_only_rights.take();
         let dry_run = caller.dry_run.take();
+        let renewal = self.take_renewal(&mut caller);
         let mut command = caller.command(action);
         if let Some(dry_run) = dry_run {
             dry_run.check_command(self, &command);
@@ -114,7 +116,17 @@ impl App {
                 key.fingerprint = legacy;
             }
 
-            let mut reply = match self.node.propose(&command, deadline).await {
+            let sent = renewal.as_ref().map(|renewal| (renewal, Instant::now()));
+            let renews = renewal.as_ref().map(|renewal| renewal.session);
+            let decided =
+                self.node.propose_and_renew(&command, renews, deadline).await.map(|(reply, ttl)| {
+                    if let Some(((renewal, sent), ttl)) = sent.zip(ttl) {
+                        renewal.confirm(sent, ttl);
+                    }
+                    reply
+                });
+
+            let mut reply = match decided {
                 Err(Unavailable::Overloaded) if Box::pin(backoff.pause(deadline)).await => continue,
                 decided => {
                     self.count_proposal(&decided);

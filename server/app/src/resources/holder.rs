@@ -57,7 +57,6 @@ pub async fn renew(app: &App, caller: &Caller, hold: &HoldRef) -> Result<AppRepl
     };
 
     let valid_for = app.node.renew(session, caller.deadline).await?;
-    app.renewals.record(session, caller.received, valid_for);
     Ok(AppReply { revision, replayed: false, outcome: RenewedHold { token, valid_for: valid_for.into() } })
 }
 
@@ -105,7 +104,7 @@ pub async fn transfer(
         }
     }?;
 
-    let valid_for = app.remaining_ttl(to).await;
+    let valid_for = app.validity_without_renewal(to).await;
     Ok(done.map(|token| RenewedHold { token, valid_for }))
 }
 

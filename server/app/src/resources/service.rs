@@ -6,8 +6,7 @@ mod read;
 use coracle_api::Span;
 use coracle_raft::runtime;
 use coracle_recipes::service::{
-    self, Instance, InstanceCounts, InstanceRef, Liveness, Operation, Outcome, OverrideChange, Register,
-    Settings,
+    self, Instance, InstanceCounts, InstanceRef, Operation, Outcome, OverrideChange, Register, Settings,
 };
 use coracle_store::{Attach, FeatureLevel, IdempotencyKey, Millis, SessionId, View};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -102,7 +101,7 @@ pub async fn register(
         register.note = None;
     }
 
-    let received = caller.received;
+    let caller = caller.renewing(&register.attach);
     let named = InstanceRef { generation: None, ..register.named.clone() };
     let resource = |session| service::claimed_resource(&named.service, &named.id, session);
     let shared = match register.attach {
@@ -122,17 +121,14 @@ pub async fn register(
         }
     }
 
-    // This registration opened the session, unless it kept an existing one or is a replay.
-    if let Liveness::Ttl(session, ttl) = instance.liveness
-        && instance.generation == revision
-        && !replayed
-    {
-        app.renewals.record(session, received, Span::from_millis_saturating(ttl.0).as_duration());
-    }
-
-    let valid_for = match instance.session() {
-        Some(session) => Some(app.remaining_ttl(session).await),
-        None => None,
+    let valid_for = match (instance.session(), &register.attach) {
+        (None, _) => None,
+        (Some(session), Attach::None | Attach::Keep) => Some(app.validity_without_renewal(session).await),
+        (Some(session), Attach::Session(_)) => Some(app.grant_validity(&caller, None, session).await),
+        (Some(session), Attach::Private(open)) => {
+            let private = (open.id, Span::from_millis_saturating(open.ttl.0));
+            Some(app.grant_validity(&caller, Some(private), session).await)
+        }
     };
     let current_state = InstanceSnapshot { instance: *instance, valid_for };
     Ok((

@@ -80,7 +80,6 @@ pub async fn open(
     caller: Caller,
     open: OpenSession,
 ) -> Result<AppReply<(SessionId, Span)>, ApiError> {
-    let received = caller.received;
     let drawn = (open.id, Span::from_millis_saturating(open.ttl.0));
     let done =
         app.write(caller.clone(), Operation::OpenSession(open.clone())).await?.and_then(|outcome| {
@@ -96,7 +95,7 @@ pub async fn open(
         return Box::pin(self::open(app, caller.part(1), open)).await;
     }
 
-    let valid_for = app.initial_ttl(Some(drawn), done.outcome, received).await;
+    let valid_for = app.grant_validity(&caller, Some(drawn), done.outcome).await;
     Ok(done.map(|id| (id, valid_for)))
 }
 
@@ -112,7 +111,6 @@ pub async fn renew(
     after: Revision,
 ) -> Result<RenewedSession, ApiError> {
     let id = update.id;
-    let received = caller.received;
     let deadline = caller.deadline;
     let who = caller.principal.clone();
 
@@ -137,10 +135,7 @@ pub async fn renew(
 
     let valid_for = match renewal {
         Ok(valid_for) => valid_for,
-        Err(RenewError::Expired) => {
-            app.renewals.forget(id);
-            return Err(app.session_gone_error(id));
-        }
+        Err(RenewError::Expired) => return Err(app.session_gone_error(id)),
         Err(error) if guarded => return Err(ApiError::from(error).with_unknown_effect()),
         Err(error) => return Err(error.into()),
     };
@@ -151,7 +146,6 @@ pub async fn renew(
         None => true,
     };
 
-    app.renewals.record(id, received, valid_for);
     Ok(app.node.read(|store| RenewedSession {
         valid_for,
         holds: attached::holds(store.view(), id),
@@ -201,20 +195,24 @@ pub async fn hold(
 ) -> Result<AppReply<HoldStream<HeldSession>>, ApiError> {
     // The session may have been opened through another node a moment ago.
     app.read_barrier(caller.deadline).await?;
-    let known = app.node.read(|store| store.session(id).map(|session| session.ttl.0));
-    let valid_for = app.node.renew(id, caller.deadline).await.map_err(|error| match error {
+    let ttl = app.node.renew(id, caller.deadline).await.map_err(|error| match error {
         RenewError::Expired => app.session_gone_error(id),
         error @ RenewError::Unavailable(_) => error.into(),
     })?;
-    app.renewals.record(id, caller.received, valid_for);
 
     let now = app.revision();
     let revision = after.map_or(now, |after| after.min(now));
-    let ttl = known.map_or(TTL_DEFAULT, Span::from_millis_saturating);
     let opened = HoldSession { session: id, replayed: false, wait: None };
     let kept = HeldSession::session(app, id, revision);
-    let stream =
-        HoldStream::open(app, &caller, hold::HoldOptions { ttl, expire_at_once }, opened, slot, kept).await?;
+    let stream = HoldStream::open(
+        app,
+        &caller,
+        hold::HoldOptions { ttl: ttl.into(), expire_at_once },
+        opened,
+        slot,
+        kept,
+    )
+    .await?;
     Ok(AppReply { revision, replayed: false, outcome: stream })
 }
 
@@ -235,7 +233,6 @@ pub async fn close(
         done => done?,
     };
 
-    app.renewals.forget(id);
     let revision = done.revision;
     // The names are in the entry's events, which this node may not have applied yet.
     let known = app.node.wait_revision(revision, deadline).await.is_ok();

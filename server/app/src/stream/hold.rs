@@ -132,6 +132,20 @@ impl<T> HoldState<T> {
         self.frames.push(frame);
     }
 
+    /// Takes the frames to send. An update can wait after it has queued one, so their validity is brought up to date.
+    fn take_frames(&mut self) -> Vec<HoldStreamFrame<T>> {
+        let mut frames = std::mem::take(&mut self.frames);
+        for frame in &mut frames {
+            if let HoldStreamFrame::Opened { valid_for, .. }
+            | HoldStreamFrame::Acquired { valid_for, .. }
+            | HoldStreamFrame::Held { valid_for } = frame
+            {
+                *valid_for = self.valid_for();
+            }
+        }
+        frames
+    }
+
     /// Sets whether the claim is granted, without sending a frame.
     pub fn set_granted(&mut self, granted: bool) {
         self.granted = granted;
@@ -146,16 +160,11 @@ impl<T> HoldState<T> {
 
     pub fn lost(&mut self, reason: impl Into<String>, detail: Option<String>) {
         self.send(HoldStreamFrame::Lost { reason: reason.into(), detail });
-        self.finish();
-    }
-
-    /// Ends the stream because nothing is held any more.
-    pub fn finish(&mut self) {
-        self.app.renewals.forget(self.session);
         self.end();
     }
 
-    fn end(&mut self) {
+    /// Ends the stream, and leaves its session as it is.
+    pub fn end(&mut self) {
         self.keeper.set_on_drop(ClaimStep::Abandon, false);
         self.ended = true;
     }
@@ -205,8 +214,6 @@ impl<H: HoldTarget> HoldStream<H> {
         if replayed {
             // If the session has ended, the first update reports that.
             Box::pin(renewal.renew(app)).await;
-        } else {
-            app.renewals.record(session, received, ttl);
         }
 
         let holding = HoldState {
@@ -250,7 +257,7 @@ impl<H: HoldTarget> HoldStream<H> {
         loop {
             if !self.holding.frames.is_empty() {
                 self.heartbeat.last_frame = Instant::now();
-                return Some(std::mem::take(&mut self.holding.frames));
+                return Some(self.holding.take_frames());
             }
             if self.holding.ended {
                 return None;

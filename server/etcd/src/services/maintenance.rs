@@ -3,7 +3,7 @@
 use coracle_app::App;
 use coracle_app::auth::AuditOutcome;
 use coracle_app::cluster::{self, health, member};
-use coracle_app::etcd::{VERSION, kv};
+use coracle_app::etcd::{self, VERSION, kv};
 use coracle_store::Revision;
 
 use crate::auth::{self, MethodAccess};
@@ -27,6 +27,7 @@ pub fn alarms(app: &App) -> Vec<(i32, &'static str)> {
 }
 
 pub async fn status(call: EtcdCall, _: EmptyMessage) -> GrpcResult<StatusResponse> {
+    etcd::await_catch_up(&call.app, call.caller().deadline, true).await.or_status()?;
     let status = cluster::status(&call.app);
     let leaderless = status.leader.is_none().then(|| errors::no_leader().message().to_owned());
     let alarms =

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coracle_app::etcd::VERSION;
 use coracle_app::etcd::dump::{self, EtcdDump};
 use coracle_etcd_file::{KeyEntry, Lease, SnapshotChunks, SnapshotContents};
 use coracle_raft::runtime::run_blocking;
@@ -57,6 +58,7 @@ async fn send(file: &mut SnapshotChunks, to: &mpsc::Sender<Option<SnapshotRespon
             header: None,
             remaining_bytes: file.remaining(),
             blob: blob.into(),
+            version: VERSION.to_owned(),
         });
         let is_end = chunk.is_none();
         if to.send_timeout(chunk, timeout).await.is_err() || is_end {

@@ -75,6 +75,7 @@ messages! {
         1 header: Option<Header> = [message, optional];
         2 remaining_bytes: u64 = [uint64];
         3 blob: Bytes = [bytes = "bytes"];
+        4 version: String = [string];
     }
     HealthResponse {
         1 status: i32 = [int32] (UNKNOWN SERVING NOT_SERVING);

@@ -155,14 +155,14 @@ async fn join(
 ) -> ApiResult<api::Joined> {
     let RawValue(payload, content_type) = body.at_most("metadata_bytes", limits::META_BYTES)?;
     let attach = if lifetime.is_given() { lifetime.attach } else { Attach::Keep };
-    let caller = claim.only_if(matches!(attach, Attach::Session(_)))?.add_to(caller);
+    let keeps_session = attach == Attach::Keep;
+    let caller = claim.only_if(matches!(attach, Attach::Session(_)))?.add_to(caller).renewing(&attach);
     let group = name.into();
     let prepared = holds::prepare(&call, lifetime.hold)?;
 
     let join = Join { group, id: id.as_str().into(), attach, payload, content_type, progress };
-    let (done, mut undo_guard) = app::join(&call.state, caller, join).await?;
+    let (done, mut undo_guard) = app::join(&call.state, caller.clone(), join).await?;
     let session = done.outcome.session;
-    let received = call.received;
 
     if let Some(prepared) = prepared {
         return sessions::hold_written(&call, prepared, done.map(|_| session))
@@ -170,7 +170,12 @@ async fn join(
             .map(Reply::from)
             .inspect(|_| undo_guard.disarm());
     }
-    let valid_for = call.state.initial_ttl(lifetime.private, session, received).await;
+
+    let valid_for = if keeps_session {
+        call.state.validity_without_renewal(session).await
+    } else {
+        call.state.grant_validity(&caller, lifetime.private, session).await
+    };
     undo_guard.disarm();
 
     let GroupSummary { size, view } = done.outcome.group;

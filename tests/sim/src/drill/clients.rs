@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::cluster::{Cluster, Machine};
+use crate::validity;
 use crate::verdict::{Verdict, Violation, ensure};
 
 pub const TTL: Duration = Duration::from_secs(6);
@@ -60,16 +61,22 @@ pub async fn keep_writing(machine: &Machine, max_gap: Duration) -> Verdict {
 
 /// A session that a drill has opened.
 #[derive(Clone, Copy)]
-pub struct Holder(SessionId);
+pub struct Holder {
+    id: SessionId,
+    ttl: Duration,
+}
 
 impl Holder {
     pub async fn open(cluster: &Cluster) -> Result<Self, Violation> {
-        let open = cluster.machine_at(0).operate(async |node: Node, app: App| {
+        Self::with_ttl(cluster, TTL).await
+    }
+
+    pub async fn with_ttl(cluster: &Cluster, ttl: Duration) -> Result<Self, Violation> {
+        let open = cluster.machine_at(0).operate(async move |node: Node, app: App| {
             let id = node.read(|store| store.epoch().session_id(coracle_raft::runtime::random()));
             let caller = Caller::new(Principal("holder".into()), Instant::now(), app.deadline());
-            let ttl = Millis(TTL.as_secs() * 1000);
-            session::open(&app, caller, OpenSession::new(id, ttl)).await.ok()?;
-            Some(Self(id))
+            session::open(&app, caller, OpenSession::new(id, Millis(ttl.as_secs() * 1000))).await.ok()?;
+            Some(Self { id, ttl })
         });
         let holder =
             open.await.ok().flatten().ok_or_else(|| cluster.stuck("C14", "a session cannot be opened"))?;
@@ -80,15 +87,21 @@ impl Holder {
 
     /// Whether the leader has applied the end of the session.
     pub fn has_expired(self, cluster: &Cluster) -> bool {
-        let has_ended = |node: &Node| node.read(|store| store.session(self.0).is_none());
+        let has_ended = |node: &Node| node.read(|store| store.session(self.id).is_none());
         cluster.leader().and_then(|leader| leader.inspect(has_ended)) == Some(true)
+    }
+
+    async fn renew(self, node: &Node, app: &App) -> Result<Duration, RenewError> {
+        let sent = Instant::now();
+        let valid_for = node.renew(self.id, app.deadline()).await?;
+        validity::record("a renewal", self.id, sent, valid_for);
+        Ok(valid_for)
     }
 
     /// Returns only if the session expires.
     pub async fn renew_constantly(self, machine: &Machine) -> Verdict {
         loop {
-            let renew =
-                machine.operate(async move |node: Node, app: App| node.renew(self.0, app.deadline()).await);
+            let renew = machine.operate(async move |node: Node, app: App| self.renew(&node, &app).await);
             ensure!(renew.await != Ok(Err(RenewError::Expired)), "S6", "", "a renewed session has expired");
             sleep(PAUSE).await;
         }
@@ -96,11 +109,11 @@ impl Holder {
 
     /// Renews at one node, and counts the validity as a client library does. Returns only if that ends.
     pub async fn stay_valid(self, machine: &Machine) -> Verdict {
-        let mut valid_until = Instant::now() + TTL;
+        let mut valid_until = Instant::now() + self.ttl;
         loop {
             let sent = Instant::now();
             let renew = machine.operate(async move |node: Node, app: App| {
-                let valid_for = node.renew(self.0, app.deadline()).await.ok()?;
+                let valid_for = self.renew(&node, &app).await.ok()?;
                 node.read_barrier(app.deadline()).await.ok()?;
                 Some(valid_for)
             });
@@ -115,7 +128,7 @@ impl Holder {
 
             if let Ok(Ok(Some(valid_for))) = renewed {
                 valid_until = sent + valid_for;
-                sleep_until(sent + TTL / 3).await;
+                sleep_until(sent + self.ttl / 3).await;
             } else {
                 sleep(PAUSE).await;
             }
@@ -127,8 +140,8 @@ impl Holder {
         loop {
             let renew = cluster.machine_at(turn).operate(async move |node: Node, app: App| {
                 let is_suspect =
-                    node.read(|store| store.session(self.0).is_some_and(|it| it.suspect.is_some()));
-                node.renew(self.0, app.deadline()).await.map(|_| is_suspect)
+                    node.read(|store| store.session(self.id).is_some_and(|it| it.suspect.is_some()));
+                self.renew(&node, &app).await.map(|_| is_suspect)
             });
             let renewed = timeout(RENEWAL_TIMEOUT, renew).await.ok().and_then(Result::ok);
 
@@ -146,7 +159,7 @@ impl Holder {
             );
 
             if renewed.is_some_and(|renewed| renewed.is_ok()) {
-                sleep(TTL / 3).await;
+                sleep(self.ttl / 3).await;
             } else {
                 turn += 1;
                 sleep(PAUSE).await;
@@ -156,8 +169,11 @@ impl Holder {
 }
 
 /// Opens one session for each node. The returned future renews them, at that node first.
-pub async fn live_holders(cluster: &Rc<Cluster>) -> Result<impl Future<Output = Verdict>, Violation> {
-    let holders = try_join_all(cluster.machines().iter().map(|_| Holder::open(cluster))).await?;
+pub async fn live_holders(
+    cluster: &Rc<Cluster>,
+    ttl: Duration,
+) -> Result<impl Future<Output = Verdict>, Violation> {
+    let holders = try_join_all(cluster.machines().iter().map(|_| Holder::with_ttl(cluster, ttl))).await?;
     let renewals = holders.into_iter().enumerate().map(|(turn, holder)| holder.keep_alive(cluster, turn));
     let renewals = try_join_all(renewals);
     Ok(async { renewals.await.map(drop) })

@@ -10,7 +10,7 @@ use futures::TryFutureExt;
 use futures::future::{try_join, try_join_all};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::clients::{self, Holder, PAUSE};
+use super::clients::{self, Holder, PAUSE, TTL};
 use super::{Roles, term, with_checks};
 use crate::cluster::{Cluster, Machine};
 use crate::verdict::{Verdict, ensure};
@@ -120,7 +120,7 @@ pub(super) async fn run(
     let victim = if hits_leader { &roles.leader } else { &roles.followers[0] };
     let mut others = cluster.machines();
     others.retain(|machine| !Rc::ptr_eq(machine, victim));
-    let holders = clients::live_holders(cluster).await?;
+    let holders = clients::live_holders(cluster, TTL).await?;
     let dead = Holder::open(cluster).await?;
     let term_before = term(cluster);
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use coracle_app::App;
 use coracle_raft::Node;
-use futures::future::{join, join_all};
+use futures::TryFutureExt;
+use futures::future::{join, join_all, try_join};
 use tokio::time::sleep;
 
 use super::clients::{self, Holder, TTL};
@@ -15,10 +16,10 @@ use crate::cluster::{Cluster, Machine};
 use crate::verdict::{Verdict, Violation, ensure};
 
 const ISOLATION: HalfFailure = HalfFailure::Network(Direction::Both, Traffic::Packets);
-/// How long the cluster works between two faults that flap.
-const BETWEEN_FAULTS: Duration = Duration::from_millis(2500);
+/// The shortest TTL that the log counts down while leaders keep changing.
+const LONG_TTL: Duration = Duration::from_mins(1);
 /// The TTL starts over a few times before its countdown begins.
-const MAX_FLAPS: u32 = 10;
+const MAX_FLAPS: u32 = 12;
 
 /// Kills or isolates these machines, and resolves when they are back.
 async fn take_away(cluster: &Cluster, machines: &[Rc<Machine>], are_killed: bool, lasts: Duration) {
@@ -35,7 +36,7 @@ async fn take_away(cluster: &Cluster, machines: &[Rc<Machine>], are_killed: bool
 }
 
 pub(super) async fn quorum_outage(cluster: &Rc<Cluster>, roles: &Roles, are_killed: bool) -> Verdict {
-    let holders = clients::live_holders(cluster).await?;
+    let holders = clients::live_holders(cluster, TTL).await?;
     let dead = Holder::open(cluster).await?;
     let steps = async {
         take_away(cluster, &roles.followers, are_killed, 2 * TTL).await;
@@ -70,7 +71,7 @@ pub(super) async fn no_successor(cluster: &Rc<Cluster>, roles: &Roles) -> Verdic
 }
 
 pub(super) async fn flapping_quorum(cluster: &Rc<Cluster>) -> Verdict {
-    flap(cluster, async |_, leader| {
+    flap(cluster, TTL, async |_, leader| {
         let mut followers = cluster.machines();
         followers.retain(|machine| !Rc::ptr_eq(machine, &leader));
         take_away(cluster, &followers, false, Duration::from_secs(3)).await;
@@ -79,7 +80,7 @@ pub(super) async fn flapping_quorum(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 pub(super) async fn changing_leaders(cluster: &Rc<Cluster>) -> Verdict {
-    flap(cluster, async |round, leader| match round % 3 {
+    flap(cluster, LONG_TTL, async |round, leader| match round % 3 {
         0 => take_away(cluster, &[leader], true, Duration::from_millis(500)).await,
         1 => take_away(cluster, &[leader], false, Duration::from_secs(2)).await,
         _ => drop(
@@ -92,19 +93,22 @@ pub(super) async fn changing_leaders(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 /// Repeats a fault, which gets the round and the leader, until a dead holder expires.
-async fn flap(cluster: &Rc<Cluster>, fault: impl AsyncFn(u32, Rc<Machine>)) -> Verdict {
+async fn flap(cluster: &Rc<Cluster>, ttl: Duration, fault: impl AsyncFn(u32, Rc<Machine>)) -> Verdict {
     let level = cluster.machine_at(0).inspect(|node| node.read(coracle_store::Store::level));
     if !level.is_some_and(coracle_store::FeatureLevel::counts_down_sessions) {
         return Ok(());
     }
-    let holders = clients::live_holders(cluster).await?;
-    let dead = Holder::open(cluster).await?;
+    // No TTL can run out between two faults.
+    let between_faults = (ttl / 6).max(Duration::from_millis(2500));
+    let holders =
+        try_join(clients::live_holders(cluster, ttl).await?, clients::live_holders(cluster, TTL).await?);
+    let dead = Holder::with_ttl(cluster, ttl).await?;
     let steps = async {
         for round in 0..MAX_FLAPS {
             let leader = cluster.leader().ok_or_else(|| cluster.stuck("C14", "the cluster has no leader"))?;
             fault(round, leader).await;
             cluster.recovers().await?;
-            sleep(BETWEEN_FAULTS).await;
+            sleep(between_faults).await;
             // The live holders must outlast several more leaders.
             if round >= 4 && dead.has_expired(cluster) {
                 return Ok(());
@@ -112,5 +116,5 @@ async fn flap(cluster: &Rc<Cluster>, fault: impl AsyncFn(u32, Rc<Machine>)) -> V
         }
         Err(Violation::new("S6", "", "a dead holder does not expire while a fault flaps"))
     };
-    with_checks(steps, holders).await
+    with_checks(steps, holders.map_ok(drop)).await
 }

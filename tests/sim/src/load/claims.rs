@@ -13,7 +13,7 @@ use std::fmt::{self, Debug};
 use std::time::Duration;
 
 use coracle_app::resources::session;
-use coracle_app::{ApiError, App, generate_session_id};
+use coracle_app::{ApiError, App, Caller, generate_session_id};
 use coracle_store::command::{OpenSession, UpdateSession};
 use coracle_store::{ClaimId, Epoch, Millis, Revision, SessionId};
 use futures::future::join_all;
@@ -27,6 +27,7 @@ pub use request::ServedRequest;
 use crate::client::Client;
 use crate::load_context::LoadContext;
 use crate::trace;
+use crate::validity;
 use crate::verdict::{Violation, ensure};
 
 /// The timeout of a call that does not wait.
@@ -134,13 +135,14 @@ async fn program<K: ClaimKind>(
     }
 
     let ttl = rng.draw(1000..=TTL);
-    let open = async move |app: App, caller| {
+    let open = async move |app: App, caller: Caller| {
         // Each request generates an ID, as over HTTP. The node uses it to determine whether the ttl started with this
         // request.
-        let done =
-            session::open(&app, caller, OpenSession::new(generate_session_id(Epoch::FIRST), Millis(ttl)))
-                .await?;
-        Ok((done.outcome.0, app.tracks_claims()))
+        let received = caller.received;
+        let open = OpenSession::new(generate_session_id(Epoch::FIRST), Millis(ttl));
+        let (id, valid_for) = session::open(&app, caller, open).await?.outcome;
+        validity::record("opening", id, received, valid_for.as_duration());
+        Ok((id, app.tracks_claims()))
     };
     let opened =
         client.call_until_decided(subject, format!("open a session for {ttl}ms"), CALL_TIMEOUT, open).await;
@@ -176,9 +178,12 @@ async fn program<K: ClaimKind>(
 }
 
 async fn renew(client: &Client, subject: &str, id: SessionId, ttl: u64) -> ! {
-    let renew = async move |app: App, caller| {
+    let renew = async move |app: App, caller: Caller| {
+        let received = caller.received;
         let update = UpdateSession { id, progress: None, note: None, meta: None };
-        session::renew(&app, caller, update, app.revision()).await.map(|it| it.valid_for)
+        let valid_for = session::renew(&app, caller, update, app.revision()).await?.valid_for;
+        validity::record("a renewal", id, received, valid_for);
+        Ok(valid_for)
     };
     loop {
         sleep(Duration::from_millis(ttl / 3)).await;

@@ -5,6 +5,8 @@ mod watching;
 use std::time::Duration;
 
 use coracle_app::App;
+use coracle_app::Caller;
+use coracle_app::auth::AuthContext;
 use coracle_app::error::rejection::session_expired;
 use coracle_app::etcd::{concurrency, kv, lease};
 use coracle_store::etcd::{EtcdCommand, EtcdKeyRange, EtcdOp, EtcdPut, EtcdTxn, RangeQuery};
@@ -17,6 +19,7 @@ use super::requests::{random_timeout, rest_or_rush};
 use super::sessions::{ExpiryRules, Lease};
 use crate::client::{CallResult, Client};
 use crate::load_context::LoadContext;
+use crate::validity;
 use crate::verdict::{Verdict, Violation, ensure};
 
 const SUBJECT: &str = "etcd/";
@@ -81,7 +84,12 @@ async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<L
         rng.sleep_millis(0..=300).await;
         let id = SessionId(rng.any().max(1));
         let ttl = Millis(rng.pick(&[2000, 3000]));
-        let grant = async move |app, caller| lease::grant(&app, caller, Some(id), ttl).await;
+        let grant = async move |app, caller: Caller| {
+            let received = caller.received;
+            let granted = lease::grant(&app, caller, Some(id), ttl).await?;
+            validity::record("LeaseGrant", id, received, Duration::from_millis(ttl.0));
+            Ok(granted)
+        };
         let call = client.call(SUBJECT, format!("grant {id}"), random_timeout(rng), grant).await;
         if call.success().is_none() {
             continue;
@@ -91,7 +99,7 @@ async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<L
             Lease::new(load_context, RULES, SUBJECT, id, ttl, call.sent_at + Duration::from_millis(ttl.0));
         while load_context.is_running() && !lease.is_over && rng.chance(0.92) {
             rng.sleep_millis(0..=200).await;
-            match rng.draw(0..16) {
+            match rng.draw(0..18) {
                 0 => {
                     lease.may_be_ended = true;
                     let revoke = async move |app, caller| lease::revoke(&app, caller, id).await;
@@ -101,12 +109,16 @@ async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<L
                 }
                 1..=5 => put(client, &mut lease).await?,
                 6..=9 => lock(client, &mut lease).await?,
+                16 | 17 => time_to_live(client, &mut lease).await?,
                 turn => {
                     if turn == 10 {
                         sleep(lease.last_moment(rng)).await;
                     }
-                    let renew = async move |app, caller| {
-                        lease::renew(&app, &caller, id).await?.ok_or_else(|| session_expired(id))
+                    let renew = async move |app, caller: Caller| {
+                        let ttl =
+                            lease::renew(&app, &caller, id).await?.ok_or_else(|| session_expired(id))?;
+                        validity::record("LeaseKeepAlive", id, caller.received, ttl);
+                        Ok(ttl)
                     };
                     lease.renewed(
                         &client.call(SUBJECT, format!("renew {id}"), random_timeout(rng), renew).await,
@@ -117,6 +129,18 @@ async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<L
         leases.push(lease);
     }
     Ok(leases)
+}
+
+async fn time_to_live(client: &Client, lease: &mut Lease<'_>) -> Verdict {
+    let id = lease.session;
+    let read = async move |app, caller: Caller| {
+        let live =
+            lease::read(&app, &caller, &AuthContext::anonymous(caller.principal.clone()), id, false).await?;
+        let left = live.ok_or_else(|| session_expired(id))?.left;
+        validity::record("LeaseTimeToLive", id, caller.received, left);
+        Ok(left)
+    };
+    lease.answered(&client.call(SUBJECT, format!("read {id}"), random_timeout(&client.rng), read).await)
 }
 
 /// Checks that the node that acknowledged a write returns it immediately, even without a read barrier.

@@ -147,9 +147,10 @@ impl ClaimKind for Group {
             content_type: ContentType::Text,
             progress: None,
         };
+        let caller = caller.clone().renewing(&join.attach);
         let (done, mut undo_guard) = group::join(app, caller.clone(), join).await?;
         let session = done.outcome.session;
-        let valid_for = app.initial_ttl(time_limit.private, session, caller.received).await;
+        let valid_for = app.grant_validity(&caller, time_limit.private, session).await;
         undo_guard.disarm();
         serving.report(session, Some(Revision(0)), *received + valid_for.as_duration());
         Ok(())

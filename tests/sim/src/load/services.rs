@@ -5,8 +5,8 @@ mod model;
 mod reads;
 
 use coracle_api::Span;
-use coracle_app::generate_session_id;
 use coracle_app::resources::service;
+use coracle_app::{Caller, generate_session_id};
 use coracle_recipes::service::{
     InstanceDescription, InstanceRef, InstanceUpdate, Register, Settings, Status, prefix,
 };
@@ -21,6 +21,7 @@ use super::sessions::{ExpiryRules, Lease};
 use super::watches::{Position, watch};
 use crate::client::Client;
 use crate::load_context::LoadContext;
+use crate::validity;
 use crate::verdict::{Verdict, Violation};
 
 const NAME: &str = "web";
@@ -97,7 +98,8 @@ async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<
     let unverified = rng.chance(0.5).then_some(true);
     let (note, unverified) = if has_notes(load_context) { (note, unverified) } else { (None, None) };
 
-    let request = async move |app, caller| {
+    let request = async move |app, caller: Caller| {
+        let received = caller.received;
         let note = note.map(Into::into);
         let attach = Attach::Private(OpenSession::new(generate_session_id(Epoch::FIRST), ttl));
         let register = Register {
@@ -113,6 +115,7 @@ async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<
         let snapshot = done.outcome.snapshot;
         let (session, valid_for) =
             snapshot.instance.session().zip(snapshot.valid_for).expect("the instance has a ttl");
+        validity::record("a registration", session, received, valid_for.as_duration());
         Ok((snapshot.instance.generation, session, valid_for.as_duration()))
     };
 
@@ -131,10 +134,15 @@ async fn renew(client: &Client, named: InstanceRef, lease: &mut Lease<'_>) -> Ve
     let status = client.rng.chance(0.3).then(|| client.rng.pick(&STATUSES));
     let note = status.filter(|_| has_notes(lease.scene)).and_then(|_| client.rng.pick(&NOTES));
     let what = format!("renew {named:?} status={status:?} note={note:?}");
-    let request = async move |app, caller| {
+    let request = async move |app, caller: Caller| {
+        let received = caller.received;
         let update = InstanceUpdate { status, note: note.map(Into::into), ..InstanceUpdate::default() };
         let done = service::renew(&app, caller, &named, update).await?;
-        Ok(done.outcome.valid_for.unwrap_or(Span::ZERO).as_duration())
+        let valid_for = done.outcome.valid_for.unwrap_or(Span::ZERO).as_duration();
+        if let Some(session) = done.outcome.instance.session() {
+            validity::record("a heartbeat", session, received, valid_for);
+        }
+        Ok(valid_for)
     };
     let call = client.call(NAME, what, random_timeout(&client.rng), request).await;
     if call.success().is_some() {

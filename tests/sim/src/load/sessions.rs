@@ -21,6 +21,7 @@ use super::requests::{in_time, random_timeout};
 use crate::client::{Client, ResponseSender};
 use crate::load_context::LoadContext;
 use crate::trace::{self, Time};
+use crate::validity;
 use crate::verdict::{Verdict, Violation, ensure};
 
 pub use lease::{ExpiryRules, Lease};
@@ -93,13 +94,17 @@ async fn open<'a>(load_context: &'a LoadContext, client: &Client) -> Option<Leas
     let ttl = Millis(client.rng.pick(&[1000, 1000, 1500, 2500]));
     let on_expire = client.rng.pick(&[OnExpire::Delete, OnExpire::Delete, OnExpire::Release]);
     let name: Box<str> = client.name.as_str().into();
-    let request = async move |app, caller| {
+    let request = async move |app, caller: Caller| {
+        let received = caller.received;
         let open = OpenSession {
             name: name.clone(),
             on_expire,
             ..OpenSession::new(generate_session_id(Epoch::FIRST), ttl)
         };
-        session::open(&app, caller, open).await
+        let opened = session::open(&app, caller, open).await?;
+        let (id, valid_for) = opened.outcome;
+        validity::record("opening", id, received, valid_for.as_duration());
+        Ok(opened)
     };
     let call = client
         .call_until_decided(
@@ -121,10 +126,13 @@ async fn renew(client: &Client, lease: &mut Lease<'_>, time_limit: Duration) -> 
     let guards = Vec::from_iter(rng.chance(0.3).then_some(Condition::Alive(id)));
     let what = format!("renew {id} progress={progress:?} guards={}", guards.len());
     let name = client.name.clone();
-    let request = async move |app, caller| {
+    let request = async move |app, caller: Caller| {
+        let received = caller.received;
         let update = UpdateSession { id, progress, note: None, meta: None };
         let renew = async |caller| session::renew(&app, caller, update, Revision(0)).await;
-        Ok(in_time(&name, Caller { guards, ..caller }, renew).await?.valid_for)
+        let valid_for = in_time(&name, Caller { guards, ..caller }, renew).await?.valid_for;
+        validity::record("a renewal", id, received, valid_for);
+        Ok(valid_for)
     };
     let call = client.call(&client.name, what, time_limit, request).await;
     if call.success().is_some() {
@@ -195,6 +203,7 @@ async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         let mut stream = session::hold(&app, caller, id, None, closes, app.admit_stream()?).await?.outcome;
         while let Some(frames) = stream.next().await {
             for frame in frames {
+                validity::record_frame(id, &frame);
                 match frame {
                     HoldStreamFrame::Opened { valid_for, .. } | HoldStreamFrame::Held { valid_for }
                         if !valid_for.is_zero() =>

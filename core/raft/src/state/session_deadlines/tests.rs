@@ -57,7 +57,7 @@ fn outage(table: &mut SessionDeadlines, time: Duration) {
 #[test]
 fn an_outage_restarts_the_ttl_once_between_renewals_and_then_pauses_it() {
     let (mut table, t0) = new_table();
-    let remaining = |table: &SessionDeadlines| table.remaining(&open(1, false), table.confirmed()).unwrap();
+    let remaining = |table: &SessionDeadlines| table.remaining(&open(1, false), table.confirmed());
     table.arm(&open(1, false), t0);
     serve(&mut table, TTL / 3);
     outage(&mut table, Duration::from_secs(1));
@@ -98,18 +98,41 @@ fn the_renewal_of_a_listed_session_waits_for_the_log() {
 }
 
 #[test]
-fn an_unlogged_renewal_is_valid_for_as_long_as_a_successor_would_grant() {
-    let (mut table, t0) = new_table();
+fn the_remaining_ttl_omits_a_renewal_until_it_is_logged() {
+    let (mut table, _) = new_table();
     let id = SessionId(1);
+    let remaining = |table: &SessionDeadlines| table.remaining(&session(1, 1), table.confirmed());
     table.inherit(&session(1, 1), TTL);
     table.list(id);
     serve(&mut table, TTL / 3);
-    assert_eq!(table.announce_elapsed(&[]), TTL / 3);
-    assert_eq!(table.renew(id, t0 + TTL / 3), RenewalOutcome::Unlogged(TTL * 2 / 3));
 
-    serve(&mut table, TTL / 3);
-    assert_eq!(table.announce_elapsed(&[]), TTL / 3, "the entry lacks the renewal");
-    assert_eq!(table.announce_elapsed(&[id]), TTL * 2 / 3);
+    assert_eq!(table.renew(id, table.confirmed()), RenewalOutcome::Pending);
+    assert_eq!(remaining(&table), TTL * 2 / 3);
+    table.unlist(&[id]);
+    assert_eq!(remaining(&table), TTL);
+}
+
+#[test]
+fn an_outage_gives_an_expiring_session_no_remaining_ttl() {
+    let (mut table, t0) = new_table();
+    table.arm(&session(1, 1), t0);
+    assert_eq!(serve(&mut table, TTL).expired.len(), 1);
+
+    outage(&mut table, 2 * TTL);
+    assert_eq!(table.remaining(&session(1, 1), table.confirmed()), Duration::ZERO);
+}
+
+#[test]
+fn the_expiry_of_an_earlier_lease_with_the_same_id_does_not_allow_a_renewal() {
+    let (mut table, t0) = new_table();
+    table.arm(&session(1, 1), t0);
+    let void = expired(&mut table, t0 + TTL);
+    table.remove(SessionId(1));
+    table.arm(&session(1, 2), t0 + TTL);
+    assert_eq!(expired(&mut table, t0 + 2 * TTL), [Expiry { session: SessionId(1), generation: 2 }]);
+
+    table.finish_expiry(&void, t0 + 2 * TTL);
+    assert_eq!(table.renew(SessionId(1), t0 + 2 * TTL), RenewalOutcome::Pending);
 }
 
 #[test]
@@ -121,7 +144,7 @@ fn a_pause_counts_unless_a_live_holder_could_not_outlast_it() {
     {
         table.record_pause(pause, table.confirmed() + pause);
         outage(&mut table, pause);
-        assert_eq!(table.remaining(&session(1, 1), table.confirmed()), Some(expected));
+        assert_eq!(table.remaining(&session(1, 1), table.confirmed()), expected);
     }
 }
 
@@ -141,9 +164,9 @@ fn reused_lease_id_gets_its_full_ttl() {
     table.arm(&session(1, 1), t0);
     let now = t0 + TTL / 3;
     let longer = Session { ttl: Millis(18_000), ..session(1, 1) };
-    assert_eq!(table.remaining(&session(1, 1), now), Some(TTL * 2 / 3));
-    assert_eq!(table.remaining(&session(1, 2), now), Some(TTL));
-    assert_eq!(table.remaining(&longer, now), Some(TTL * 2));
+    assert_eq!(table.remaining(&session(1, 1), now), TTL * 2 / 3);
+    assert_eq!(table.remaining(&session(1, 2), now), TTL);
+    assert_eq!(table.remaining(&longer, now), TTL * 2);
 }
 
 #[test]

@@ -140,7 +140,7 @@ pub async fn transfer(
         .run_recipe(caller, Operation::Transfer { queue: name.into(), from, to })
         .await?
         .and_then(expect_done)?;
-    let valid_for = app.remaining_ttl(to).await;
+    let valid_for = app.validity_without_renewal(to).await;
     Ok(done.map(|()| valid_for))
 }
 

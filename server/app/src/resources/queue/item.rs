@@ -68,10 +68,10 @@ pub async fn send_one(
     private: Option<(SessionId, Span)>,
     request: Send,
 ) -> Result<AppReply<SentMessage>, ApiError> {
-    let received = caller.received;
-    let done = send_single(app, caller, request).await?;
+    let caller = caller.renewing(&request.attach);
+    let done = send_single(app, caller.clone(), request).await?;
     let valid_for = match done.outcome.session {
-        Some(session) => Some(app.initial_ttl(private, session, received).await),
+        Some(session) => Some(app.grant_validity(&caller, private, session).await),
         None => None,
     };
     Ok(done.map(|sent| SentMessage { sent, valid_for }))
@@ -207,7 +207,7 @@ impl HoldTarget for HeldItem {
                 let receipt = is_own.then_some(Receipt { id: self.id, delivery });
                 let released = ReleasedItem { id: self.id, generation, ordinal, size, receipt };
                 holding.send(HoldStreamFrame::Resource(released));
-                holding.finish();
+                holding.end();
             }
             OwnItemState::Gone => {
                 let reason = session_end_reason(&self.app, self.session).await;

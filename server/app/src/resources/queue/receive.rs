@@ -85,6 +85,7 @@ pub async fn receive(
     }
     let terms = if wait { with_this_node(app, terms) } else { terms };
 
+    let caller = if terms.bound { caller.renewing(&options.attach) } else { caller };
     let request = queue::Receive { queue, terms, attach: options.attach.clone(), wait, acks, owner };
     let arrival = caller.received;
     let mut receiver = QueueReceiver::new(app, caller, request);
@@ -109,7 +110,7 @@ pub async fn receive(
     match outcome {
         ReceiveStatus::Delivered(delivered) => {
             let valid_for = match delivered.session {
-                Some(session) => Some(app.initial_ttl(options.private, session, arrival).await),
+                Some(session) => Some(app.grant_validity(&receiver.caller, options.private, session).await),
                 None => None,
             };
             let outcome = receiver.finish(delivered, valid_for);

@@ -23,7 +23,6 @@ pub async fn renew(
     named: &InstanceRef,
     mut news: InstanceUpdate,
 ) -> Result<AppReply<InstanceSnapshot>, ApiError> {
-    let received = caller.received;
     let deadline = caller.deadline;
     // A client repeats its note until a renewal succeeds, so rejecting it would let a working instance expire.
     if news.note.is_some() && !app.has_rule(FeatureLevel::instance_health_details, deadline).await? {
@@ -56,11 +55,8 @@ pub async fn renew(
     let valid_for = match instance.session() {
         None => None,
         Some(session) => match early.filter(|(known, _)| *known == session) {
-            Some((_, valid_for)) => {
-                app.renewals.record(session, received, valid_for);
-                Some(valid_for.into())
-            }
-            None => Some(renew_session(app, named, session, received, deadline).await?),
+            Some((_, valid_for)) => Some(valid_for.into()),
+            None => Some(renew_session(app, named, session, deadline).await?),
         },
     };
     Ok(AppReply { revision, replayed: false, outcome: InstanceSnapshot { instance, valid_for } })
@@ -78,21 +74,16 @@ async fn renew_session(
     app: &App,
     named: &InstanceRef,
     session: SessionId,
-    received: Instant,
     deadline: Instant,
 ) -> Result<Span, ApiError> {
     match app.node.renew(session, deadline).await {
-        Ok(valid_for) => {
-            app.renewals.record(session, received, valid_for);
-            Ok(valid_for.into())
-        }
+        Ok(valid_for) => Ok(valid_for.into()),
         Err(RenewError::Expired) => {
-            app.renewals.forget(session);
             app.read_barrier(deadline).await?;
             let now = app.node.read(|store| live_instance(store, named));
             match now.map_err(|rejection| rejection_error(&rejection))?.session() {
                 Some(other) if other != session && named.generation.is_none() => {
-                    Box::pin(renew_session(app, named, other, received, deadline)).await
+                    Box::pin(renew_session(app, named, other, deadline)).await
                 }
                 _ => Err(session_expired(session)),
             }

@@ -82,6 +82,10 @@ async fn run(
     mut receiving: SubscriptionReceiver,
     wait: Span,
 ) -> Result<Deferred<AppReply<SubscriptionReceived>>, ApiError> {
+    if receiving.detached_from.is_none() {
+        receiving.caller = receiving.caller.renewing(&receiving.receive.attach);
+    }
+
     let received = receiving.caller.received;
     let idle = if wait.is_zero() { None } else { receiving.confirm_idle().await? };
     let mut answered = match idle {
@@ -430,11 +434,8 @@ impl SubscriptionReceiver {
         let holds = received.session.filter(|_| is_own || !received.deliveries.is_empty());
         let session = match (holds, self.private.as_ref().map(|private| ttl(&private.open))) {
             (None, _) => None,
-            (Some(session), Some(ttl)) if !self.replayed && self.waited.is_zero() => {
-                self.app.renewals.record(session, self.caller.received, ttl.as_duration());
-                Some((session, ttl))
-            }
-            (Some(session), _) => Some((session, self.app.remaining_ttl(session).await)),
+            (Some(session), Some(ttl)) if !self.replayed && self.waited.is_zero() => Some((session, ttl)),
+            (Some(session), _) => Some((session, self.app.grant_validity(&self.caller, None, session).await)),
         };
 
         self.confirm_delivery();

@@ -107,7 +107,7 @@ impl<C: Claim> HoldTarget for HeldClaim<C> {
                     holding.send(HoldStreamFrame::Resource((grant, holding.valid_for())));
                 }
                 if ends {
-                    holding.finish();
+                    holding.end();
                 }
                 if let Some(since) = overdue
                     && !std::mem::replace(&mut self.overdue, true)

@@ -139,7 +139,7 @@ async fn valid_for(
     session: Option<SessionId>,
 ) -> Option<Span> {
     let session = private.and(session)?;
-    Some(call.state.initial_ttl(private, session, call.received).await)
+    Some(call.state.grant_validity(&call.plain_caller(), private, session).await)
 }
 
 params! { struct DeleteParams {

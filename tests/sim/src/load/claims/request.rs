@@ -12,8 +12,11 @@ use coracle_store::command::OpenSession;
 use coracle_store::{Attach, ClaimId, IdempotencyKey, Millis, Revision, SessionId};
 
 use super::TTL;
+use tokio::time::Instant;
+
 use crate::client::{Client, ResponseSender, awaited};
 use crate::trace::{self, Time};
+use crate::validity;
 
 /// The parameters shared by all requests of one claim.
 #[derive(Clone)]
@@ -156,6 +159,7 @@ impl ServedRequest {
     }
 
     pub fn report(&self, session: SessionId, token: Option<Revision>, until: Time) {
+        validity::record("a claim", session, Instant::now(), until.saturating_sub(trace::now()));
         let word = ClaimReport { at: trace::now(), session, token, until };
         self.request.reports.borrow_mut().push(word);
         self.out.respond(word);

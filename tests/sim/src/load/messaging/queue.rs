@@ -23,6 +23,7 @@ use super::{
 use crate::client::{ResponseSender, awaited};
 use crate::ledger::Entry;
 use crate::load_context::LoadContext;
+use crate::validity;
 use crate::verdict::Verdict;
 
 /// A handle to the queue under test.
@@ -144,8 +145,12 @@ impl Source for Queue {
         let terms = terms(worker_request, private.is_some());
         let acks = Vec::from_iter(worker_request.ack);
         let request = ReceiveRequest { queue: self.name.into(), terms, acks, owner: None };
-        let deferred = app::receive(app, caller, time_limit, request).await?;
-        Ok(jobs(awaited(deferred).await?.outcome))
+        let arrival = caller.received;
+        let received = awaited(app::receive(app, caller, time_limit, request).await?).await?.outcome;
+        if let Some((session, valid_for)) = received.delivered.session.zip(received.valid_for) {
+            validity::record("a receive", session, arrival + received.waited, valid_for.as_duration());
+        }
+        Ok(jobs(received))
     }
 
     async fn consume(

@@ -17,6 +17,7 @@ use crate::client::{Client, ResponseSender};
 use crate::ledger::Entry;
 use crate::load_context::LoadContext;
 use crate::trace::Time;
+use crate::validity;
 use crate::verdict::{Verdict, Violation};
 
 /// Long enough for disconnected receivers to leave the wait queue when their sessions expire.
@@ -103,6 +104,7 @@ pub async fn relay<H: HoldTarget, T>(
 ) -> Result<(), ApiError> {
     while let Some(frames) = stream.next().await {
         for frame in frames {
+            validity::record_frame(stream.session(), &frame);
             match frame {
                 HoldStreamFrame::Resource(own) => news(own).into_iter().for_each(|it| out.respond(it)),
                 HoldStreamFrame::Error(fault) => return Err(fault),

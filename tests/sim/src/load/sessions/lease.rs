@@ -14,8 +14,6 @@ use crate::verdict::{Verdict, ensure};
 
 /// How long a session may outlive its ttl in a healthy cluster.
 const SLACK: Duration = Duration::from_secs(3);
-/// A renewal that has waited this long for a commit may be valid for only half of the TTL (ADR 0063).
-const SLOW_RENEWAL: Duration = Duration::from_millis(500);
 /// The error codes that report an ended session.
 const OVER: [ErrorCode; 5] = [
     ErrorCode::SessionExpired,
@@ -74,10 +72,8 @@ impl<'a> Lease<'a> {
     pub fn renewed(&mut self, call: &Call<Duration>) -> Verdict {
         self.tried = call.answered_at;
         if let Some(valid_for) = call.success() {
-            let was_slow = call.answered_at.saturating_sub(call.sent_at) >= SLOW_RENEWAL;
-            let shortest = if was_slow { self.ttl / 2 } else { self.ttl };
             ensure!(
-                (shortest..=self.ttl).contains(valid_for),
+                *valid_for == self.ttl,
                 self.rules.early,
                 self.subject,
                 "a ttl of {:?} was renewed for {valid_for:?}",

@@ -15,6 +15,7 @@ use super::{NAME, SUBJECTS};
 use crate::client::{Client, ResponseSender, awaited};
 use crate::ledger::Entry;
 use crate::load::messaging::{Job, Logged, Source, WorkerRequest, call_until_success, relay};
+use crate::validity;
 
 pub const VISIBILITY: Millis = Millis(1200);
 
@@ -89,8 +90,13 @@ impl Source for Subscription {
         caller: Caller,
         worker_request: WorkerRequest<Self>,
     ) -> Result<Vec<Job<Self>>, ApiError> {
+        let arrival = caller.received;
         let deferred = app::receive(app, caller, self.wanted(worker_request), worker_request.wait).await?;
-        Ok(jobs(awaited(deferred).await?.outcome.received))
+        let outcome = awaited(deferred).await?.outcome;
+        if let Some((session, valid_for)) = outcome.session {
+            validity::record("a receive", session, arrival + outcome.waited, valid_for.as_duration());
+        }
+        Ok(jobs(outcome.received))
     }
 
     async fn consume(

@@ -1,8 +1,8 @@
 //! Maps the workload's generic calls to lock, semaphore and election operations.
 
-use coracle_app::resources::holder::{self, HoldKind, HoldRef};
+use coracle_app::resources::holder::{self, HoldKind, HoldRef, RenewedHold};
 use coracle_app::resources::{election, fence, kv, lock, semaphore};
-use coracle_app::{ApiError, App, Caller};
+use coracle_app::{ApiError, App, AppReply, Caller};
 use coracle_recipes::election::{Campaign, Candidacy};
 use coracle_recipes::{self as recipes, Condition};
 use coracle_store::command::{Precondition, Put};
@@ -10,6 +10,7 @@ use coracle_store::{Attach, ContentType, Key, ResourceType, SessionId, Value};
 
 use super::{PERMITS, Terms};
 use crate::load::claims::{ClaimReference, ClaimSpec, ServedRequest};
+use crate::validity;
 
 pub async fn acquire(spec: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(), ApiError> {
     let attach = serving.patience.attach.clone();
@@ -100,19 +101,28 @@ impl HolderAction {
         let value = Value::from(token.to_string().as_bytes());
         let content_type = ContentType::Text;
 
+        let received = caller.received;
+        let record = |source, session, done: AppReply<RenewedHold>| {
+            validity::record(source, session, received, done.outcome.valid_for.as_duration());
+        };
+
         match (self, of) {
-            (Self::Renew, _) => holder::renew(app, &caller, &hold).await.map(drop),
+            (Self::Renew, _) => {
+                holder::renew(app, &caller, &hold).await.map(|it| record("a renewal", session, it))
+            }
             (Self::Release, Lock(_)) => lock::release(app, caller, lock).await.map(drop),
             (Self::Release, Permits(_)) => semaphore::release(app, caller, permits).await.map(drop),
             (Self::Release, Priority(_)) => election::resign(app, caller, lead, false).await.map(drop),
-            (Self::Transfer(to), _) => holder::transfer(app, caller, hold, to).await.map(drop),
+            (Self::Transfer(to), _) => {
+                holder::transfer(app, caller, hold, to).await.map(|it| record("a transfer", to, it))
+            }
             (Self::Break, Lock(_)) => {
                 lock::break_all(app, caller, name, "stuck".into(), None).await.map(drop)
             }
             (Self::Break, Permits(_)) => semaphore::break_all(app, caller, name, "".into()).await.map(drop),
-            (Self::Proclaim, Priority(_)) => {
-                election::proclaim(app, caller, lead, value, content_type).await.map(drop)
-            }
+            (Self::Proclaim, Priority(_)) => election::proclaim(app, caller, lead, value, content_type)
+                .await
+                .map(|it| record("a proclamation", session, it)),
             (Self::PassFence, _) => fence::check(app, caller, name, token).await.map(drop),
             (Self::Write | Self::Proclaim | Self::Break, _) => {
                 let condition = match of {

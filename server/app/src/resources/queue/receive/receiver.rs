@@ -18,7 +18,7 @@ use crate::{ApiError, App, AppReply, Caller, UndoGuard, generate_session_id};
 /// log's replies say what was delivered to it or which position it has.
 pub struct QueueReceiver {
     pub app: App,
-    caller: Caller,
+    pub caller: Caller,
     request: queue::Receive,
     /// The receiver's ticket, once it is in the wait queue.
     ticket: Option<Ticket>,

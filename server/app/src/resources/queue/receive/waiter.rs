@@ -86,7 +86,8 @@ impl ReceiveWaiter {
                 let mut valid_for = None;
                 if let Some(session) = delivered.session {
                     self.wait_loop.set_session(session, replayed);
-                    let ttl = self.wait_loop.ttl_at_grant(&self.receiver.app, session).await;
+                    let ttl =
+                        self.wait_loop.ttl_at_grant(&self.receiver.app, &self.receiver.caller, session).await;
                     // The delivered messages may stay in flight until the session has definitely ended.
                     valid_for = Some(ttl.map_err(ApiError::with_unknown_effect)?);
                 }
