@@ -183,7 +183,7 @@ impl PeerService for PeerHandler {
                 failed(PeerFailure::NotLeader, reply);
             }
             Some(PeerRequest::Write(command, renews)) if node.is_leader() => {
-                node.submit_forwarded(command, renews, reply)
+                node.submit_forwarded(command, renews, reply);
             }
             Some(PeerRequest::Write(..)) => failed(PeerFailure::NotLeader, reply),
             Some(PeerRequest::Query(PeerQuery::ReadIndex)) => node.reply_after_round(reply),

@@ -247,7 +247,9 @@ fn a_hold_stream_on_stalled_disks_reports_no_more_than_a_successor_grants() {
                 let hold = session::hold(&app, ann(&app), SESSION, None, false, app.admit_stream().ok()?);
                 let mut stream = hold.await.ok()?.outcome;
                 while let Some(frames) = stream.next().await {
-                    frames.iter().for_each(|frame| validity::record_frame(SESSION, frame));
+                    for frame in &frames {
+                        validity::record_frame(SESSION, frame);
+                    }
                 }
                 Some(())
             }));
