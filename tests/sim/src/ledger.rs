@@ -138,7 +138,7 @@ impl Ledger {
             EntryPayload::Membership(membership) => self.membership = membership.clone(),
             EntryPayload::Blank => {}
         }
-        validity::observe(store, command.as_ref().is_some_and(|it| matches!(it.action, Action::Expire(_))));
+        validity::observe(store, command.as_ref().map(|it| &it.action));
         self.entries.push(Entry {
             at: trace::now(),
             term,

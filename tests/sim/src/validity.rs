@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coracle_app::stream::hold::HoldStreamFrame;
-use coracle_store::{SessionId, Store};
+use coracle_store::{Action, SessionId, Store};
 use tokio::time::Instant;
 
 use crate::trace::{self, Time};
@@ -37,12 +37,14 @@ pub fn begin() {
 }
 
 /// Compares the sessions with the state after an entry that is applied for the first time.
-pub fn observe(store: &Store, is_expiry: bool) {
+pub fn observe(store: &Store, action: Option<&Action>) {
+    // An expiry can also release the last claim of another private session.
+    let expires = |id| matches!(action, Some(Action::Expire(due)) if due.iter().any(|it| it.session == id));
     let now = trace::now();
     SESSIONS.with_borrow_mut(|sessions| {
         for (id, lifetime) in sessions.iter_mut().filter(|(_, it)| it.end.is_none()) {
             if store.session(*id).is_none() {
-                lifetime.end = Some(if is_expiry { End::Expired(now) } else { End::Closed });
+                lifetime.end = Some(if expires(*id) { End::Expired(now) } else { End::Closed });
                 lifetime.check(*id);
             }
         }
