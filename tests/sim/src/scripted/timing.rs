@@ -252,19 +252,24 @@ fn a_replaced_leader_with_a_longer_timeout_acknowledges_nothing() {
 fn a_retry_opens_a_new_session_whenever_the_first_one_expires() {
     run([Timing::DEFAULT; 3], Duration::from_millis(40), async |cluster| {
         let leader = ready(&cluster).await;
-        let attempt = async |number: u64| {
-            sleep(Duration::from_millis(10 * number)).await;
+        let attempt = async |key: u64, id: SessionId| {
             let open = leader.run(async move |app: App| {
                 let mut caller = Caller::new(Principal("ann".into()), Instant::now(), deadline());
-                caller.idempotency = Some(IdempotencyKey { key: "once".into(), fingerprint: 1 });
-                let done =
-                    session::open(&app, caller, OpenSession::new(SessionId(number), Millis(1000))).await;
-                done.unwrap().outcome.0
+                caller.idempotency = Some(IdempotencyKey { key: key.to_string().into(), fingerprint: 1 });
+                session::open(&app, caller, OpenSession::new(id, Millis(1000))).await.unwrap().outcome.0
             });
             open.await.unwrap()
         };
 
-        let sessions = join_all((1..200).map(attempt)).await;
-        assert_ne!(sessions.first(), sessions.last());
+        // A retry renews the session that it finds, so each delay needs a session of its own.
+        let finds_first_session = async |key: u64| {
+            let first = attempt(key, SessionId(key)).await;
+            sleep(Duration::from_millis(10 * key)).await;
+            attempt(key, SessionId(1000 + key)).await == first
+        };
+
+        let found = join_all((1..200).map(finds_first_session)).await;
+        assert_eq!(found.first(), Some(&true));
+        assert_eq!(found.last(), Some(&false));
     });
 }
