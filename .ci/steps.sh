@@ -303,13 +303,14 @@ step_job_benchmarks() {
 
 inputs[packages]="$manifests .dockerignore api/Cargo.toml core/tls/Cargo.toml clients/rust/Cargo.toml deploy"
 step_packages() {
-	install_packages dpkg-dev xz-utils curl iproute2 lintian systemd buildah busybox docker-compose && deploy/checks/run
+	install_packages dpkg-dev xz-utils curl iproute2 lintian systemd binutils busybox iptables libdevmapper1.02.1 &&
+		deploy/checks/run
 }
 
-inputs[kubernetes]="$manifests deploy server/host server/process/src"
+inputs[kubernetes]="$manifests deploy docs/operations/kubernetes*.md server/host server/process/src"
 step_kubernetes() {
-	install_packages iproute2 nftables procps openssl binutils buildah busybox haproxy prometheus bind9-dnsutils &&
-		with_release deploy/checks/run kubernetes
+	install_packages iproute2 procps openssl binutils busybox iptables bind9-dnsutils libdevmapper1.02.1 liblua5.3-0 \
+		libopentracing-c-wrapper0 && with_release deploy/checks/run kubernetes
 }
 
 # --- What the steps share

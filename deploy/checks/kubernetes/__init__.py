@@ -1,1 +1,1 @@
-"""Checks the Helm chart under a real Kubernetes control plane. See ../README.md."""
+"""Checks the Helm chart in a real Kubernetes cluster on one kernel. See ../README.md."""

@@ -1,24 +1,21 @@
-"""Operates one installation as the manual describes, and runs clients against it."""
+"""Operates one installation as the manual describes."""
 
-import contextlib
-import itertools
+import functools
 import json
 import os
 import re
-import shlex
 import subprocess
-import threading
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import yaml
-from engine import Container, request, run, soon
+from commands import ROOT, Object, request, run, soon
 
-from .control_plane import Object
-from .kubelet import Kubelet, Pod
+from .cluster import MACHINES, Cluster, is_ready
+from .pods import Pod
 
-ROOT = Path(__file__).resolve().parents[3]
+CORDON = f"kubectl cordon {' '.join(MACHINES)}"
+UNCORDON = f"kubectl uncordon {' '.join(MACHINES)}"
 # Only a server with this value in a variable may crash.
 INVALID = "invalid-on-purpose"
 
@@ -53,44 +50,48 @@ def assert_fails(line: str, message: str) -> None:
 class Installation:
     """A namespace and a working directory, which both become the current ones."""
 
-    def __init__(self, kubelet: Kubelet, namespace: str) -> None:
-        self.kubelet, self.api, self.namespace = kubelet, kubelet.api, namespace
+    def __init__(self, cluster: Cluster, namespace: str) -> None:
+        self.cluster = cluster
+        self.api = cluster.api
+        self.namespace = namespace
         self.values: Object = {"image": "coracle:new"}
         self.acknowledged: list[str] = []
         self.began = time.monotonic()
-        (kubelet.engine.folder / namespace).mkdir()
-        os.chdir(kubelet.engine.folder / namespace)
+
+        (cluster.folder / namespace).mkdir()
+        os.chdir(cluster.folder / namespace)
         run("cp", "--recursive", ROOT / "deploy", ".")
+
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-        self.api.call("POST", "namespaces", {"metadata": {"name": namespace, "labels": labels}})
+        self.api.create("namespaces", {"metadata": {"name": namespace, "labels": labels}})
         run("kubectl", "config", "set-context", "--current", "--namespace", namespace)
+        cluster.create_volumes(namespace)
+
         self.shell(*manual("Deploy")[:-1])
         self.token = Path("admin.token").read_text().strip()
+
+    def remove(self) -> None:
+        self.shell("kubectl delete statefulsets,cronjobs,jobs,pods --all --timeout 4m", UNCORDON)
+        self.cluster.delete_volumes()
 
     def step(self, text: str) -> None:
         print(f"--- {self.namespace}, after {time.monotonic() - self.began:.0f} s: {text}")
 
     def pods(self, pattern: str = r"coracle-\d") -> list[Pod]:
         """Return all pods that have ever had such a name, oldest first."""
-        own = [it for it in self.kubelet.pods.values() if it.namespace == self.namespace]
+        own = [it for it in self.cluster.pods.values() if it.namespace == self.namespace]
         return [it for it in own if re.fullmatch(pattern, it.name)]
 
-    def server(self, ordinal: int) -> Container:
-        return self.pods(f"coracle-{ordinal}")[-1].containers[-1]
+    def server(self, ordinal: int) -> Pod:
+        return self.pods(f"coracle-{ordinal}")[-1]
+
+    def volume(self, ordinal: int) -> Path:
+        path = f"namespaces/{self.namespace}/persistentvolumeclaims/data-coracle-{ordinal}"
+        return self.cluster.volume(self.api.get(path)["spec"]["volumeName"])
 
     def shell(self, *lines: str) -> str:
-        """Run commands. `kubectl exec` and `kubectl logs` need a kubelet, and are emulated."""
         Path("values.yaml").write_text(json.dumps(self.values))
-        output = ""
-        for line in lines:
-            if found := re.fullmatch(r"kubectl exec coracle-(\d) -- (.*)", line):
-                server = self.server(int(found[1]))
-                variables = map("=".join, server.variables.items())
-                line = f"env -i {shlex.join([*variables, *server.line([])])} {found[2]}"
-            elif found := re.fullmatch(r"kubectl logs job/(.*)", line):
-                line = f"cat {self.pods(found[1] + '-.*')[-1].containers[-1].log}"
-            output += run("bash", "-ec", line)
-        return output
+        return "".join(run("bash", "-ec", line) for line in lines)
 
     def deploy(self, flags: str = "", **values: object) -> None:
         self.values |= values
@@ -101,53 +102,54 @@ class Installation:
         listed = self.server(0).execute("coracle", "cluster", "members").stdout
         return {it["name"]: it for it in json.loads(listed or "[]")}
 
+    def leader(self) -> str:
+        return next(name for name, it in self.members().items() if it["leader"])
+
     def settle(self) -> None:
         """Wait until exactly the expected pods are ready and vote. None may have crashed."""
         voters = {f"coracle-{it}": "voter" for it in range(self.values.get("replicas", 3))}
 
         def is_settled() -> bool:
-            ready = {
-                pod["metadata"]["name"]
-                for pod in self.api.items(f"namespaces/{self.namespace}/pods")
-                for it in pod["status"].get("conditions", [])
-                if (it["type"], it["status"]) == ("Ready", "True")
-            }
+            pods = self.api.get(f"namespaces/{self.namespace}/pods")["items"]
+            names = [it["metadata"]["name"] for it in pods if is_ready(it)]
+            ready = {it for it in names if re.fullmatch(r"coracle-\d", it)}
             members = self.members() if ready == set(voters) else {}
             return {name: it["role"] for name, it in members.items()} == voters
 
         soon("all pods are ready and vote", is_settled)
         for pod in self.pods():
-            assert pod.restarts == 0 or INVALID in str(pod.spec), f"{pod.name} has restarted"
+            if INVALID not in str(pod.spec):
+                assert pod.restarts == 0, f"{pod.name} has restarted: {pod.container['lastState']}"
             # 0.1.3 warns about the chart's newer settings, and ignores them.
             if "coracle:released" not in str(pod.spec):
-                assert all("is not a setting" not in it.log.read_text() for it in pod.containers)
+                assert "is not a setting" not in pod.log()
 
     def lose_volumes(self, *ordinals: int) -> None:
         # The volumes are lost together, so no new pod may meet an old one that is still stopping.
-        machines = "--selector kubernetes.io/hostname!=clients"
-        self.shell(f"kubectl cordon {machines}")
+        self.shell(CORDON)
         for line in manual("Replace a lost volume")[:2]:
             name = re.findall(r"\S*coracle-0", line)[0]
             self.shell(line.replace(name, " ".join(f"{name[:-1]}{it}" for it in ordinals)))
-        self.shell(f"kubectl uncordon {machines}")
+        self.shell(UNCORDON)
         for ordinal in ordinals:
             self.wait_for_new_pod(ordinal)
 
     def wait_for_new_pod(self, ordinal: int) -> None:
         def is_alive() -> bool:
-            pod = self.pods(f"coracle-{ordinal}")[-1]
-            return (
-                not pod.deleted.is_set() and request(pod.network.address, 7072, "/livez")[0] == 200
-            )
+            pod = self.server(ordinal)
+            return pod.is_running and pod.status_of(7072, "/livez") == 200
 
         soon("the new pod is alive", is_alive)
 
+    @functools.cached_property
     def address(self) -> str:
-        return self.kubelet.services.names[f"coracle.{self.namespace}.svc.cluster.local"][0]
+        """The address of the clients' Service."""
+        service = self.api.get(f"namespaces/{self.namespace}/services/coracle")
+        return str(service["spec"]["clusterIP"])
 
     def write(self) -> bool:
         key = f"written/{time.monotonic_ns()}"
-        status, _ = request(self.address(), 7070, f"/v1/kv/{key}", token=self.token, put="yes")
+        status, _ = request(self.address, 7070, f"/v1/kv/{key}", token=self.token, put="yes")
         if status == 201:
             self.acknowledged.append(key)
         return status == 201
@@ -155,45 +157,3 @@ class Installation:
     def assert_no_write_is_lost(self) -> None:
         stored = self.server(0).coracle("kv", "ls", "written/", "-o", "raw")
         assert self.acknowledged and not set(self.acknowledged) - set(stored.split())
-
-    def start_holder(self, name: str) -> None:
-        server = self.pods()[-1].spec
-        container = {key: server["containers"][0][key] for key in ("name", "securityContext")}
-        container["image"] = "coracle:released"
-        container["args"] = ["lock", name, "--ttl=30s", "--url=http://coracle:7070"]
-        container["env"] = [{"name": "CORACLE_TOKEN", "value": self.token}]
-        spec = {"nodeName": "clients", "restartPolicy": "Never", "containers": [container]}
-        spec["securityContext"] = server["securityContext"]
-        pod = {"metadata": {"name": name}, "spec": spec}
-        self.api.call("POST", f"namespaces/{self.namespace}/pods", pod)
-
-    def fencing_tokens(self) -> list[str]:
-        return re.findall(r'"token":\s*"?(\d+)', self.server(0).coracle("lock", "ls"))
-
-    @contextlib.contextmanager
-    def clients(self) -> Iterator[None]:
-        """Write keys and hold locks through the Service, and check that none is lost."""
-        names, stop = [f"holder-{number}" for number in range(4)], threading.Event()
-        for name in names:
-            self.start_holder(name)
-        soon("the locks are held", lambda: len(self.fencing_tokens()) == len(names))
-        tokens, times = self.fencing_tokens(), [time.monotonic()]
-
-        def write() -> None:
-            while not stop.wait(0.25):
-                if self.write():
-                    times.append(time.monotonic())
-
-        writer = threading.Thread(target=write, daemon=True)
-        writer.start()
-        try:
-            yield
-        finally:
-            stop.set()
-            writer.join()
-        soon("a last write succeeds", self.write)
-        self.assert_no_write_is_lost()
-        assert all(it.containers[0].process.poll() is None for it in self.pods("holder-.*"))
-        assert self.fencing_tokens() == tokens
-        pause = max(after - before for before, after in itertools.pairwise(times))
-        self.step(f"kept all locks and {len(times)} writes; the longest pause was {pause:.1f} s")

@@ -3,9 +3,19 @@
 import json
 from pathlib import Path
 
-from engine import GATEWAY, run, soon
+from commands import ROOT, run, soon
 
-from .installation import INVALID, ROOT, Installation, assert_fails, commit_of, manual, values_of
+from .control_plane import GATEWAY
+from .installation import (
+    CORDON,
+    INVALID,
+    UNCORDON,
+    Installation,
+    assert_fails,
+    commit_of,
+    manual,
+    values_of,
+)
 
 UPGRADE = "helm upgrade coracle deploy/helm -f values.yaml"
 # The chart sets the first variable itself, so it is changed, while the second is added.
@@ -57,11 +67,11 @@ def break_and_repair(site: Installation, replicas: int) -> None:
     site.shell(*manual("Correct the values"))
     site.settle()
     site.assert_no_write_is_lost()
-    assert all(it.process.poll() is None for it in healthy), "a healthy server was stopped"
+    assert all(it.is_running for it in healthy), "a healthy server was stopped"
 
 
 def single(site: Installation) -> None:
-    # On one machine, the volume's attachment does not make a recovery wait for the server.
+    # On the server's machine, only the chart's anti-affinity makes a recovery wait for the server.
     site.values["podSpec"] = {"nodeSelector": {"kubernetes.io/hostname": "machine-0"}}
     break_and_repair(site, 1)
     site.step("recover while the server is still stopping")
@@ -109,7 +119,7 @@ def provisioning(site: Installation) -> None:
     site.step("roll back while the Jobs have no token")
     site.shell("kubectl delete secret coracle")
     roll_back(site, low)
-    assert "unauthenticated" in site.shell("kubectl logs job/coracle-reapply")
+    assert "unauthenticated" in site.pods("coracle-reapply-.*")[-1].log()
     assert site.pods("coracle-cleanup-1-.*")
 
 
@@ -136,31 +146,27 @@ def majority(site: Installation) -> None:
     small = revision(site)
     site.deploy(replicas=4)
     large = revision(site)
-    machines = "--selector kubernetes.io/hostname!=clients"
 
     # DNS usually still reports the new pods as missing.
     site.step("a rollback must not remove members while a remaining one is down")
-    site.shell(f"kubectl cordon {machines}", "kubectl delete pod coracle-1")
+    site.shell(CORDON, "kubectl delete pod coracle-1")
     # The Jobs need a machine, but no server can share this one.
-    site.shell(f"kubectl uncordon {site.pods('coracle-0')[-1].spec['nodeName']}")
+    site.shell(f"kubectl uncordon {site.server(0).spec['nodeName']}")
     assert_fails(f"helm rollback coracle {small}", "coracle-pre-rollback")
-    assert "must remain" in site.shell("kubectl logs job/coracle-pre-rollback")
+    assert "must remain" in site.pods("coracle-pre-rollback-.*")[-1].log()
     assert len(site.members()) == 4
     roll_back(site, large, "Unblock a pending release")
-    site.shell(f"kubectl uncordon {machines}")
+    site.shell(UNCORDON)
     site.settle()
 
     site.step("it removes them without the ConfigMap, while the first surplus pod has no DNS name")
     site.shell("kubectl delete configmap coracle-replicas")
-    site.shell(f"kubectl cordon {machines}", "kubectl delete pod coracle-2")
-    site.shell(f"kubectl uncordon {site.pods('coracle-0')[-1].spec['nodeName']}")
+    site.shell(CORDON, "kubectl delete pod coracle-2")
+    site.shell(f"kubectl uncordon {site.server(0).spec['nodeName']}")
     lookup = f"dig +short @{GATEWAY} coracle-2.coracle-peers.{site.namespace}.svc.cluster.local"
     soon("the name is gone", lambda: not site.shell(lookup))
     roll_back(site, small)
-    assert (
-        "removed coracle-2"
-        in site.pods("coracle-pre-rollback-.*")[-1].containers[1].log.read_text()
-    )
+    assert "removed coracle-2" in site.pods("coracle-pre-rollback-.*")[-1].log("surplus-3")
     site.values["replicas"] = 2
     site.settle()
 

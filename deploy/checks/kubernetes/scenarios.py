@@ -8,11 +8,24 @@ import subprocess
 import textwrap
 from pathlib import Path
 
-from engine import GATEWAY, request, run, soon
+from commands import ROOT, request, run, soon, start
 
-from .control_plane import URL, start
-from .installation import ROOT, Installation, assert_fails, commit_of, manual, values_of
+from .clients import clients
+from .control_plane import GATEWAY, URL
+from .installation import Installation, assert_fails, commit_of, manual, values_of
 from .repairs import account, majority, provisioning, released, single, triple
+from .stress import frozen, memory
+
+# A native sidecar, to which the annotation makes the script `intercept` redirect the pod's ports.
+SIDECAR = {
+    "name": "proxy",
+    "image": "proxy:local",
+    "restartPolicy": "Always",
+    "env": [{"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}],
+    "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+}
+# An ID like those that OpenShift assigns to pods that name no user.
+ASSIGNED_ID = 1_000_620_000
 
 
 def chart(site: Installation) -> None:
@@ -31,8 +44,8 @@ def chart(site: Installation) -> None:
 def lifecycle(site: Installation) -> None:
     site.deploy()
     assert site.server(0).status_of(7070, "/v1/kv/a") == 401
-    assert 'coracle_open{door="peers"} 0' in site.server(0).answer(7072, "/metrics")[1]
-    with site.clients():
+    assert site.server(0).metrics()['coracle_open{door="peers"}'] == 0
+    with clients(site):
         site.step("reapply")
         site.deploy("--set requireHealthy=true")
         assert len(site.pods()) == 3
@@ -45,8 +58,7 @@ def lifecycle(site: Installation) -> None:
             site.deploy(replicas=replicas)
         assert len(site.pods("coracle-[012]")) == 6, "only the upgrade restarts pods"
         site.step("drain the leader's machine")
-        leader = next(name for name, it in site.members().items() if it["leader"])
-        machine = site.pods(leader)[-1].spec["nodeName"]
+        machine = site.pods(site.leader())[-1].spec["nodeName"]
         site.shell(f"kubectl drain {machine} --timeout 4m")
         site.settle()
         site.shell(f"kubectl uncordon {machine}")
@@ -104,7 +116,7 @@ def disasters(site: Installation) -> None:
     assert_fails(first.replace("coracle-2", "coracle-0"), "coracle-recovery")
     assert "nothing was recovered" in site.shell(logs)
     assert "last log entry" in site.shell(trial, logs)
-    survivor = site.pods("coracle-2")[-1].volumes["data"]
+    survivor = site.volume(2)
     assert not (survivor / "data.old-1").exists()
     site.shell(first, logs, *rest)
     site.settle()
@@ -119,7 +131,7 @@ def disasters(site: Installation) -> None:
     site.acknowledged.remove(later)
     site.assert_no_write_is_lost()
     assert site.server(2).status_of(7070, f"/v1/kv/{later}", token=site.token) == 404
-    assert all((it.volumes["data"] / "data.old-1/IDENTITY").exists() for it in site.pods()[-3:])
+    assert all((site.volume(it) / "data.old-1/IDENTITY").exists() for it in range(3))
     store.kill()
 
 
@@ -140,7 +152,7 @@ def install_released(site: Installation) -> None:
 
 def manifest(site: Installation) -> None:
     install_released(site)
-    with site.clients():
+    with clients(site):
         site.step("apply the new manifest twice over the released one")
         for _ in range(2):
             apply_manifest(site, Path("deploy/kubernetes/coracle.yaml").read_text(), "coracle:new")
@@ -149,7 +161,7 @@ def manifest(site: Installation) -> None:
 
 def adoption(site: Installation) -> None:
     install_released(site)
-    with site.clients():
+    with clients(site):
         site.step("move from the released manifest to the chart")
         site.shell(*manual("Move from the manifest to the chart"))
         site.settle()
@@ -161,7 +173,7 @@ def adoption(site: Installation) -> None:
 def downgrade(site: Installation) -> None:
     install_released(site)
     site.values["env"] = {"CORACLE_HOLD_LEVEL": True}
-    with site.clients():
+    with clients(site):
         site.step("upgrade 0.1.3 with the chart, and hold its feature level")
         site.shell(*manual("Move from the manifest to the chart"))
         site.settle()
@@ -175,11 +187,15 @@ def downgrade(site: Installation) -> None:
 def tls(site: Installation) -> None:
     site.step("install with TLS and sidecar proxies")
     site.shell(*(line.replace("NAMESPACE", site.namespace) for line in manual("Enable TLS")[:-1]))
-    site.deploy(tls={"secret": "tls"}, podAnnotations={"sidecar": "true"}, replicas=4)
+    site.values |= {"podAnnotations": {"sidecar": "true"}, "podSpec": {"initContainers": [SIDECAR]}}
+    site.deploy(tls={"secret": "tls"}, replicas=4)
+    in_pod = ["nsenter", f"--net={site.server(0).process()}/ns/net"]
+    assert "REDIRECT" in run(*in_pod, "iptables-save"), "the proxy is bypassed"
     assert site.server(0).status_of(7070, "/livez") != 200
     site.step("scale down, forbid a bootstrap, and change the user ID")
+    site.values["podSpec"]["securityContext"] = {"runAsUser": ASSIGNED_ID, "fsGroup": ASSIGNED_ID}
     site.deploy(replicas=3, initialMembers=0, user=None)
-    assert site.server(1).user != site.pods()[0].containers[0].user
+    assert f"Uid:\t{ASSIGNED_ID}\t" in (site.server(1).process() / "status").read_text()
     replace_volume(site)
     site.step("run commands in the pods")
     site.shell(manual("Back up")[-1], "coracle snapshot verify today.snap")
@@ -203,13 +219,13 @@ def workloads(site: Installation) -> None:
 
     def register(token: str) -> int | None:
         path, body = "/v1/services/web/instances/a?ttl=10m", '{"address":"203.0.113.7"}'
-        return request(site.address(), 7070, path, token=token.strip(), put=body)[0]
+        return request(site.address, 7070, path, token=token.strip(), put=body)[0]
 
     token = site.shell("kubectl create token default --audience coracle")
     soon("the token is accepted", lambda: register(token) in (200, 201))
     assert register(site.shell("kubectl create token default")) == 401
     assert register(site.shell("kubectl create token default --audience coracle -n default")) == 401
-    query = f"dig +short @{site.address()} web.service.coracle"
+    query = f"dig +short @{site.address} web.service.coracle"
     soon("DNS answers", lambda: site.shell(query, f"{query} +tcp").split() == ["203.0.113.7"] * 2)
 
 
@@ -217,5 +233,5 @@ SCENARIOS = {
     it.__name__: it for it in (chart, lifecycle, disasters, manifest, adoption, tls, workloads)
 }
 SCENARIOS |= {it.__name__: it for it in (single, triple, provisioning, majority, released)}
-SCENARIOS |= {it.__name__: it for it in (account, downgrade)}
+SCENARIOS |= {it.__name__: it for it in (account, downgrade, frozen, memory)}
 SCENARIOS |= {f"{it.__name__}-helm3": it for it in (single, triple, provisioning, released)}
