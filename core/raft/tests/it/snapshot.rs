@@ -224,7 +224,6 @@ fn snapshot_is_shared_until_too_old_and_deleted_after_its_last_use() {
         second.path(),
         "no newer"
     );
-    assert_eq!(node.spool.current().unwrap().path(), second.path());
 
     drop(same);
     assert!(exists(&first_path), "a follower still reads it");
@@ -233,7 +232,7 @@ fn snapshot_is_shared_until_too_old_and_deleted_after_its_last_use() {
     assert!(!exists(&first_path), "nobody reads it");
     let second_path = second.path().to_owned();
     drop(second);
-    assert!(exists(&second_path), "the current one stays");
+    assert!(!exists(&second_path), "the newest one is deleted too");
 }
 
 #[test]

@@ -20,7 +20,7 @@ use std::io::{self, Read};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
 use coracle_store::checkpoint::Table;
@@ -147,19 +147,14 @@ impl Deref for SharedSnapshot {
     }
 }
 
-/// The directory of snapshot files. Its methods block on the disk, except [`Self::current`].
+/// The directory of snapshot files. Its methods block on the disk.
 #[derive(Debug)]
 pub struct SnapshotDir {
     files: Arc<dyn FileSystem>,
     dir: PathBuf,
     next: AtomicU64,
-    /// Held while a snapshot is built, so that concurrent callers share it.
-    building: Mutex<()>,
-    current: Mutex<Option<SharedSnapshot>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The last snapshot built here, while it is in use. Locked during a build, so that concurrent callers share it.
+    last: Mutex<Weak<SnapshotFile>>,
 }
 
 impl SnapshotDir {
@@ -176,37 +171,23 @@ impl SnapshotDir {
                 files.remove(&path).map_err(Error::io("remove", &path))?;
             }
         }
-        let building = Mutex::new(());
-        let current = Mutex::new(None);
-        Ok(Self { files, dir: dir.to_owned(), next: AtomicU64::new(1), building, current })
-    }
-
-    /// The last snapshot built here or kept with [`Self::keep`].
-    #[must_use]
-    pub fn current(&self) -> Option<SharedSnapshot> {
-        lock(&self.current).clone()
-    }
-
-    /// Makes `snapshot` the current one. The previous one is deleted when its last handle is dropped.
-    pub fn keep(&self, snapshot: SharedSnapshot) {
-        let before = lock(&self.current).replace(snapshot);
-        drop(before);
+        Ok(Self { files, dir: dir.to_owned(), next: AtomicU64::new(1), last: Mutex::default() })
     }
 
     /// Returns a snapshot that reaches `at_least`, or the durable checkpoint if that is earlier or `at_least` is
-    /// `None`. It reuses the current snapshot if possible, and otherwise writes one from the durable checkpoint.
+    /// `None`. It reuses a snapshot that is in use if possible, and otherwise writes one from the durable checkpoint.
     ///
     /// # Errors
     /// [`Error::Damaged`] if the checkpoint is corrupt; [`Error::Full`], [`Error::Io`].
     pub fn build(&self, checkpoint: &Checkpoint, at_least: Option<LogId>) -> Result<SharedSnapshot, Error> {
-        let _building = lock(&self.building);
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let durable = checkpoint.position();
         let wanted = at_least.map_or(durable.applied, |id| durable.applied.min(Some(id)));
-        if let Some(current) = self.current()
+        if let Some(current) = last.upgrade()
             && current.position.cluster == durable.cluster
             && current.position.applied >= wanted
         {
-            return Ok(current);
+            return Ok(SharedSnapshot(current));
         }
         let path = self.path();
         let (position, length) = writer::write_file(checkpoint, &path).inspect_err(|_| {
@@ -214,7 +195,7 @@ impl SnapshotDir {
         })?;
         let snapshot =
             SharedSnapshot::new(SnapshotFile { files: Some(self.files.clone()), path, position, length });
-        self.keep(snapshot.clone());
+        *last = Arc::downgrade(&snapshot.0);
         Ok(snapshot)
     }
 
