@@ -21,6 +21,10 @@ class Response:
     body: bytes
 
 
+class CutOff(Response):
+    """A response whose body ended early."""
+
+
 class Connection:
     """Connects on demand, and again after the node has closed the connection."""
 
@@ -30,19 +34,29 @@ class Connection:
 
     async def send(self, target: str, body: bytes = b"", key: str = "") -> asyncio.StreamReader:
         """Sends a request such as `GET /version`, without waiting for the response."""
+        head = f"{target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n"
+        if key:
+            head += f"Idempotency-Key: {key}\r\n"
+        return await self.write(f"{head}\r\n".encode() + body)
+
+    async def write(self, data: bytes) -> asyncio.StreamReader:
         if not self._streams:
             self._streams = await asyncio.open_connection("127.0.0.1", self._port)
         reader, writer = self._streams
 
-        head = f"{target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n"
-        if key:
-            head += f"Idempotency-Key: {key}\r\n"
-        writer.write(f"{head}\r\n".encode() + body)
+        writer.write(data)
         await writer.drain()
         return reader
 
+    def keep_sending(self, data: bytes) -> None:
+        """Sends `data` every 15 seconds while the connection is open."""
+        if self._streams and not self._streams[1].is_closing():
+            self._streams[1].write(data)
+            asyncio.get_running_loop().call_later(15, self.keep_sending, data)
+
     async def attempt(self, target: str, body: bytes = b"", key: str = "") -> Response:
         """Makes one attempt. A broken connection counts as 503."""
+        head: list[str] = []
         try:
             reader = await self.send(target, body, key)
             head = (await reader.readuntil(b"\r\n\r\n")).decode().lower().split("\r\n")
@@ -50,7 +64,7 @@ class Connection:
             response = Response(int(head[0].split()[1]), await _read_body(reader, headers))
         except DISCONNECTED as error:
             self.close()
-            return Response(503, repr(error).encode())
+            return (CutOff if head else Response)(503, repr(error).encode())
 
         if headers.get("connection") == "close":
             self.close()

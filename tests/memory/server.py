@@ -56,9 +56,15 @@ class Server:
         require_success(target, response)
         return response
 
-    async def metric(self, name: str) -> float:
-        lines = (await self.call("GET /metrics")).body.decode().splitlines()
-        return float(dict(line.rsplit(" ", 1) for line in lines if line)[f"coracle_{name}"])
+    async def metric(self, name: str, connection: Connection | None = None) -> float:
+        return (await self.metrics(connection))[name]
+
+    async def metrics(self, connection: Connection | None = None) -> dict[str, float]:
+        """Returns the samples by their names without `coracle_`."""
+        response = await (connection or self).call("GET /metrics")
+        lines = response.body.decode().splitlines()
+        samples = (line.rsplit(" ", 1) for line in lines if line.startswith("coracle_"))
+        return {name.removeprefix("coracle_"): float(value) for name, value in samples}
 
     def memory(self) -> int:
         return self._status("RssAnon")

@@ -42,7 +42,7 @@ async def run(kind: str, limit: Limit, rounds: int, directory: Path, ports: Port
         await leader.call("PUT /v1/kv/large", LARGE)
         await leader.call("PUT /v1/kv/medium", MEDIUM)
 
-        count = await _fill(leader, *FILLS[kind])
+        count = await fill([leader.connect() for _ in range(32)], *FILLS[kind])
         used = await leader.metric("state_bytes")
         print(f"{kind}: {count} requests use {used / MIB:.0f} MiB of quota")
         peaks["fill"] = leader.take_peak()
@@ -76,19 +76,19 @@ async def run(kind: str, limit: Limit, rounds: int, directory: Path, ports: Port
         raise Failure(f"a node exceeded {limit.size // MIB} MiB")
 
 
-async def _fill(server: Server, target: str, body: bytes) -> int:
+async def fill(writers: list[Connection], target: str, body: bytes) -> int:
     """Repeats a request until the quota rejects it, and returns how often it was sent."""
     numbers = itertools.count()
 
-    async def write() -> None:
-        with contextlib.closing(server.connect()) as connection:
+    async def write(connection: Connection) -> None:
+        with contextlib.closing(connection):
             while True:
                 response = await connection.call(target.replace("#", f"name-{next(numbers)}"), body)
                 if response.status == QUOTA_EXCEEDED:
                     return
                 require_success(target, response)
 
-    await asyncio.gather(*(write() for _ in range(32)))
+    await asyncio.gather(*(write(writer) for writer in writers))
     return next(numbers)
 
 
@@ -98,7 +98,9 @@ async def _overload(server: Server, session: str) -> None:
     for writer in writers:
         await writer.expect("GET /version")
 
-    idle = [server.connect() for _ in range(int(await server.metric("connections_max")))]
+    # A connection that has received a medium request takes more than this.
+    most = min(server.limit.size // len(MEDIUM), int(await server.metric("connections_max")))
+    idle = [server.connect() for _ in range(most)]
     await asyncio.gather(*(_park(idle[n::16]) for n in range(16)))
 
     writes = asyncio.gather(

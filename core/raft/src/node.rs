@@ -316,6 +316,11 @@ impl Node {
         self.0.host.certificates().insert(setting, expires);
     }
 
+    /// Records how much memory this node has, for its health reports. Only the first call counts.
+    pub fn set_memory_bytes(&self, bytes: u64) {
+        let _ = self.0.host.memory_bytes.set(bytes);
+    }
+
     /// Records that a request was rejected with this error code, for this node's health reports.
     pub fn record_rejection(&self, code: &'static str) {
         self.0.host.record_rejection(code, crate::runtime::wall_clock());

@@ -26,10 +26,14 @@ use crate::etcd::EtcdState;
 use crate::etcd_v2::V2Counters;
 use crate::metrics::capacity::CapacityRejections;
 use crate::request::body_budget::BodyBudget;
+use crate::request::client_memory::{ClientMemory, MemoryCharge, Purpose, REQUEST_BYTES};
 use crate::request::legacy_aliases::LegacyAliases;
 use crate::resources::queue::KeptPositions;
 use crate::wait::local_queue::LocalWaitQueues;
 use crate::wait::wakeup::EvictionReason;
+
+/// The limit on the etcd watches of all streams together.
+const MAX_ETCD_WATCHES: usize = 1_000_000;
 
 tokio::task_local! {
     /// Set within [`without_waiting`].
@@ -74,7 +78,9 @@ pub struct AppState {
     /// Long polls of sessions. Released clients keep one open for each held claim, which must not displace waiters.
     session_polls: ConcurrencyLimit,
     pub streams: ConcurrencyLimit,
-    /// The memory budget for large request and response bodies.
+    /// The memory that clients occupy.
+    pub memory: Arc<ClientMemory>,
+    /// The part of it that request and response bodies take.
     pub body_budget: Arc<BodyBudget>,
     pub backups: Backups,
     pub etcd: EtcdState,
@@ -105,6 +111,12 @@ impl Deref for App {
 impl App {
     #[must_use]
     pub fn new(node: Node, config: Config) -> Self {
+        let memory = ClientMemory::new(&config.budget);
+        let max_unsent = config.max_unsent.map_or(u64::MAX, |max| max.0);
+        if let Some(bytes) = config.budget.memory {
+            node.set_memory_bytes(bytes);
+        }
+
         Self(Arc::new(AppState {
             node,
             aliases: LegacyAliases::default(),
@@ -119,9 +131,10 @@ impl App {
             waiters: ConcurrencyLimit::new(config.max_waiters),
             session_polls: ConcurrencyLimit::new(config.max_waiters),
             streams: ConcurrencyLimit::new(config.max_streams),
-            body_budget: BodyBudget::new(config.max_unsent.map_or(u64::MAX, |max| max.0)),
+            body_budget: BodyBudget::new(memory.clone(), max_unsent, config.body_timeout.as_duration()),
+            memory,
             backups: Backups::default(),
-            etcd: EtcdState::new(config.budget.etcd_watches),
+            etcd: EtcdState::new(MAX_ETCD_WATCHES),
             dns: DnsState::default(),
             auth: AuthState::default(),
             rejections: CapacityRejections::default(),
@@ -140,19 +153,21 @@ impl App {
     /// Admits a request, or returns `None` at the limit. A request that `frees` resources is always admitted. `frees`
     /// is called only at the limit.
     pub fn admit(&self, frees: impl FnOnce() -> bool) -> Option<AdmissionSlot> {
-        if !self.requests.try_add() {
+        if !self.memory.has_room(Purpose::Requests, REQUEST_BYTES) || !self.requests.try_add() {
             if !frees() {
                 return None;
             }
             self.requests.add();
         }
-        Some(AdmissionSlot { app: self.clone(), kind: SlotKind::Request })
+        Some(self.slot(SlotKind::Request, self.memory.charge(Purpose::Requests, REQUEST_BYTES)))
     }
 
-    /// Whether a claim may exceed the limit of requests, so that a flood of other requests does not stop coordination.
+    /// Whether a claim may exceed the limits of requests, so that a flood of other requests does not stop coordination.
     #[must_use]
     pub fn has_room_for_claim(&self) -> bool {
-        self.requests.current() < self.requests.max.saturating_add(self.requests.max / 8)
+        let with_extra = |limit: usize| limit.saturating_add(limit / 8);
+        self.requests.current() < with_extra(self.requests.max)
+            && self.memory.used(Purpose::Requests) < with_extra(self.memory.limit(Purpose::Requests))
     }
 
     /// Waits until a request can be admitted, for protocols whose clients do not retry. The caller must bound the
@@ -161,7 +176,7 @@ impl App {
     /// # Errors
     /// `overloaded` after the request timeout.
     pub async fn admit_queued(&self) -> Result<AdmissionSlot, ApiError> {
-        let _queued = self.admit_within(&self.queued, SlotKind::Queued, ErrorCode::Overloaded)?;
+        let _queued = self.admit_within(&self.queued, SlotKind::Queued, 0, ErrorCode::Overloaded)?;
         let deadline = self.deadline();
         loop {
             let mut freed = std::pin::pin!(self.freed.notified());
@@ -185,11 +200,16 @@ impl App {
     /// # Errors
     /// `too_many_waiters`.
     pub fn admit_waiter(&self) -> Result<AdmissionSlot, ApiError> {
-        self.admit_within(&self.waiters, SlotKind::Waiter, ErrorCode::TooManyWaiters)
+        self.admit_within(&self.waiters, SlotKind::Waiter, REQUEST_BYTES, ErrorCode::TooManyWaiters)
     }
 
     pub(crate) fn admit_session_poll(&self) -> Result<AdmissionSlot, ApiError> {
-        self.admit_within(&self.session_polls, SlotKind::SessionPoll, ErrorCode::TooManyWaiters)
+        self.admit_within(
+            &self.session_polls,
+            SlotKind::SessionPoll,
+            REQUEST_BYTES,
+            ErrorCode::TooManyWaiters,
+        )
     }
 
     /// The number of requests that wait, of any kind.
@@ -206,38 +226,48 @@ impl App {
         if self.is_draining() {
             return Err(EvictionReason::Draining.into());
         }
-        self.admit_within(&self.streams, SlotKind::Stream, ErrorCode::TooManyStreams)
+        self.admit_within(&self.streams, SlotKind::Stream, REQUEST_BYTES, ErrorCode::TooManyStreams)
     }
 
-    /// Admits a stream that renews existing sessions. These may exceed the limit by a quarter, so that watches cannot
-    /// cost a client its locks.
+    /// Admits a stream that renews existing sessions. These may exceed the limit by a quarter, and need no room in
+    /// memory, so that watches cannot cost a client its locks.
     ///
     /// # Errors
     /// As [`Self::admit_stream`].
     pub fn admit_renewal_stream(&self) -> Result<AdmissionSlot, ApiError> {
         let max = self.streams.max.saturating_add(self.streams.max / 4);
         if !self.is_draining() && self.streams.try_add_up_to(max) {
-            return Ok(AdmissionSlot { app: self.clone(), kind: SlotKind::Stream });
+            return Ok(self.slot(SlotKind::Stream, self.memory.charge(Purpose::Connections, REQUEST_BYTES)));
         }
         self.admit_stream()
     }
 
-    pub(crate) fn admit_etcd_watch(&self) -> Result<AdmissionSlot, ApiError> {
-        self.admit_within(&self.etcd.watches, SlotKind::EtcdWatch, ErrorCode::TooManyStreams)
+    /// Admits an etcd watch that takes `bytes` of memory.
+    pub(crate) fn admit_etcd_watch(&self, bytes: usize) -> Result<AdmissionSlot, ApiError> {
+        self.admit_within(&self.etcd.watches, SlotKind::EtcdWatch, bytes, ErrorCode::TooManyStreams)
     }
 
     fn admit_within(
         &self,
         bound: &ConcurrencyLimit,
         kind: SlotKind,
+        bytes: usize,
         code: ErrorCode,
     ) -> Result<AdmissionSlot, ApiError> {
         if must_not_wait() {
             return Err(self.too_many_connections());
         }
-        if bound.try_add() {
-            return Ok(AdmissionSlot { app: self.clone(), kind });
+
+        if bytes > 0 && !self.memory.has_room(Purpose::Connections, bytes) {
+            self.count_rejection(code);
+            let detail =
+                "this node has no memory for another wait or stream; retry later or use another node";
+            return Err(ApiError::new(code, detail).with("max", bound.current()));
         }
+        if bound.try_add() {
+            return Ok(self.slot(kind, self.memory.charge(Purpose::Connections, bytes)));
+        }
+
         self.count_rejection(code);
         let detail = format!(
             "this node has reached its limit of concurrent waits or streams; retry later or use another node max={}",
@@ -246,12 +276,18 @@ impl App {
         Err(ApiError::new(code, detail).with("max", bound.max))
     }
 
+    fn slot(&self, kind: SlotKind, charge: MemoryCharge) -> AdmissionSlot {
+        AdmissionSlot { app: self.clone(), kind, charge }
+    }
+
     /// Counts and returns the error for a request that cannot be served beyond the connection limit.
     #[must_use]
     pub fn too_many_connections(&self) -> ApiError {
         self.count_rejection(ErrorCode::Overloaded);
         let max = self.config.max_connections;
-        let detail = format!("too many connections are open; retry later or use another node max={max}");
+        let detail = format!(
+            "too many connections are open for --max-connections or the memory; retry later or use another node max={max}"
+        );
         ApiError::new(ErrorCode::Overloaded, detail)
     }
 
@@ -385,10 +421,11 @@ impl ConcurrencyLimit {
     }
 }
 
-/// A slot under a [`ConcurrencyLimit`]. It is released on drop.
+/// A slot under a [`ConcurrencyLimit`], and the memory of what holds it. It is released on drop.
 pub struct AdmissionSlot {
     app: App,
     kind: SlotKind,
+    charge: MemoryCharge,
 }
 
 #[derive(Clone, Copy)]
@@ -406,6 +443,8 @@ impl Drop for AdmissionSlot {
         match self.kind {
             SlotKind::Request => {
                 self.app.requests.sub();
+                // The request that is woken needs the memory too.
+                self.charge.resize(0);
                 if self.app.queued.current() > 0 {
                     self.app.freed.notify_one();
                 }

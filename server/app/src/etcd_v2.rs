@@ -3,10 +3,11 @@
 mod stats;
 mod waiter;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_recipes::etcd_v2::{self, Event, Operation, Path, Rejection, Tree};
-use coracle_store::{Action, Key, Rejection as StoreRejection, Selection, Timestamp, View};
+use coracle_store::{Action, Key, Record, Rejection as StoreRejection, Selection, Timestamp, View};
 use tokio::time::Instant;
 
 use crate::request::objects::aside;
@@ -87,10 +88,39 @@ pub async fn read(app: &App, caller: &Caller, read: V2ReadRequest) -> Result<V2R
     let V2ReadRequest { path, recursive, quorum } = read;
     prepare_read(app, caller, quorum).await?;
 
+    let rows = app.read_with_room(|| read_rows(app, &path, recursive), TreeRows::response_bytes).await;
+    app.v2.count_read(!matches!(rows, Err(V2RequestError::Rejected(_))));
+    let TreeRows { node, index, rows } = rows?;
+
+    let is_large =
+        rows.len() >= ROWS || rows.iter().map(|(_, record)| record.value.len()).sum::<usize>() > BYTES;
+    let grow = move || Tree::new(path, node, &rows);
+    let tree = if is_large { aside(grow).await } else { grow() };
+    Ok(V2ReadResult { tree, index, is_large })
+}
+
+/// A node, and the stored rows of its descendants.
+struct TreeRows {
+    node: etcd_v2::Node,
+    index: u64,
+    rows: Vec<(Key, Arc<Record>)>,
+}
+
+impl TreeRows {
+    fn response_bytes(&self) -> usize {
+        /// A node's other fields, and the structures that it is serialized from.
+        const NODE_BYTES: usize = 192;
+        let row_bytes =
+            |(key, record): &(Key, Arc<Record>)| NODE_BYTES + key.name().len() + record.value.len();
+        self.node.value.as_ref().map_or(0, |value| value.len())
+            + self.rows.iter().map(row_bytes).sum::<usize>()
+    }
+}
+
+async fn read_rows(app: &App, path: &Path, recursive: bool) -> Result<TreeRows, V2RequestError> {
     let (found, index, revision) = app
         .node
-        .read(|store| (etcd_v2::find(store.view(), &path), etcd_v2::index(store.view()), store.revision()));
-    app.v2.count_read(found.is_ok());
+        .read(|store| (etcd_v2::find(store.view(), path), etcd_v2::index(store.view()), store.revision()));
     let node = found.map_err(|reason| V2RequestError::Rejected(Rejection { reason, index }))?;
 
     let mut rows = Vec::new();
@@ -99,7 +129,7 @@ pub async fn read(app: &App, caller: &Caller, read: V2ReadRequest) -> Result<V2R
     while more {
         let after: Option<Key> = rows.last().map(|(key, _)| Key::clone(key));
         let slice = |view: View<'_>| {
-            etcd_v2::descendants(view, &path, recursive, after.as_ref()).take(ROWS).collect::<Vec<_>>()
+            etcd_v2::descendants(view, path, recursive, after.as_ref()).take(ROWS).collect::<Vec<_>>()
         };
         let slice = reader.read(slice).await?;
         more = slice.len() == ROWS;
@@ -109,11 +139,7 @@ pub async fn read(app: &App, caller: &Caller, read: V2ReadRequest) -> Result<V2R
         }
     }
 
-    let is_large =
-        rows.len() >= ROWS || rows.iter().map(|(_, record)| record.value.len()).sum::<usize>() > BYTES;
-    let grow = move || Tree::new(path, node, &rows);
-    let tree = if is_large { aside(grow).await } else { grow() };
-    Ok(V2ReadResult { tree, index, is_large })
+    Ok(TreeRows { node, index, rows })
 }
 
 /// Catches up with all acknowledged writes. Without `quorum`, it gives up after a short time.

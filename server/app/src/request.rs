@@ -4,6 +4,7 @@
 pub(crate) mod backoff;
 pub mod body_budget;
 pub(crate) mod caller;
+pub mod client_memory;
 pub(crate) mod delivery;
 mod feature_level;
 pub(crate) mod grant_validity;

@@ -5,7 +5,6 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use coracle_app::auth::pipeline::AuditDetail;
-use coracle_app::request::objects::aside;
 use coracle_app::{AdmissionSlot, ApiError, Caller, etcd};
 use coracle_store::Revision;
 use futures::stream::BoxStream;
@@ -13,10 +12,12 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::auth::EtcdCaller;
+use crate::encoder::ResponseEncoder;
 use crate::errors;
 use crate::limits::RequestLimits;
+use crate::request_body::BodyReservation;
 use crate::wire::kv::TxnRequest;
-use crate::wire::{Header, MESSAGE_BYTES, Message, count};
+use crate::wire::{Header, Message, count};
 
 pub type GrpcResult<T> = Result<T, Status>;
 
@@ -60,20 +61,20 @@ impl MessageEncoding {
         match self {
             Self::Protobuf => message.encode_to_vec(),
             Self::Json => {
-                // Enough for large values in base64, so that the buffer is not copied as it grows.
-                let mut out = Vec::with_capacity(256 + message.encoded_len() / 2 * 3);
+                let mut out = Vec::with_capacity(self.written_bytes(message));
                 message.write(&mut out, &[]);
                 out
             }
         }
     }
 
-    /// Like [`Self::write`], but a large message is encoded on another thread. A range can return all the data.
-    pub async fn encode<M: Message>(self, message: M) -> Vec<u8> {
-        if message.encoded_len() <= MESSAGE_BYTES {
-            return self.write(&message);
+    /// Estimates the size of a message in this encoding.
+    pub fn written_bytes<M: Message>(self, message: &M) -> usize {
+        match self {
+            Self::Protobuf => message.encoded_len(),
+            // Enough for large values in base64.
+            Self::Json => 256 + message.encoded_len() / 2 * 3,
         }
-        Box::pin(aside(move || self.write(&message))).await
     }
 }
 
@@ -92,6 +93,9 @@ pub struct EtcdCall {
     pub encoding: MessageEncoding,
     pub audit_detail: Option<AuditDetail>,
     pub slot: Option<AdmissionSlot>,
+    pub reservation: BodyReservation,
+    /// Whether the call changes nothing, so that its client may repeat it.
+    pub is_retryable: bool,
 }
 
 impl Deref for EtcdCall {
@@ -104,6 +108,20 @@ impl Deref for EtcdCall {
 impl EtcdCall {
     pub fn limits(&self) -> RequestLimits {
         RequestLimits::of(&self.app)
+    }
+
+    /// Decodes the call's only message, if there is memory for that.
+    pub fn decode<M: Message>(&self, bytes: Bytes) -> GrpcResult<M> {
+        let decoded = match self.encoding {
+            MessageEncoding::Protobuf => count::decoded_protobuf_bytes::<M>(&bytes),
+            MessageEncoding::Json => count::decoded_json_bytes(&bytes),
+        };
+        self.reservation.count_decoded(&self.app, decoded)?;
+        self.encoding.read(bytes, self.limits())
+    }
+
+    pub fn encoder(&self) -> ResponseEncoder {
+        ResponseEncoder { app: self.app.clone(), encoding: self.encoding, is_retryable: self.is_retryable }
     }
 
     /// Sets the detail of this call's audit entry, if the call is audited.

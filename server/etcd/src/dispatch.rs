@@ -98,6 +98,9 @@ impl IncomingCall {
             found.inspect_err(|error| client.app.count_rejection(error.code)).or_status()?;
         }
 
+        if method.bypasses_admission() {
+            input.reservation().mark_urgent();
+        }
         let slot = client.app.admit(|| method.bypasses_admission());
         if slot.is_none() {
             input.reservation().enqueue(&client.app).or_status()?;
@@ -131,7 +134,14 @@ impl IncomingCall {
         let needs_slot = client.needs_slot();
         let is_queued = needs_slot && slot.is_none();
         let slot = slot.filter(|_| needs_slot);
-        let call = EtcdCall { client, encoding, audit_detail: guard.audit_detail.clone(), slot };
+        let call = EtcdCall {
+            client,
+            encoding,
+            audit_detail: guard.audit_detail.clone(),
+            slot,
+            reservation: input.reservation().clone(),
+            is_retryable: method.is_retryable(),
+        };
         let served = run(method, call, &guard.request, input, is_queued).await;
         finish_guarded(&mut guard, method, served)
     }

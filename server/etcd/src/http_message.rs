@@ -4,7 +4,7 @@ use std::error::Error;
 
 use bytes::Bytes;
 use coracle_api::ErrorCode;
-use coracle_app::request::body_budget::Packed;
+use coracle_app::request::body_budget::{Packed, take_room};
 use coracle_app::{ApiError, App, ErrorField};
 use futures::{Stream, StreamExt};
 use http::{HeaderValue, StatusCode, header};
@@ -38,7 +38,7 @@ pub fn streaming_response(
 
 /// A response whose JSON is unpacked as the client reads it.
 pub fn packed_response(app: &App, content_type: &'static str, json: Packed) -> Response {
-    let mut rest = app.body_budget.keep_packed(json.bytes, 0);
+    let mut rest = app.body_budget.keep_packed(json.bytes, take_room());
     let frames = std::iter::from_fn(move || Some(rest.next_chunk()?.map(Frame::data).map_err(Into::into)));
     let mut response =
         with_content_type(content_type, StreamBody::new(futures::stream::iter(frames)).boxed_unsync());

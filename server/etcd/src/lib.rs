@@ -7,6 +7,7 @@ mod call;
 mod counted_call;
 mod deadline;
 mod dispatch;
+mod encoder;
 mod errors;
 mod gateway;
 mod grpc;

@@ -9,7 +9,7 @@ use coracle_app::App;
 use coracle_app::etcd::calls::MethodCounts;
 use coracle_store::auth::Verb::{Configure, Read};
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt};
 
 use crate::auth::MethodAccess;
 use crate::auth::MethodAccess::{
@@ -38,21 +38,21 @@ pub enum MethodHandler {
 macro_rules! run {
     (unary $run:path) => {
         MethodHandler::Unary(|call, bytes| {
-            let encoding = call.encoding;
-            let limits = call.limits();
-            async move { Ok(encoding.encode($run(call, encoding.read(bytes, limits)?).await?).await) }.boxed()
+            let encoder = call.encoder();
+            async move {
+                let request = call.decode(bytes)?;
+                encoder.response($run(call, request).await?).await
+            }
+            .boxed()
         })
     };
     (server_streaming $run:path) => {
         MethodHandler::ServerStreaming(|mut call, bytes| {
-            let encoding = call.encoding;
-            let limits = call.limits();
+            let encoder = call.encoder();
             call.release_slot();
             async move {
-                Ok($run(call, encoding.read(bytes, limits)?)
-                    .await?
-                    .map_ok(move |it| encoding.write(&it))
-                    .boxed())
+                let request = call.decode(bytes)?;
+                Ok(encoder.stream($run(call, request).await?))
             }
             .boxed()
         })
@@ -61,9 +61,10 @@ macro_rules! run {
         MethodHandler::Bidirectional(|mut call, requests| {
             let encoding = call.encoding;
             let limits = call.limits();
+            let encoder = call.encoder();
             call.release_slot();
             let requests = requests.map(move |bytes| encoding.read(bytes?, limits));
-            Ok($run(call, requests)?.map_ok(move |it| encoding.write(&it)).boxed())
+            Ok(encoder.stream($run(call, requests)?))
         })
     };
 }
@@ -164,6 +165,14 @@ impl EtcdMethod {
         self.json == "/v3/watch"
     }
 
+    pub fn is_health_check(&self) -> bool {
+        self.grpc == "/grpc.health.v1.Health/Check"
+    }
+
+    pub fn renews_leases(&self) -> bool {
+        self.json == "/v3/lease/keepalive"
+    }
+
     /// Whether the method releases something or keeps it alive. A caller's limits never reject such a method.
     pub fn releases_or_renews(&self) -> bool {
         let verbs = ["/deleterange", "/compaction", "/revoke", "/keepalive", "/unlock", "/resign"];
@@ -192,7 +201,7 @@ impl EtcdMethod {
     pub fn bypasses_admission(&self) -> bool {
         self.releases_or_renews()
             || self.is_watch()
-            || self.grpc.ends_with("/Check")
+            || self.is_health_check()
             || self.json.ends_with("/status")
             || self.json.ends_with("/alarm")
     }

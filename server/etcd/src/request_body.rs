@@ -1,4 +1,4 @@
-//! Reads and meters a request body. It counts against `--max-unsent` if it is large, or if its request is queued.
+//! Reads a request body, and counts its memory in the node's [budget](coracle_app::request::body_budget).
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coracle_api::ErrorCode;
 use coracle_app::error::rejection::too_large;
-use coracle_app::request::body_budget::{BudgetReservation, SMALL};
+use coracle_app::request::body_budget::{BodySize, BudgetReservation};
 use coracle_app::{ApiError, App};
 use http_body::{Body, Frame};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -23,64 +23,64 @@ pub const BODY_BYTES: usize = 4 * 1024 * 1024;
 /// How long to wait for the message of a rejected gRPC call, so that its stream need not be reset.
 pub const REJECTED_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The memory of a queued request apart from its body: its task, its headers and its HTTP/2 stream.
-const QUEUED_BYTES: usize = 8 * 1024;
-
 pub type Request = http::Request<MeteredBody>;
 
-/// The bytes received of the current message. They count against `--max-unsent` until the last clone is dropped.
+/// The memory of the current message. It is counted until the last clone is dropped.
 #[derive(Clone, Default)]
-pub struct BodyReservation(Arc<Mutex<(usize, Option<BudgetReservation>)>>);
+pub struct BodyReservation(Arc<Mutex<(BodySize, BudgetReservation)>>);
 
 impl BodyReservation {
     /// Releases the reservation after a complete message of a stream, so that the next message is counted separately.
     pub fn clear(&self) {
-        *self.lock() = (0, None);
+        let (size, reservation) = &mut *self.lock();
+        *size = BodySize::default();
+        reservation.release();
+    }
+
+    /// Makes the node accept a small body even if it is overloaded.
+    pub fn mark_urgent(&self) {
+        self.lock().1.mark_urgent();
     }
 
     /// Counts a compressed message at its decompressed size.
     pub fn count_decompressed(&self, app: &App, message: Bytes) -> Result<Bytes, Status> {
-        let more = message.len().saturating_sub(self.lock().0);
-        if more == 0 || self.add(app, more) { Ok(message) } else { Err(overloaded()) }
+        self.resize(app, |size| size.length = size.length.max(message.len())).map(|()| message)
     }
 
-    /// Reserves memory for a request that has to wait. From now on, every byte of its body counts.
+    /// Counts the structures that the message is about to be decoded into.
+    pub fn count_decoded(&self, app: &App, bytes: usize) -> Result<(), Status> {
+        self.resize(app, |size| size.decoded = bytes)
+    }
+
+    /// Reserves memory for a request that has to wait.
     pub fn enqueue(&self, app: &App) -> Result<(), ApiError> {
-        let taken_in = &mut self.lock().1;
-        if taken_in.is_some()
-            || (app.body_budget.has_room_to_queue()
-                && taken_in.insert(BudgetReservation::empty(app.body_budget.clone())).reserve(QUEUED_BYTES))
-        {
+        let (size, reservation) = &mut *self.lock();
+        if reservation.enqueue(&app.body_budget, *size) {
             return Ok(());
         }
         app.count_rejection(ErrorCode::Overloaded);
-        Err(ApiError::new(ErrorCode::Overloaded, "queued requests exceed three quarters of --max-unsent"))
+        Err(ApiError::new(ErrorCode::Overloaded, "there is no memory to queue the request"))
     }
 
-    /// Counts `more` bytes. Returns false if they would exceed `--max-unsent`.
-    fn add(&self, app: &App, more: usize) -> bool {
-        let (bytes, taken_in) = &mut *self.lock();
-        *bytes += more;
-        let fits = (*bytes <= SMALL && taken_in.is_none())
-            || taken_in
-                .get_or_insert_with(|| BudgetReservation::empty(app.body_budget.clone()))
-                .reserve(more);
-        if !fits {
-            app.count_rejection(ErrorCode::Overloaded);
+    fn resize(&self, app: &App, change: impl FnOnce(&mut BodySize)) -> Result<(), Status> {
+        let (size, reservation) = &mut *self.lock();
+        change(size);
+        if reservation.resize(&app.body_budget, *size) {
+            return Ok(());
         }
-        fits
+        app.count_rejection(ErrorCode::Overloaded);
+        Err(errors::status(&ApiError::new(
+            ErrorCode::Overloaded,
+            "requests in transit exceed --max-unsent or the memory",
+        )))
     }
 
-    fn lock(&self) -> MutexGuard<'_, (usize, Option<BudgetReservation>)> {
+    fn lock(&self) -> MutexGuard<'_, (BodySize, BudgetReservation)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn overloaded() -> Status {
-    errors::status(&ApiError::new(ErrorCode::Overloaded, "requests in transit exceed --max-unsent"))
-}
-
-/// A request body that counts its bytes, and fails with an overload error if they exceed `--max-unsent`.
+/// A request body that counts its bytes, and fails with an overload error if they do not fit.
 pub struct MeteredBody {
     body: http_message::Body,
     app: App,
@@ -103,8 +103,8 @@ impl Body for MeteredBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         Poll::Ready(ready!(Pin::new(&mut self.body).poll_frame(context)).map(|frame| {
             let frame = frame.map_err(Status::from_error)?;
-            let fits = self.reservation.add(&self.app, frame.data_ref().map_or(0, Bytes::len));
-            if fits { Ok(frame) } else { Err(overloaded()) }
+            let more = frame.data_ref().map_or(0, Bytes::len);
+            self.reservation.resize(&self.app, |size| size.length += more).map(|()| frame)
         }))
     }
 

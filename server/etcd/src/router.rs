@@ -100,6 +100,20 @@ impl EtcdRoute {
         matches!(self.0, EtcdApi::Grpc(Some(method)) | EtcdApi::Json(Some(method)) if method.waits())
     }
 
+    #[must_use]
+    pub fn is_health_check(self) -> bool {
+        match self.0 {
+            EtcdApi::Health | EtcdApi::Check(_) => true,
+            EtcdApi::Grpc(method) => method.is_some_and(EtcdMethod::is_health_check),
+            EtcdApi::Json(_) | EtcdApi::V2(_) => false,
+        }
+    }
+
+    #[must_use]
+    pub fn renews_leases(self) -> bool {
+        matches!(self.0, EtcdApi::Grpc(Some(method)) | EtcdApi::Json(Some(method)) if method.renews_leases())
+    }
+
     /// Serves the request. This includes admission under `--max-requests`.
     pub fn respond<B>(
         self,
@@ -115,7 +129,7 @@ impl EtcdRoute {
     }
 
     async fn serve(self, app: App, identity: Arc<ClientIdentity>, request: Request<MeteredBody>) -> Response {
-        // The decoded body counts against `--max-unsent` until the response is ready.
+        // The decoded body counts until the response is ready.
         let _load = request.body().reservation.clone();
         match self.0 {
             EtcdApi::Grpc(method) => grpc::respond(app, identity, method, request).await,

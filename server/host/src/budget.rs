@@ -1,7 +1,7 @@
 //! Divides a node's memory among everything that clients can make grow (ADR 0068).
 //!
-//! Each share stops growing at the default that suits a large machine. A setting that the operator gives replaces its
-//! share, and leaves the others as they are. `tests/memory/run` measures the costs, and checks the sum.
+//! A setting that the operator gives replaces its share, and leaves the others as they are. `tests/memory/run` measures
+//! the costs, and checks the sum.
 
 use coracle_api::ByteSize;
 use coracle_store::Settings;
@@ -14,15 +14,16 @@ const MIB: u64 = 1024 * KIB;
 /// What a busy node needs whatever its limit: its code and threads, the history's tail, tombstones, the checkpoint's
 /// cache, and the minimum space for stored replies.
 const FIXED_BYTES: u64 = 80 * MIB;
-/// A connection with one request, waiter or stream. A new one takes a third of this, but large requests grow its buffer.
-const CONNECTION_BYTES: u64 = 64 * KIB;
-/// One of the watches on an etcd stream.
-const ETCD_WATCH_BYTES: u64 = 500;
 
 /// The limits that fit into an amount of memory. Sizes are in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryBudget {
+    /// The memory that is divided, if it is known.
+    pub memory: Option<u64>,
+    /// The size up to which the process may grow for clients. The rest is for checkpoints, snapshots and its code.
+    pub ceiling: usize,
+    pub clients: ClientShares,
     /// The quota of a new cluster.
     pub quota: u64,
     /// The history that a new cluster keeps in memory, if the default is too much. A checkpoint copies it several times.
@@ -31,64 +32,58 @@ pub struct MemoryBudget {
     pub pending_writes: u64,
     /// The largest state that keeps serving while a snapshot is loaded beside it.
     pub state_beside_snapshot: u64,
-    /// Large request and response bodies in transit.
+    /// The default of `--max-unsent`.
     pub bodies: u64,
     /// The log between two checkpoints.
     pub checkpoint_bytes: u64,
     pub log_cache: usize,
     pub pool_cache: usize,
     pub service_list_cache: usize,
-    pub connections: usize,
-    /// Connections beyond the limit, for renewals, releases and claims.
+    /// Connections beyond the limit, for health checks, renewals, releases and claims.
     pub reserved_connections: usize,
+}
+
+/// The bytes that clients can use for each purpose even when the quota is full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClientShares {
+    pub connections: usize,
     pub requests: usize,
-    pub waiters: usize,
-    pub streams: usize,
-    pub etcd_watches: usize,
+    pub uploads: usize,
+    pub responses: usize,
 }
 
 impl MemoryBudget {
     /// Divides this many bytes. An unknown amount counts as ample.
     #[must_use]
-    pub fn of(memory: Option<u64>) -> Self {
-        let memory = memory.unwrap_or(u64::MAX);
+    pub fn of(known: Option<u64>) -> Self {
+        let memory = known.unwrap_or(u64::MAX);
         let divisible = divisible(memory);
-        let connections = to_usize((divisible / 4 / CONNECTION_BYTES).clamp(96, 12_000));
 
         Self {
+            memory: known,
+            ceiling: to_usize(memory / 6 * 5),
+            clients: ClientShares {
+                connections: to_usize(divisible / 6),
+                requests: to_usize(divisible / 24),
+                uploads: to_usize(divisible / 12),
+                responses: to_usize(divisible / 12),
+            },
             quota: (max_quota(memory) / MIB * MIB).clamp(MIB, Settings::default().quota_bytes),
             history_memory: Some(memory / 256).filter(|bytes| *bytes < Settings::HISTORY_MEMORY),
             pending_writes: (memory / 64).clamp(2 * MIB, 64 * MIB),
             state_beside_snapshot: memory / 32,
-            bodies: (divisible / 12).min(memory / 16).clamp(4 * MIB, 256 * MIB),
+            bodies: (memory / 4).clamp(4 * MIB, 256 * MIB),
             checkpoint_bytes: (memory / 16).clamp(4 * MIB, 64 * MIB),
             log_cache: to_usize((memory / 64).min(8 * MIB)),
             pool_cache: to_usize((divisible / 24).min(128 * MIB)),
             service_list_cache: to_usize((divisible / 96).min(32 * MIB)),
-            connections,
-            reserved_connections: (connections / 16).clamp(64, 256),
-            requests: connections.min(4096),
-            waiters: connections * 10 / 12,
-            streams: connections * 11 / 12,
-            etcd_watches: to_usize((divisible / 16 / ETCD_WATCH_BYTES).min(1_000_000)),
+            reserved_connections: to_usize((memory / (2 * MIB)).clamp(64, 256)),
         }
     }
 
     /// Sets the limits that the operator has not given. The cluster's settings are not set here.
     #[must_use]
     pub fn apply_to(self, mut config: Config) -> Config {
-        if !config.is_given("max_connections") {
-            config.max_connections = self.connections;
-        }
-        if !config.is_given("max_requests") {
-            config.max_requests = self.requests;
-        }
-        if !config.is_given("max_waiters") {
-            config.max_waiters = self.waiters;
-        }
-        if !config.is_given("max_streams") {
-            config.max_streams = self.streams;
-        }
         if !config.is_given("checkpoint_bytes") {
             config.checkpoint_bytes = ByteSize(self.checkpoint_bytes);
         }
@@ -130,7 +125,22 @@ fn effective_settings(config: &Config, memory: Option<u64>) -> Config {
 /// Whether a node with this much memory can hold a full quota. True if the memory is unknown.
 #[must_use]
 pub fn fits(quota: u64, memory: Option<u64>) -> bool {
-    memory.is_none_or(|memory| quota <= max_quota(memory))
+    // Machines of one size differ a little in the memory that they report.
+    memory.is_none_or(|memory| quota - quota / 8 <= max_quota(memory))
+}
+
+/// Describes how `memory` falls short of `quota`, if it does, as "too little memory for the quota …".
+#[must_use]
+pub fn shortage(quota: u64, memory: u64) -> Option<String> {
+    let whole_mib = |bytes: u64| ByteSize(bytes / MIB * MIB);
+    (!fits(quota, Some(memory))).then(|| {
+        format!(
+            "too little memory for the quota of {}: its {} hold a quota of {}",
+            ByteSize(quota),
+            whole_mib(memory),
+            whole_mib(max_quota(memory))
+        )
+    })
 }
 
 /// With its reserve, its stored replies and its unsaved changes, a byte of quota takes about two bytes of memory.
@@ -163,10 +173,9 @@ mod tests {
 
     #[test]
     fn a_flag_wins_even_with_the_default_value() {
-        let flags = [("max_waiters".to_owned(), "10000".to_owned())];
+        let flags = [("checkpoint_bytes".to_owned(), "64MiB".to_owned())];
         let config = MemoryBudget::of(Some(128 * MIB)).apply_to(Config::load(flags, [], None).unwrap());
-        assert_eq!(config.max_waiters, 10_000);
-        assert!(config.max_streams < 1_000);
+        assert_eq!(config.checkpoint_bytes, ByteSize(64 * MIB));
     }
 
     #[test]
@@ -175,8 +184,8 @@ mod tests {
         let lines = describe_settings(&Config::load(flags, [], None).unwrap(), Some(128 * MIB));
         for expected in [
             r#"quota = "16MiB"  # default, lowered for the available memory"#,
-            r#"max_connections = "192"  # default, lowered for the available memory"#,
-            r#"max_unsent = "4MiB"  # default, lowered for the available memory"#,
+            r#"max_connections = "12000"  # default"#,
+            r#"max_unsent = "32MiB"  # default, lowered for the available memory"#,
             r#"max_waiters = "10000"  # flag"#,
         ] {
             assert!(lines.iter().any(|line| line == expected), "{expected} in {lines:#?}");
@@ -195,7 +204,8 @@ mod tests {
             assert!(fits(quota, Some(memory)));
         }
         assert_eq!(MemoryBudget::of(Some(1000)).quota, MIB);
-        assert!(!fits(2 * GIB, Some(3 * GIB)));
+        assert!(fits(2 * GIB, Some(8 * GIB - 200 * MIB)));
+        assert!(!fits(2 * GIB, Some(6 * GIB)));
         assert!(fits(u64::MAX, None));
     }
 }

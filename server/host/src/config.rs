@@ -257,18 +257,18 @@ settings! {
     }
     "Limits" {
         max_value: ByteSize = "1MiB" "SIZE" "Maximum size of a value, at most 1MiB" => validation::positive;
-        max_connections: usize = "12000" "N" "Maximum number of open client connections. Up to 256 more serve only renewals, releases and claims. If unset, it is lower on a node with little memory" => validation::positive;
-        max_requests: usize = "4096" "N" "Maximum number of requests processed at once. Renewals, releases and deletes are always admitted, and claims can use an eighth more. If unset, it is lower on a node with little memory" => validation::positive;
-        max_waiters: usize = "10000" "N" "Maximum number of requests that wait at once, for example for a lock. If unset, it is lower on a node with little memory";
-        max_streams: usize = "11000" "N" "Maximum number of open streams, such as watches. Streams that renew sessions can use a quarter more. If unset, it is lower on a node with little memory";
-        max_unsent: Option<ByteSize> = "" "SIZE" "Memory limit for large request and response bodies in transit. Above it, the node drops responses that clients have stopped reading [default: up to 1/16 of the available memory, from 4MiB to 256MiB]";
+        max_connections: usize = "12000" "N" "Maximum number of open client connections. Up to 256 more serve only health checks, renewals, releases and claims" => validation::positive;
+        max_requests: usize = "4096" "N" "Maximum number of requests processed at once. Renewals, releases and deletes are always admitted, and claims can use an eighth more" => validation::positive;
+        max_waiters: usize = "10000" "N" "Maximum number of requests that wait at once, for example for a lock";
+        max_streams: usize = "11000" "N" "Maximum number of open streams, such as watches. Streams that renew sessions can use a quarter more";
+        max_unsent: Option<ByteSize> = "" "SIZE" "Memory limit for large request and response bodies in transit. Above it, large reads wait and large requests are rejected [default: 1/4 of the available memory, from 4MiB to 256MiB]";
     }
     "Timing" {
         heartbeat_interval: Span = "100ms" "DURATION" "Time between the Raft leader's heartbeats, from 10ms to 5s. Above 150ms of round-trip time between nodes, use at least that time. Use the same value on all nodes" => timing::heartbeat_interval;
         election_timeout: Span = "500ms" "DURATION" "Raft election timeout, from 50ms to 30s and at least 3 heartbeat intervals (5 recommended). Replacing a failed leader takes about 3 times this long" => timing::election_timeout;
         request_timeout: Span = "5s" "DURATION" "Time limit for processing a request. After it, the request fails with 503 or 504" => validation::positive;
         header_timeout: Span = "10s" "DURATION" "Time limit for a client to send the headers of a request, and for a DNS client to send its next query over TCP" => validation::positive;
-        body_timeout: Span = "30s" "DURATION" "Time limit for a client to send the body of a request" => validation::positive;
+        body_timeout: Span = "30s" "DURATION" "Time limit for a client to send the body of a request, and to continue reading a large response whose memory is needed" => validation::positive;
         idle_timeout: Span = "2m" "DURATION" "Time after which a connection without requests is closed. If unset, idle HTTP/2 connections stay open while there is capacity for them" => validation::positive;
         shutdown_delay: Span = "0s" "DURATION" "Time for which a stopping node keeps serving while /readyz returns 503, so that load balancers can remove it";
         shutdown_grace: Span = "10s" "DURATION" "Time that running requests get to finish during shutdown";

@@ -1,4 +1,4 @@
-//! Limits client connections, and keeps a reserve beyond the limit so that a full node costs no client its locks.
+//! Limits client connections by number and memory, and keeps a reserve so that a full node costs no client its locks.
 //!
 //! Only its request shows what a connection is for. So a connection beyond the limit gets a reserved slot, in which it
 //! can send one request that does not wait. While the reserve is full too, new connections stay in the kernel's queue.
@@ -6,8 +6,15 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use coracle_host::Config;
+use coracle_app::App;
+use coracle_app::request::client_memory::{ClientMemory, MemoryCharge, Purpose};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use crate::endpoint::Urgency;
+
+/// The memory of a new connection: its task, its socket and its first buffers.
+pub const CONNECTION_BYTES: usize = 16 * 1024;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a reserved slot may be held without an admitted request, while the reserve is full and otherwise. The
@@ -17,15 +24,17 @@ const GRACE: Duration = Duration::from_secs(2);
 
 /// The slots of all client ports.
 pub struct ConnectionLimit {
+    memory: Arc<ClientMemory>,
     regular: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
-    /// The half of the reserve that other requests than renewals may use, because they can be held up by a disk.
+    /// The half of the reserve that other requests than vital ones may use, because they can be held up by a disk.
     shared: Arc<Semaphore>,
 }
 
 /// The right to keep a connection open. It is released on drop.
 pub struct ConnectionSlot {
     _permit: OwnedSemaphorePermit,
+    _charge: MemoryCharge,
     /// Set if the connection is beyond the limit.
     pub reserved: Option<Arc<ReservedSlot>>,
 }
@@ -35,16 +44,17 @@ pub struct ConnectionSlot {
 pub struct ReservedSlot {
     reserved: Arc<Semaphore>,
     shared: Arc<Semaphore>,
-    /// Set once a request is admitted. A renewal needs no permit.
+    /// Set once a request is admitted. A vital one needs no permit.
     admitted: OnceLock<Option<OwnedSemaphorePermit>>,
 }
 
 impl ConnectionLimit {
-    pub fn new(config: &Config) -> Self {
+    pub fn new(app: &App) -> Self {
         let slots = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
-        let reserved = config.budget.reserved_connections;
+        let reserved = app.config.budget.reserved_connections;
         Self {
-            regular: slots(config.max_connections),
+            memory: app.memory.clone(),
+            regular: slots(app.config.max_connections),
             reserved: slots(reserved),
             shared: slots(reserved / 2),
         }
@@ -52,13 +62,21 @@ impl ConnectionLimit {
 
     /// Waits for a slot, and prefers a regular one.
     pub async fn acquire(&self) -> ConnectionSlot {
-        tokio::select! {
-            biased;
-            Ok(permit) = self.regular.clone().acquire_owned() => ConnectionSlot { _permit: permit, reserved: None },
-            Ok(permit) = self.reserved.clone().acquire_owned() => {
-                ConnectionSlot { _permit: permit, reserved: Some(self.reserved_slot()) }
+        loop {
+            if self.memory.has_room(Purpose::Connections, CONNECTION_BYTES)
+                && let Ok(permit) = self.regular.clone().try_acquire_owned()
+            {
+                return self.slot(permit, None);
+            }
+            if let Ok(Ok(permit)) = timeout(CHECK_INTERVAL, self.reserved.clone().acquire_owned()).await {
+                return self.slot(permit, Some(self.reserved_slot()));
             }
         }
+    }
+
+    fn slot(&self, permit: OwnedSemaphorePermit, reserved: Option<Arc<ReservedSlot>>) -> ConnectionSlot {
+        let charge = self.memory.charge(Purpose::Connections, CONNECTION_BYTES);
+        ConnectionSlot { _permit: permit, _charge: charge, reserved }
     }
 
     fn reserved_slot(&self) -> Arc<ReservedSlot> {
@@ -71,12 +89,19 @@ impl ConnectionLimit {
 }
 
 impl ReservedSlot {
-    pub fn admit_renewal(&self) {
-        let _ = self.admitted.set(None);
+    /// Decides whether a request is served on this connection.
+    pub fn try_admit(&self, urgency: Urgency) -> bool {
+        match urgency {
+            Urgency::Ordinary => false,
+            Urgency::Claim | Urgency::Exempt => self.try_admit_shared(),
+            Urgency::Vital => {
+                let _ = self.admitted.set(None);
+                true
+            }
+        }
     }
 
-    /// Admits another request than a renewal. Returns false if those have used up their half of the reserve.
-    pub fn try_admit(&self) -> bool {
+    fn try_admit_shared(&self) -> bool {
         // An HTTP/2 client can send several requests before it learns that the connection is closing.
         if let Some(permit) = self.admitted.get() {
             return permit.is_some();

@@ -42,11 +42,24 @@ pub struct Endpoint {
     pub rule: Option<FeatureRule>,
     pub audit: Audit,
     pub acquires: bool,
-    pub is_limit_exempt: bool,
+    pub urgency: Urgency,
     pub exposes_state: bool,
     pub is_auth_setup: bool,
     pub has_values: bool,
     pub operation: Operation,
+}
+
+/// How long an overloaded node keeps serving an endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    Ordinary,
+    /// It acquires something, or opens the session for that. It may exceed the limit of requests a little.
+    Claim,
+    /// It releases or renews something, or operators monitor with it. No limit of requests or rates applies.
+    Exempt,
+    /// Clients lose their locks without it, and it neither stays open nor waits for a disk: the renewal of a session, or
+    /// the health check of a load balancer. It is exempt, and can use every reserved connection.
+    Vital,
 }
 
 /// The endpoints that share one OpenAPI tag.
@@ -86,6 +99,10 @@ macro_rules! constructors {
 impl Endpoint {
     constructors! { get GET, head HEAD, put PUT, post POST, delete DELETE, }
 
+    pub fn is_limit_exempt(&self) -> bool {
+        self.urgency >= Urgency::Exempt
+    }
+
     /// The endpoint of a request that is not routed. Its handler never runs.
     pub fn none() -> &'static Self {
         static NONE: LazyLock<Box<Endpoint>> = LazyLock::new(|| {
@@ -119,7 +136,7 @@ impl Endpoint {
             rule: None,
             audit: Audit::Never,
             acquires: false,
-            is_limit_exempt: method == Method::DELETE,
+            urgency: if method == Method::DELETE { Urgency::Exempt } else { Urgency::Ordinary },
             exposes_state: method.is_safe(),
             is_auth_setup: false,
             has_values: false,

@@ -9,4 +9,5 @@ mod connection_io;
 mod cork;
 pub(crate) mod http2;
 mod malformed;
+mod memory_watch;
 pub mod probes;

@@ -76,6 +76,7 @@ pub struct HttpMetrics {
     pub lagged: Counter,
     pub connections: Counter,
     pub connections_refused: Counter,
+    pub connections_shed: Counter,
     pub handshake_failures: Counter,
     expiries: Gauges,
     revocations: Gauges,
@@ -112,6 +113,8 @@ impl Default for HttpMetrics {
         let connections = counter("connections", "Client connections accepted");
         let connections_refused =
             counter("connections_refused", "Client connections beyond the connection limit");
+        let connections_shed =
+            counter("connections_shed", "Client connections closed because their memory was needed");
         let handshake_failures = counter("tls_handshake_failures", "Failed TLS handshakes with clients");
 
         let mut dates = |name: &str, help: &str| {
@@ -143,6 +146,7 @@ impl Default for HttpMetrics {
             lagged,
             connections,
             connections_refused,
+            connections_shed,
             handshake_failures,
             expiries,
             revocations,

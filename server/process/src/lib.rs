@@ -10,6 +10,7 @@ mod fixture;
 mod jwt;
 mod lifecycle;
 mod ports;
+mod quota_warning;
 mod runtime;
 mod signals;
 mod systemd;

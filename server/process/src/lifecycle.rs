@@ -13,7 +13,7 @@ use coracle_app::resources::schedule;
 use coracle_dns::DnsListener;
 use coracle_host::addresses::AdvertisedAddresses;
 use coracle_host::audit::AuditFile;
-use coracle_host::budget::{self, MemoryBudget};
+use coracle_host::budget::MemoryBudget;
 use coracle_host::config::Config;
 use coracle_host::{file_limit, logging, memory};
 use coracle_http::{AllowedHosts, Assets, ClientListener, DelegatedRequest, HttpState, ProbeListener};
@@ -204,7 +204,6 @@ impl Server {
         enter_cluster(&data_dir, &mut config, &mut options, &mut listeners, &acceptor).await?;
         let node = start_node(&data_dir, &config, options).await?;
 
-        check_quota(&config, &node);
         let hosts = allowed_hosts(&config, &node, &client_url);
         log_serving(&config, &node, &acceptor, &client_url);
         let http_state = build_http_state(config, &node, hosts, audit_file);
@@ -397,8 +396,8 @@ fn build_http_state(
     http_state
 }
 
-/// Starts the work that runs beside requests: authentication, activity samples, schedules, address discovery and
-/// backups.
+/// Starts the work that runs beside requests: authentication, activity samples, schedules, the check of the quota,
+/// address discovery and backups.
 fn start_background_tasks(
     http_state: &HttpState,
     node: &Node,
@@ -414,6 +413,7 @@ fn start_background_tasks(
     let sampled = http_state.clone();
     tasks.spawn(samples::record_periodically(app.clone(), move || sampled.metrics.response_totals()));
     tasks.spawn(schedule::fire_due_schedules(app.clone()));
+    tasks.spawn(crate::quota_warning::run(app.clone(), node.clone()));
     tokio::spawn(app.clone().discover_own_address());
     crate::backup::start(app);
 }
@@ -441,6 +441,8 @@ fn route_to_etcd(request: &coracle_http::IncomingRequest) -> Option<DelegatedReq
         is_grpc: route.is_grpc(),
         reject_host: coracle_etcd::reject_host,
         waits: route.waits(),
+        is_health_check: route.is_health_check(),
+        renews_sessions: route.renews_leases(),
         handle: Box::new(move |app, identity, request| Box::pin(route.respond(app, identity, request))),
     })
 }
@@ -480,23 +482,6 @@ fn options(config: &Config, member: Member) -> Options {
     options.allows_foreign_files = config.is_from_etcd();
     options.timing = config.timing();
     options
-}
-
-/// Warns if the quota needs more memory than there is. The process would be killed long before the quota rejects a
-/// write.
-fn check_quota(config: &Config, node: &Node) {
-    let is_configured = config.is_given("quota");
-    let quota = if is_configured { config.quota.0 } else { node.status().settings.quota_bytes };
-    let available = memory::available();
-    let is_new = node.status().revision.0 == 0 && !is_configured;
-    if !is_new && !budget::fits(quota, available) {
-        tracing::warn!(
-            quota,
-            memory = available,
-            enough = config.budget.quota,
-            "the quota may need more memory than this node has: add memory, or lower the quota with `coracle cluster set --quota` or with --quota on all nodes"
-        );
-    }
 }
 
 /// Logs where the node serves, and what an operator can do next.

@@ -46,6 +46,9 @@ pub struct HealthReport {
     /// The voters that receive the member's small packets, but not its large ones.
     #[n(12)]
     pub loses_large_packets_to: Option<Vec<NodeId>>,
+    /// The memory that is available to the member.
+    #[n(13)]
+    pub memory_bytes: Option<u64>,
 }
 
 /// Requests that were rejected with one error code, without a long pause between them or since the last one.

@@ -134,6 +134,7 @@ impl NodeInner {
             disk_free_bytes: space.map(|space| space.free),
             disk_total_bytes: space.map(|space| space.size),
             fsync_micros: self.wal.stats().last_sync_micros(),
+            memory_bytes: self.host.memory_bytes.get().copied(),
             certificate_expires,
             rejections: Some(self.host.rejections(wall_clock())),
             wrong_clocks: Some(

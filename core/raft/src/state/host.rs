@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use coracle_store::{Millis, Timestamp};
 
@@ -17,6 +17,8 @@ pub struct HostHealth {
     pub is_shutting_down: AtomicBool,
     /// Held while the disk is measured, so that a hung disk blocks only one thread.
     pub disk_measurement: Arc<tokio::sync::Mutex<()>>,
+    /// The memory that is available to the server, if it is known.
+    pub memory_bytes: OnceLock<u64>,
     certificates: Mutex<BTreeMap<&'static str, Timestamp>>,
     rejections: Mutex<BTreeMap<&'static str, Streak>>,
 }

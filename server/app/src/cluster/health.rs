@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coracle_host::budget;
 use coracle_raft::node::{HistoryStatus, NodeMetrics, Unavailable};
 use coracle_raft::runtime;
 use coracle_raft::runtime::files::{self, DiskSpace};
@@ -72,6 +73,12 @@ pub fn is_full(app: &App) -> bool {
 #[must_use]
 pub fn is_quota_full(app: &App) -> bool {
     app.node.read(Store::is_full)
+}
+
+/// Describes how this node's memory falls short of the quota that it has applied, if it does.
+#[must_use]
+pub fn memory_shortage(app: &App) -> Option<String> {
+    budget::shortage(app.node.read(|store| store.settings().quota_bytes), app.config.budget.memory?)
 }
 
 /// Explains why a linearizable read failed.

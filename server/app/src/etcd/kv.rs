@@ -1,6 +1,7 @@
 //! The operations of etcd's KV service: ranges, transactions, compaction and hashing.
 
 mod past_ranges;
+mod query;
 mod read_txn;
 mod scan;
 
@@ -14,6 +15,7 @@ use coracle_store::{Key, Outcome, Record, ResourceType, Revision, Selection, Sto
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
+use self::query::{Sent, run_query};
 use super::{ensure_ready, gap, prepare_read, propose_request, revision};
 use crate::error::rejection::{rejection_to_error, too_large};
 use crate::request::write::AppReply;
@@ -26,13 +28,36 @@ const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Reads a range. Also returns the newest revision, whichever revision was read.
 ///
 /// # Errors
-/// The revision is compacted or in the future, the leader cannot be reached in time, or this node cannot read its
-/// archive now.
+/// The revision is compacted or in the future, the leader cannot be reached in time, this node cannot read its
+/// archive now, or it has no room for the response.
 pub async fn range(
     app: &App,
     caller: &Caller,
     query: &RangeQuery,
     is_local: bool,
+) -> Result<(RangeResult, Revision), ApiError> {
+    read_range(app, caller, query, is_local, Sent::Whole).await
+}
+
+/// Like [`range`], for a result that is sent in several messages.
+///
+/// # Errors
+/// As [`range`].
+pub async fn range_in_parts(
+    app: &App,
+    caller: &Caller,
+    query: &RangeQuery,
+    is_local: bool,
+) -> Result<(RangeResult, Revision), ApiError> {
+    read_range(app, caller, query, is_local, Sent::InParts).await
+}
+
+async fn read_range(
+    app: &App,
+    caller: &Caller,
+    query: &RangeQuery,
+    is_local: bool,
+    sent: Sent,
 ) -> Result<(RangeResult, Revision), ApiError> {
     prepare_read(app, caller, &query.keys.selection(), is_local).await?;
     match query.at {
@@ -40,18 +65,27 @@ pub async fn range(
             // The keys may have been the same at a revision that is still retained.
             let quiet = Box::pin(gap::check(app, &query.keys.selection(), at)).await?;
             let at = quiet.map_or(at, |quiet| quiet.until);
-            range_local(app, &RangeQuery { at: Some(at), ..query.clone() }).await
+            run_until_read(app, &RangeQuery { at: Some(at), ..query.clone() }, sent).await
         }
-        _ => range_local(app, query).await,
+        _ => run_until_read(app, query, sent).await,
     }
 }
 
 /// Reads a range from this node's state as it is.
 pub(super) async fn range_local(app: &App, query: &RangeQuery) -> Result<(RangeResult, Revision), ApiError> {
+    run_until_read(app, query, Sent::Whole).await
+}
+
+async fn run_until_read(
+    app: &App,
+    query: &RangeQuery,
+    sent: Sent,
+) -> Result<(RangeResult, Revision), ApiError> {
     let mut deadline = None;
     loop {
-        match scan::run_query(app, query, query.at).await {
+        match run_query(app, query, query.at, sent).await {
             Ok(found) => return Ok(found),
+            Err(error) if error.code == ErrorCode::Overloaded => return Err(error),
             // The revision of the first batch can no longer be read. A query without a revision must not fail for
             // that, so retry.
             Err(_) if query.at.is_none() => check_deadline(*deadline.get_or_insert_with(|| app.deadline()))?,

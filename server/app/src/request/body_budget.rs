@@ -1,22 +1,36 @@
-//! Limits the memory of large bodies in transit: requests that have no response yet, and responses that clients have
-//! not read.
+//! Limits the memory of bodies in transit: requests that have no response yet, and responses that clients have not read.
 //!
-//! All connections and protocols of a node share one limit (`--max-unsent`). A connection buffers whatever it is given
-//! until the last byte is read, so large responses stay here and are sent in small chunks. Streams that send the same
-//! body share one copy. Over the limit, the response that has been stalled longest is dropped. It is then regenerated
-//! for its client, or the client learns that it was too slow.
+//! They count in the node's [`ClientMemory`], and large ones also against `--max-unsent`. A connection buffers whatever
+//! it is given until the last byte is read, so large responses stay here and are sent in small chunks. Streams that send
+//! the same body share one copy.
+//!
+//! A response that has room is dropped only if its client stalls. One without room, such as the result of a write,
+//! displaces others of its kind. A dropped response is regenerated for its client, or the client learns that it was too
+//! slow.
 
 mod packed;
+mod room;
+#[cfg(test)]
+mod tests;
+mod upload;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
+
+use crate::request::client_memory::{ClientMemory, MemoryCharge, Purpose};
 
 pub use packed::{Packed, Packer, pack};
+pub use room::{ResponseRoom, take_room, with_room};
+pub use upload::{BodySize, BudgetReservation};
 
-/// Responses of up to this many bytes are not counted, because a connection buffers that much anyway.
+/// A body of up to this many bytes is not large, because a connection buffers that much anyway.
 pub const SMALL: usize = 64 * 1024;
+/// A body is in memory this many times while it is decoded and proposed, or built.
+const COPIES: usize = 2;
 /// The size of the chunks in which a larger body is given to a connection.
 const CHUNK_BYTES: usize = 32 * 1024;
 
@@ -25,98 +39,139 @@ const CHUNK_BYTES: usize = 32 * 1024;
 #[error("the response was dropped because the client read it too slowly")]
 pub struct TooSlow;
 
-/// The node's memory budget for large bodies, and the responses that it holds.
+/// The node's memory budget for bodies, and the responses that it holds.
 pub struct BodyBudget {
+    memory: Arc<ClientMemory>,
     max: usize,
+    /// A client has stalled once it has read nothing for this long.
+    stall_timeout: Duration,
     state: Mutex<BudgetState>,
+    /// Orders the reads that wait for room.
+    turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct BudgetState {
-    /// The bytes held for requests and, below, for responses.
-    requests: usize,
+    /// The bytes of large requests, of responses that are being built, and of stored responses.
+    uploads: usize,
+    rooms: usize,
     responses: usize,
+    /// The part of `responses` that has no room.
+    without_room: usize,
     bodies: BTreeMap<u64, StoredResponse>,
     next: u64,
-    /// The total number of chunks read. It is this module's clock: a response's age is the number of chunks that others
-    /// have read since its last one.
-    chunks_read: u64,
     dropped: u64,
 }
 
 struct StoredResponse {
     bytes: Bytes,
     readers: usize,
-    /// The clock value when a chunk of this body was last read.
-    last_read: u64,
+    /// When a chunk of this body was last read.
+    last_read: Instant,
+    has_room: bool,
+    _charge: MemoryCharge,
 }
 
 impl BodyBudget {
     #[must_use]
-    pub fn new(max: u64) -> Arc<Self> {
-        Arc::new(Self { max: usize::try_from(max).unwrap_or(usize::MAX), state: Mutex::default() })
+    pub fn new(memory: Arc<ClientMemory>, max: u64, stall_timeout: Duration) -> Arc<Self> {
+        let max = usize::try_from(max).unwrap_or(usize::MAX);
+        Arc::new(Self {
+            memory,
+            max,
+            stall_timeout,
+            state: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
+        })
     }
 
     /// The bytes currently held, and the number of responses dropped so far.
     pub fn stats(&self) -> (usize, u64) {
         let held = self.lock();
-        (held.requests + held.responses, held.dropped)
+        (held.total(), held.dropped)
     }
 
-    /// Whether another request may be queued. Requests displace responses, so the queue leaves a quarter of the memory
-    /// to those: otherwise every overload would abort the large responses that clients are reading.
-    pub fn has_room_to_queue(&self) -> bool {
-        self.lock().requests <= self.max / 4 * 3
+    /// Stores a response. If it comes without room, it takes some if it can.
+    pub fn keep(self: &Arc<Self>, bytes: Bytes, room: Option<ResponseRoom>) -> PendingResponse {
+        let room = room.or_else(|| self.try_room(bytes.len()));
+        self.store(bytes, room)
     }
 
-    /// Stores a response for a client that already has its first `at` bytes.
-    pub fn keep(self: &Arc<Self>, bytes: Bytes, at: usize) -> PendingResponse {
+    /// Like [`Self::keep`], for [`Packed`] JSON. Positions and sizes count the packed bytes.
+    pub fn keep_packed(self: &Arc<Self>, bytes: Bytes, room: Option<ResponseRoom>) -> PendingResponse {
+        let mut rest = self.keep(bytes, room);
+        rest.is_packed = true;
+        rest
+    }
+
+    /// Stores packed JSON that can be built again, and so takes no room. Its client already has the first `at` bytes.
+    pub fn keep_rebuildable(self: &Arc<Self>, bytes: Bytes, at: usize) -> PendingResponse {
+        let mut rest = self.store(bytes, None);
+        rest.at = at;
+        rest.is_packed = true;
+        rest
+    }
+
+    fn store(self: &Arc<Self>, bytes: Bytes, room: Option<ResponseRoom>) -> PendingResponse {
+        let has_room = room.is_some();
+        drop(room);
         let mut held = self.lock();
-        held.chunks_read += 1;
-        let taken = held.chunks_read;
+        let last_read = Instant::now();
 
         let end = bytes.len();
         let same = |body: &StoredResponse| body.bytes.as_ptr() == bytes.as_ptr() && body.bytes.len() == end;
         let id = if let Some((id, body)) = held.bodies.iter_mut().find(|(_, body)| same(body)) {
             body.readers += 1;
-            body.last_read = taken;
+            body.last_read = last_read;
             *id
         } else {
-            held.next += 1;
             held.responses += end;
+            held.without_room += if has_room { 0 } else { end };
+            let charge = self.memory.charge(Purpose::Responses, end);
+            self.make_room(&mut held, |held| has_room || self.fits_response(held, 0, 0));
+
+            held.next += 1;
             let id = held.next;
-            held.bodies.insert(id, StoredResponse { bytes, readers: 1, last_read: taken });
-            held.evict(self.max, Some(id));
+            held.bodies
+                .insert(id, StoredResponse { bytes, readers: 1, last_read, has_room, _charge: charge });
             id
         };
 
         drop(held);
-        PendingResponse { budget: self.clone(), id, at, end, is_packed: false }
+        PendingResponse { budget: self.clone(), id, at: 0, end, is_packed: false }
     }
 
-    /// Like [`Self::keep`], for [`Packed`] JSON. Positions and sizes count the packed bytes.
-    pub fn keep_packed(self: &Arc<Self>, bytes: Bytes, at: usize) -> PendingResponse {
-        let mut rest = self.keep(bytes, at);
-        rest.is_packed = true;
-        rest
+    /// Whether a response of `bytes` fits, which takes `charge` bytes of memory. The only one always does. Responses
+    /// leave a quarter of `--max-unsent` to uploads, which cannot wait.
+    fn fits_response(&self, held: &BudgetState, bytes: usize, charge: usize) -> bool {
+        let is_within_max = held.total().saturating_add(bytes) <= self.max / 4 * 3;
+        held.rooms + held.responses == 0
+            || (is_within_max && self.memory.has_room(Purpose::Responses, charge))
     }
 
-    /// Reserves `bytes` more for a request body that already has `own` bytes. Returns false if they do not fit.
-    pub fn reserve(&self, bytes: usize, own: usize) -> bool {
+    /// Reserves `bytes` more for a large request that already has `own` bytes. The only one always fits.
+    fn reserve_upload(&self, bytes: usize, own: usize) -> bool {
         let mut held = self.lock();
-        held.requests += bytes;
-        held.evict(self.max, None);
-        // A request is always accepted if it is the only one.
-        let fits = held.requests <= self.max || held.requests == own + bytes;
-        if !fits {
-            held.requests -= bytes;
+        let fits = self.make_room(&mut held, |held| held.total() + bytes <= self.max) || held.uploads == own;
+        if fits {
+            held.uploads += bytes;
         }
         fits
     }
 
-    /// Releases the bytes that were reserved for a request body.
-    pub fn release(&self, bytes: usize) {
-        self.lock().requests -= bytes;
+    /// Drops the responses that may be dropped, the longest unread first, until `fits` holds. Returns whether it does.
+    fn make_room(&self, held: &mut BudgetState, fits: impl Fn(&BudgetState) -> bool) -> bool {
+        while !fits(held) {
+            // Up to this size, responses without room are spared, because they are probably being read.
+            let is_crowded = held.without_room > self.max / 4;
+            let may_drop = |body: &StoredResponse| {
+                (is_crowded && !body.has_room) || body.last_read.elapsed() >= self.stall_timeout
+            };
+            let candidates = held.bodies.iter().filter(|(_, body)| may_drop(body));
+            let Some((&id, _)) = candidates.min_by_key(|(_, body)| body.last_read) else { return false };
+            held.dropped += held.remove(id);
+        }
+        true
     }
 
     fn lock(&self) -> MutexGuard<'_, BudgetState> {
@@ -125,49 +180,16 @@ impl BodyBudget {
 }
 
 impl BudgetState {
-    fn evict(&mut self, max: usize, newest: Option<u64>) {
-        while self.requests + self.responses > max {
-            let others = self.bodies.iter().filter(|(id, _)| Some(**id) != newest);
-            let Some(id) = others.min_by_key(|(_, body)| body.last_read).map(|(id, _)| *id) else { return };
-            self.dropped += self.remove(id);
-        }
+    fn total(&self) -> usize {
+        self.uploads + self.rooms + self.responses
     }
 
     /// Removes a response, and returns how many readers it had.
     fn remove(&mut self, id: u64) -> u64 {
         let Some(body) = self.bodies.remove(&id) else { return 0 };
         self.responses -= body.bytes.len();
+        self.without_room -= if body.has_room { 0 } else { body.bytes.len() };
         body.readers as u64
-    }
-}
-
-/// The memory reserved for a large request body. It is released on drop.
-pub struct BudgetReservation {
-    budget: Arc<BodyBudget>,
-    bytes: usize,
-}
-
-impl BudgetReservation {
-    #[must_use]
-    pub fn empty(unsent: Arc<BodyBudget>) -> Self {
-        Self { budget: unsent, bytes: 0 }
-    }
-
-    /// Reserves `bytes` more. Returns false if the budget has no space for them.
-    pub fn reserve(&mut self, bytes: usize) -> bool {
-        let fits = self.budget.reserve(bytes, self.bytes);
-        if fits {
-            self.bytes += bytes;
-        }
-        fits
-    }
-}
-
-impl Drop for BudgetReservation {
-    fn drop(&mut self) {
-        if self.bytes > 0 {
-            self.budget.release(self.bytes);
-        }
     }
 }
 
@@ -189,10 +211,8 @@ impl PendingResponse {
 
         let piece = {
             let mut held = self.budget.lock();
-            held.chunks_read += 1;
-            let taken = held.chunks_read;
             let Some(body) = held.bodies.get_mut(&self.id) else { return Some(Err(TooSlow)) };
-            body.last_read = taken;
+            body.last_read = Instant::now();
             body.bytes.slice(self.at..self.end.min(self.at + CHUNK_BYTES))
         };
 
@@ -222,58 +242,5 @@ impl Drop for PendingResponse {
         if body.readers == 0 {
             held.remove(self.id);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const LARGE: usize = 100 * 1024;
-
-    fn large(byte: u8) -> Bytes {
-        vec![byte; LARGE].into()
-    }
-
-    #[test]
-    fn longest_stalled_response_is_dropped() {
-        let unsent = BodyBudget::new(2 * LARGE as u64);
-        let mut stalled = unsent.keep(large(1), 0);
-        let mut reading = unsent.keep(large(2), 0);
-        assert_eq!(stalled.next_chunk(), Some(Ok(Bytes::from(vec![1; CHUNK_BYTES]))));
-        assert!(reading.next_chunk().is_some_and(|piece| piece.is_ok()));
-        let mut newest = unsent.keep(large(3), 0);
-        assert_eq!(stalled.next_chunk(), Some(Err(TooSlow)));
-        assert_eq!((stalled.bytes_read(), unsent.stats()), (CHUNK_BYTES, (2 * LARGE, 1)));
-        for rest in [&mut reading, &mut newest] {
-            while let Some(piece) = rest.next_chunk() {
-                piece.unwrap();
-            }
-            assert_eq!(rest.bytes_read(), LARGE);
-        }
-        drop((stalled, reading, newest));
-        assert_eq!(unsent.stats(), (0, 1));
-    }
-
-    #[test]
-    fn shared_body_is_counted_once() {
-        let unsent = BodyBudget::new(2 * LARGE as u64);
-        let frame = large(1);
-        let readers: Vec<_> = (0..1000).map(|_| unsent.keep(frame.clone(), 0)).collect();
-        assert_eq!(unsent.stats(), (LARGE, 0));
-        drop(readers);
-        assert_eq!(unsent.stats(), (0, 0));
-    }
-
-    #[test]
-    fn requests_displace_responses_and_a_single_request_always_fits() {
-        let unsent = BodyBudget::new(LARGE as u64);
-        let mut answer = unsent.keep(large(1), 0);
-        assert!(unsent.reserve(LARGE, 0));
-        assert_eq!(answer.next_chunk(), Some(Err(TooSlow)));
-        assert!(!unsent.reserve(1, 0));
-        assert!(unsent.reserve(LARGE, LARGE));
-        unsent.release(2 * LARGE);
-        assert_eq!(unsent.stats().0, 0);
     }
 }

@@ -6,6 +6,7 @@ mod write;
 use bytes::Bytes;
 use coracle_api::ErrorCode;
 use coracle_app::etcd::kv;
+use coracle_app::request::body_budget::take_room;
 use coracle_store::auth::{NameSet, Verb};
 use coracle_store::etcd::{EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdTxn, EtcdTxnResult, RangeResult};
 use coracle_store::{Key, Record, Revision};
@@ -45,8 +46,10 @@ pub async fn range_stream(
     let slot = call.app.admit_stream().or_status()?;
     call.require(|| Verb::Read.on(query.keys.names())).await.or_status()?;
     let (found, revision) =
-        kv::range(&call.app, &call.caller(), &query, request.serializable).await.or_status()?;
+        kv::range_in_parts(&call.app, &call.caller(), &query, request.serializable).await.or_status()?;
 
+    // Each message takes its own room, and would wait behind that of the whole range.
+    drop(take_room());
     let RangeResult { items, more, count } = found;
     let mut last =
         Some(range_response(call.header(revision), &RangeResult { items: Vec::new(), more, count }));

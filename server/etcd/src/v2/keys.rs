@@ -90,10 +90,10 @@ async fn read(client: &EtcdCaller, caller: &Caller, request: V2ReadRequest) -> R
     let app = app.clone();
     let serialize = move || {
         let now = LazyCell::new(|| etcd_v2::now(&app));
-        response::large_json(&app, &V2Response::tree(&tree, &|| *now))
+        response::packed_json(&V2Response::tree(&tree, &|| *now))
     };
-    let response = if is_large { aside(serialize).await } else { serialize() };
-    Ok(with_index_headers(&client.app, response, index))
+    let json = if is_large { aside(serialize).await } else { serialize() };
+    Ok(with_index_headers(&client.app, response::large_json(&client.app, json), index))
 }
 
 async fn wait(client: &EtcdCaller, caller: &Caller, request: V2WaitRequest) -> Result<Response, Error> {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use coracle_api::Instant;
 use coracle_app::App;
 use coracle_app::calendar::instant;
-use coracle_app::request::body_budget::Packer;
+use coracle_app::request::body_budget::{Packed, Packer};
 use coracle_recipes::etcd_v2::{Event, Node, Path, Tree};
 use coracle_store::Timestamp;
 use http::{HeaderName, StatusCode};
@@ -107,12 +107,15 @@ pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
     full_response(status, JSON, json_line(body))
 }
 
-/// Like [`json`], for a body that can be as large as the data.
-pub fn large_json(app: &App, body: &impl Serialize) -> Response {
+/// Serializes a body that can be as large as the data.
+pub fn packed_json(body: &impl Serialize) -> Packed {
     let mut out = Packer::with_capacity(256);
     serde_json::to_writer(&mut out, body).expect("strings and numbers always serialize");
     out.buffer().push(b'\n');
-    let json = out.finish();
+    out.finish()
+}
+
+pub fn large_json(app: &App, json: Packed) -> Response {
     if json.is_plain() {
         full_response(StatusCode::OK, JSON, json.bytes)
     } else {

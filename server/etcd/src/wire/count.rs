@@ -1,22 +1,40 @@
-//! Limits the number of items in a request, in one pass before the request is decoded.
+//! Counts and limits the items of a request, before the request is decoded.
 //!
 //! An empty list item takes two or three bytes on the wire and several hundred in memory.
 
 use bytes::Bytes;
+use coracle_store::etcd::EtcdOp;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+
+use super::kv::{RequestOp, ResponseOp};
 
 /// Items in all lists of a protobuf request. A transaction with two full levels of nesting has 12,416.
 const LIST_ITEMS: usize = 16 * 1024;
 /// List items and object fields in a JSON request.
 const JSON_ITEMS: usize = 64 * 1024;
+/// An operation of a transaction as a message, as a command and in the response.
+const LIST_ITEM_BYTES: usize = size_of::<RequestOp>() + size_of::<EtcdOp>() + size_of::<ResponseOp>();
+/// An operation has at least three items in JSON.
+const JSON_ITEM_BYTES: usize = LIST_ITEM_BYTES / 3;
 /// prost rejects messages that are nested more deeply.
 const DEPTH: usize = 100;
 
 /// Whether a JSON request is within [`JSON_ITEMS`], or could be a transaction with three lists of `operations`.
 pub fn json_fits(json: &[u8], operations: usize) -> bool {
-    if json.len() <= JSON_ITEMS {
-        return true;
-    }
+    json.len() <= JSON_ITEMS || json_items(json) <= JSON_ITEMS.max(3 * 16 * operations)
+}
+
+/// The memory of the structures that a JSON request is decoded into.
+pub fn decoded_json_bytes(json: &[u8]) -> usize {
+    json_items(json).min(JSON_ITEMS) * JSON_ITEM_BYTES
+}
+
+/// The memory of the structures that a protobuf request is decoded into.
+pub fn decoded_protobuf_bytes<M: Counted>(bytes: &[u8]) -> usize {
+    M::list_items(bytes, 0).unwrap_or(0).min(LIST_ITEMS) * LIST_ITEM_BYTES
+}
+
+fn json_items(json: &[u8]) -> usize {
     let mut items = 0;
     let mut in_string = false;
     let mut is_escaped = false;
@@ -29,7 +47,7 @@ pub fn json_fits(json: &[u8], operations: usize) -> bool {
             _ => {}
         }
     }
-    items <= JSON_ITEMS.max(3 * 16 * operations)
+    items
 }
 
 /// Whether a protobuf request is within [`LIST_ITEMS`] or three lists of `operations`. `None` if it is malformed, in

@@ -7,8 +7,8 @@ use coracle_app::auth::audit::Audit;
 use coracle_store::FeatureRule;
 use schemars::JsonSchema;
 
-use super::Endpoint;
 use super::operation::{Content, schema_of};
+use super::{Endpoint, Urgency};
 use crate::request::param::Param;
 use crate::response::values;
 
@@ -33,14 +33,14 @@ impl Endpoint {
     #[inline(never)]
     pub fn acquiring(mut self: Box<Self>) -> Box<Self> {
         self.acquires = true;
+        self.urgency = Urgency::Claim;
         self
     }
 
-    /// Exempts the endpoint from load limits, because it releases or renews something, or operators monitor with
-    /// it. Every DELETE is exempt.
+    /// Sets how the endpoint is treated under overload. A DELETE is exempt, and an acquiring POST is a claim.
     #[inline(never)]
-    pub fn limit_exempt(mut self: Box<Self>) -> Box<Self> {
-        self.is_limit_exempt = true;
+    pub fn urgency(mut self: Box<Self>, urgency: Urgency) -> Box<Self> {
+        self.urgency = urgency;
         self
     }
 

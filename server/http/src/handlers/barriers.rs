@@ -67,7 +67,7 @@ fn routes() -> Routes {
             )
             .example_query("id=a")
             .statuses(&[200, 202])
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[BarrierNotFound, NotHolder, SessionExpired, AlreadyExists]),
         Endpoint::post("/v1/barriers/{name}/open", open, Object(Verb::Write))
             .summary("Open a gate, creating it if necessary.")

@@ -19,7 +19,7 @@ fn routes() -> Routes {
     vec![
         Endpoint::get("/v1/cluster", show, Permission::Cluster(Verb::Read))
             .summary("Get this node's view of the cluster, even without a leader.")
-            .limit_exempt(),
+            .urgency(Urgency::Exempt),
         Endpoint::post("/v1/settings", configure, Permission::Cluster(Verb::Configure))
             .summary("Change the cluster's settings.")
             .description(

@@ -52,11 +52,11 @@ fn routes() -> Routes {
             .problems(&[NotLeader, SessionExpired]),
         Endpoint::post("/v1/elections/{name}/resign", resign, Object(Verb::Write))
             .summary("Step down as the leader, or leave the wait queue.")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[NotLeader, SessionExpired]),
         Endpoint::post("/v1/elections/{name}/renew", claims::renew, Object(Verb::Write))
             .summary("Renew the session, if it is the leader.")
-            .limit_exempt()
+            .urgency(Urgency::Vital)
             .problems(&[NotLeader, SessionExpired]),
         Endpoint::post("/v1/elections/{name}/transfer", claims::transfer, Object(Verb::Write))
             .summary("Transfer leadership to another session.")

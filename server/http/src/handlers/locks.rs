@@ -68,11 +68,11 @@ fn routes() -> Routes {
             .problems(&[LockHeld, NotHolder, WouldDeadlock, TooManyWaiters]),
         Endpoint::post("/v1/locks/{name}/release", release, Object(Verb::Write))
             .summary("Release a lock, or leave its wait queue.")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[NotHolder, SessionExpired]),
         Endpoint::post("/v1/locks/{name}/renew", claims::renew, Object(Verb::Write))
             .summary("Renew the session, if it holds the lock.")
-            .limit_exempt()
+            .urgency(Urgency::Vital)
             .problems(&[NotHolder, SessionExpired]),
         Endpoint::post("/v1/locks/{name}/transfer", claims::transfer, Object(Verb::Write))
             .summary("Transfer a lock to another session.")

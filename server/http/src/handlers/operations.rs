@@ -31,21 +31,23 @@ pub fn group() -> RouteGroup {
 fn routes() -> Routes {
     vec![
         Endpoint::get("/v1/limits", limits, Authenticated).summary("Get the limits that apply to clients."),
-        Endpoint::get("/version", version, Public).summary("Get the server and API versions.").limit_exempt(),
+        Endpoint::get("/version", version, Public)
+            .summary("Get the server and API versions.")
+            .urgency(Urgency::Exempt),
         Endpoint::get("/livez", livez, Public)
             .summary("Check whether the process is alive.")
             .responds(200, Content::Text(api::TEXT))
             .responds(503, Content::Text(api::TEXT))
-            .limit_exempt(),
+            .urgency(Urgency::Vital),
         Endpoint::get("/readyz", readyz, Public)
             .summary("Check whether the node is ready to serve requests.")
             .responds(200, Content::Text(api::TEXT))
             .responds(503, Content::Text(api::TEXT))
-            .limit_exempt(),
+            .urgency(Urgency::Vital),
         Endpoint::get("/metrics", metrics, Permission::Metrics)
             .summary("Get metrics in the Prometheus format.")
             .responds(200, Content::Text(OPENMETRICS))
-            .limit_exempt(),
+            .urgency(Urgency::Exempt),
     ]
 }
 
@@ -171,10 +173,13 @@ pub async fn ready(state: &HttpState, params: &CheckParams, deadline: Instant) -
     let checks = health::readiness(state, deadline.min(Instant::now() + timeout)).await;
     let exposed_ports = exposure::ports(state).into_iter().filter(|port| port.is_exposed);
     let quota = health::is_quota_full(state).then(|| QUOTA_FULL.to_owned());
+    // A new member knows its cluster's quota only when it has caught up.
+    let shortage = health::memory_shortage(state).filter(|_| checks.contains(&("read", None)));
     let jwt_keys = state.jwt_key_status().and_then(|it| it.failure).map(|_| JWT_KEYS_FAILING.to_owned());
     let warnings: Vec<_> = exposed_ports
         .map(|port| format!("{} open: {port}", port.name))
         .chain(quota)
+        .chain(shortage)
         .chain(jwt_keys)
         .collect();
     Ok(params.report(checks, &warnings))

@@ -11,7 +11,7 @@ pub use http::{StatusCode, header};
 
 pub use crate::endpoint::operation::Content;
 pub use crate::endpoint::permission::Permission::{self, Admin, Authenticated, Object, Public};
-pub use crate::endpoint::{Endpoint, RouteGroup, Routes};
+pub use crate::endpoint::{Endpoint, RouteGroup, Routes, Urgency};
 pub use crate::handlers::shared::objects::{DeletePrefix, ListParams, ResourceReader};
 pub use crate::handlers::shared::watch::{self, ReadOrWatch, UNLESS_WATCH};
 pub use crate::request::body::RawValue;

@@ -73,7 +73,7 @@ fn routes() -> Routes {
         Endpoint::post("/v1/queues/{name}/purge", purge, Object(Verb::Purge))
             .summary("Delete the waiting messages that were sent before this request.")
             .audited(Audit::InFile)
-            .limit_exempt(),
+            .urgency(Urgency::Exempt),
         Endpoint::post("/v1/queues/{name}/open", open, Object(Verb::Read))
             .summary("Resume delivery, or signal or release the filling generation of a barrier queue.")
             .audited(Audit::InFile)

@@ -56,11 +56,11 @@ fn routes() -> Routes {
             .problems(&[PermitsExhausted, LimitMismatch, SemaphoreNotFound, WouldDeadlock, TooManyWaiters]),
         Endpoint::post("/v1/semaphores/{name}/release", release, Object(Verb::Write))
             .summary("Release the permits, or leave the wait queue.")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[NotHolder, SessionExpired]),
         Endpoint::post("/v1/semaphores/{name}/renew", claims::renew, Object(Verb::Write))
             .summary("Renew the session, if it holds permits.")
-            .limit_exempt()
+            .urgency(Urgency::Vital)
             .problems(&[NotHolder, SessionExpired]),
         Endpoint::post("/v1/semaphores/{name}/transfer", claims::transfer, Object(Verb::Write))
             .summary("Transfer the permits to another session.")

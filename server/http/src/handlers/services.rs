@@ -58,7 +58,7 @@ fn routes() -> Routes {
         Endpoint::post("/v1/services/{name}/instances/{id}/renew", renew, Object(Verb::Write))
             .summary("Renew an instance, and optionally update its status, weight or load.")
             .description("Only values that have changed are written to the log.")
-            .limit_exempt()
+            .urgency(Urgency::Vital)
             .problems(&[InstanceNotFound, InstanceReplaced, SessionExpired]),
         Endpoint::post("/v1/services/{name}/instances/{id}/drain", drain, Object(Verb::Write))
             .summary("Stop picking an instance, and remove it after a deadline.")

@@ -38,6 +38,7 @@ fn routes() -> Routes {
             )
             .streams::<api::HoldFrame>("hold=true")
             .statuses(&[201])
+            .urgency(Urgency::Claim)
             .problems(&[SessionExpired]),
         Endpoint::delete("/v1/sessions/{id}", close, Authenticated)
             .summary("End a session and everything attached to it.")
@@ -49,13 +50,13 @@ fn routes() -> Routes {
                  next renewal. 202 means that the session is renewed, but `progress` may not have been stored.",
             )
             .statuses(&[200, 202])
-            .limit_exempt()
+            .urgency(Urgency::Vital)
             .exposing_state()
             .problems(&[SessionNotFound, SessionExpired]),
         Endpoint::post("/v1/sessions/{id}/hold", hold, Permission::Session(SessionAccess::Renew))
             .summary("Keep a session alive while this connection is open.")
             .streams::<api::HoldFrame>("")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .exposing_state()
             .problems(&[SessionNotFound, SessionExpired]),
     ]

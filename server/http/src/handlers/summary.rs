@@ -20,7 +20,7 @@ pub fn routes() -> Routes {
             )
             .operation_id("summary")
             .streams::<api::SummaryFrame>("watch=true")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .param_description(
                 "heartbeat",
                 "The longest pause between two summaries. The pause is never longer than 2 seconds.",

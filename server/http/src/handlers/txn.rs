@@ -121,7 +121,10 @@ async fn run(
     }
 
     let done = done?;
-    let is_large = body::value_bytes(&done.outcome) > limits::VALUE_BYTES;
+    let bytes = body::value_bytes(&done.outcome);
+    // The transaction has been applied, so its response is sent even without room.
+    let _ = call.state.await_room(bytes).await;
+    let is_large = bytes > limits::VALUE_BYTES;
     let respond = move || body::done(&done, if done.outcome.succeeded { &words } else { &other_words });
     let response = if is_large { Box::pin(aside(values::bind(respond))).await } else { respond() };
     Ok(response.header(WARNING, warning))

@@ -186,6 +186,7 @@ async fn list(
     let page = Page::prepare(&call, params.page, &scope, b"versions").await?;
     let (newest, key) = page.start.clone().unwrap_or_else(|| (newest, scope.first().clone()));
     let found = app::list(&call.state, &scope, (Reverse(newest), key), page.limit).await?;
+    call.state.await_room(body::versions_bytes(&found, with_values)).await?;
     Ok(body::versions(&found, with_values, |revision, key| page.cursor(revision, key)))
 }
 
@@ -206,6 +207,7 @@ async fn diff(QueryParams(params): QueryParams<DiffParams>, mut call: Call) -> A
     let revision = call.state.revision();
     let (to, start) = page.start.clone().unwrap_or_else(|| (to.unwrap_or(revision), scope.first().clone()));
     let found = app::diff(&call.state, &scope, [from, to], start, page.limit).await?;
+    call.state.await_room(body::diff_bytes(&found)).await?;
     Ok(body::diff(&found, [from, to], revision, |key| page.cursor(to, key)))
 }
 

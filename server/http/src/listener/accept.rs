@@ -12,6 +12,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use coracle_app::auth::ClientIdentity;
+use coracle_app::request::body_budget::{take_room, with_room};
+use coracle_app::request::client_memory::{MemoryCharge, Purpose};
 use coracle_raft::transport::stream::Stream;
 use coracle_raft::transport::tls::Acceptor;
 use futures::TryFutureExt;
@@ -24,9 +26,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::connection_limit::{ConnectionLimit, ConnectionSlot, ReservedSlot};
-use crate::listener::activity::{ConnectionActivity, ConnectionCommand, ConnectionMonitor, InFlightRequest};
+use crate::listener::activity::{
+    ActivityHandle, ConnectionActivity, ConnectionCommand, ConnectionMonitor, InFlightRequest,
+};
 use crate::listener::connection_io::ConnectionIo;
-use crate::listener::{close, http2};
+use crate::listener::{close, http2, memory_watch};
 use crate::message::{AmbiguousFraming, Incoming, IncomingRequest, OutgoingResponse};
 use crate::middleware::service::HttpService;
 use crate::request::call::ClientInfo;
@@ -35,6 +39,9 @@ use crate::state::HttpState;
 
 /// Size limit for a request head, including the request line.
 pub(crate) const HEAD_BYTES: usize = 64 * 1024;
+/// What TLS and HTTP/2 each add to the memory of a connection.
+const TLS_BYTES: usize = 12 * 1024;
+const HTTP2_BYTES: usize = 8 * 1024;
 /// Limit on unsent response bytes in the kernel. Without it, the kernel buffers 4 MiB for each client that does not
 /// read.
 #[cfg(target_os = "linux")]
@@ -47,6 +54,7 @@ pub struct ClientListener {
     monitor: Arc<ConnectionMonitor>,
     accepting: tokio::task::JoinHandle<()>,
     sweeping: tokio::task::JoinHandle<()>,
+    measuring: tokio::task::JoinHandle<()>,
 }
 
 /// Starts accepting connections. All ports serve the same API and share one connection limit.
@@ -56,9 +64,10 @@ pub fn listen(listeners: Vec<(TcpListener, Acceptor)>, state: HttpState) -> Clie
     let connections = TaskTracker::new();
     let monitor = ConnectionMonitor::new(&state.config);
     let sweeping = tokio::spawn(monitor.clone().run());
+    let measuring = tokio::spawn(memory_watch::run(state.clone(), monitor.clone(), connections.clone()));
     let accepting =
         tokio::spawn(accept(listeners, state, monitor.clone(), stop.clone(), connections.clone()));
-    ClientListener { stop, connections, monitor, accepting, sweeping }
+    ClientListener { stop, connections, monitor, accepting, sweeping, measuring }
 }
 
 impl ClientListener {
@@ -79,6 +88,7 @@ impl ClientListener {
             );
         }
         self.sweeping.abort();
+        self.measuring.abort();
     }
 }
 
@@ -90,7 +100,7 @@ async fn accept(
     connections: TaskTracker,
 ) {
     let service = HttpService { state: state.clone(), router: crate::router::router() };
-    let limit = ConnectionLimit::new(&state.config);
+    let limit = ConnectionLimit::new(&state);
     loop {
         // Rotate the polling order, so that a busy port does not starve the others.
         listeners.rotate_left(1);
@@ -187,6 +197,7 @@ impl ClientConnection {
     }
 
     async fn run(&self, tcp: TcpStream) {
+        let _tls = self.acceptor.is_tls().then(|| self.state.memory.charge(Purpose::Connections, TLS_BYTES));
         let timeout = self.state.config.header_timeout.as_duration();
         let shaken = tokio::select! {
             () = self.stop.cancelled() => return,
@@ -215,6 +226,7 @@ impl ClientConnection {
         let secure = self.acceptor.is_tls();
         let revoked = OptionFuture::from(self.acceptor.revocation(&stream));
         let socket = ClientSocket::new(stream, multiplexed);
+        let activity = self.register(multiplexed).await;
         let client = Arc::new(ClientInfo {
             identity,
             secure,
@@ -222,12 +234,13 @@ impl ClientConnection {
             host: OnceLock::new(),
             socket: Arc::downgrade(&socket),
             reserved: self.slot.reserved.clone(),
+            activity: ActivityHandle::of(&activity),
         });
 
         let command = tokio::select! {
             biased;
             Some(()) = revoked => ConnectionCommand::Close,
-            command = self.serve(&socket, client, multiplexed) => command,
+            command = self.serve(&socket, client, activity, multiplexed) => command,
         };
 
         if command != ConnectionCommand::Close
@@ -236,6 +249,20 @@ impl ClientConnection {
             // Boxed, so that this one-time step does not enlarge the future of every connection.
             Box::pin(self.linger(socket, multiplexed)).await;
         }
+    }
+
+    /// Puts the connection under the monitor's timeouts.
+    async fn register(&self, multiplexed: bool) -> Arc<ConnectionActivity> {
+        let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+        let activity = self.monitor.register(waker);
+        let _ = self.activity.set(Arc::downgrade(&activity));
+        if multiplexed {
+            activity.mark_http2();
+        }
+        if self.slot.reserved.is_some() {
+            ActivityHandle::of(&activity).spare();
+        }
+        activity
     }
 
     /// The client's address and the names in its certificate.
@@ -267,14 +294,12 @@ impl ClientConnection {
         &self,
         socket: &Arc<ClientSocket>,
         client: Arc<ClientInfo>,
+        activity: Arc<ConnectionActivity>,
         multiplexed: bool,
     ) -> ConnectionCommand {
-        let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-        let activity = self.monitor.register(waker);
-        let _ = self.activity.set(Arc::downgrade(&activity));
-        if multiplexed {
-            activity.mark_http2();
-        }
+        let memory = &self.state.memory;
+        let _protocol = multiplexed.then(|| memory.charge(Purpose::Connections, HTTP2_BYTES));
+        let buffer = memory.charge(Purpose::Connections, 0);
 
         let service = self.service.clone();
         let watched = activity.clone();
@@ -285,16 +310,17 @@ impl ClientConnection {
             if watched.take_head(request.headers().contains_key(header::TRANSFER_ENCODING)) {
                 request.extensions_mut().insert(AmbiguousFraming);
             }
-            service.handle(request, client.clone()).map_ok(|response| open.track_response(response, state))
+            let handled = service.handle(request, client.clone());
+            with_room(handled.map_ok(|response| open.track_response(response, take_room(), state)))
         };
 
         let served = async {
             if multiplexed {
                 let body_timeout = self.state.config.body_timeout.as_duration();
                 // Boxed, so that the futures of HTTP/1 connections stay small.
-                Box::pin(http2::serve(socket, &activity, body_timeout, handler)).await
+                Box::pin(http2::serve(socket, &activity, buffer, body_timeout, handler)).await
             } else {
-                Ok(serve_http1(socket, &activity, handler).await?)
+                Ok(serve_http1(socket, &activity, buffer, handler).await?)
             }
         };
 
@@ -313,6 +339,7 @@ impl ClientConnection {
 async fn serve_http1<F: Future<Output = Result<OutgoingResponse, ClientGone>>>(
     socket: &Arc<ClientSocket>,
     activity: &Arc<ConnectionActivity>,
+    buffer: MemoryCharge,
     handler: impl Fn(IncomingRequest) -> F,
 ) -> hyper::Result<()> {
     let service =
@@ -322,7 +349,10 @@ async fn serve_http1<F: Future<Output = Result<OutgoingResponse, ClientGone>>>(
         .half_close(false)
         .max_buf_size(HEAD_BYTES)
         .header_read_timeout(None)
-        .serve_connection(TokioIo::new(ConnectionIo::new(socket.clone(), activity.clone(), None)), service);
+        .serve_connection(
+            TokioIo::new(ConnectionIo::new(socket.clone(), activity.clone(), buffer, None)),
+            service,
+        );
 
     let mut connection = pin!(connection);
     let mut is_finishing = false;

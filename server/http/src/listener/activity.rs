@@ -3,24 +3,18 @@
 //! A timer per connection or request would have to be polled and re-armed for every request. So timestamps here are
 //! those of the last sweep, and a timeout is accurate to within two sweep periods.
 
-use std::pin::Pin;
+mod in_flight;
+
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Waker, ready};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use bytes::Bytes;
 use coracle_api::Span;
-use coracle_app::request::body_budget::{PendingResponse, SMALL};
 use coracle_host::Config;
-use futures::Stream;
-use http::{HeaderValue, Version, header};
-use http_body::Frame;
 use tokio::time::Instant;
 
-use crate::message::delegate::DelegatedBody;
-use crate::message::{OutgoingBody, OutgoingResponse};
-use crate::state::HttpState;
+pub use self::in_flight::InFlightRequest;
 
 /// The shortest and the longest time between two sweeps.
 const PERIOD: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
@@ -39,6 +33,8 @@ pub struct ConnectionMonitor {
     /// Milliseconds from `began` to the last sweep. Never 0.
     now: AtomicU64,
     stopping: AtomicBool,
+    /// Whether connections have nearly used up their memory. Idle HTTP/2 connections are then closed too.
+    pub is_short_of_memory: AtomicBool,
     connections: Mutex<Vec<Arc<ConnectionActivity>>>,
 }
 
@@ -55,6 +51,7 @@ impl ConnectionMonitor {
             idle_timeout: config.idle_timeout,
             now: AtomicU64::new(1),
             stopping: AtomicBool::new(false),
+            is_short_of_memory: AtomicBool::new(false),
             connections: Mutex::default(),
         })
     }
@@ -99,9 +96,28 @@ impl ConnectionMonitor {
         }
     }
 
+    /// Closes up to `count` connections, the newest first, and returns how many it closed. It leaves those that are
+    /// spared, and those whose request is still arriving, which may be a renewal.
+    pub fn close_newest(&self, count: usize) -> usize {
+        let may_close = |activity: &&Arc<ConnectionActivity>| {
+            Arc::strong_count(activity) > 1
+                && activity.current_command() != ConnectionCommand::Close
+                && !activity.is_spared.load(Ordering::Relaxed)
+                && activity.head_since.load(Ordering::Relaxed) == 0
+        };
+
+        let mut closed = 0;
+        for activity in self.lock().iter().rev().filter(may_close).take(count) {
+            activity.command(ConnectionCommand::Close);
+            closed += 1;
+        }
+        closed
+    }
+
     fn sweep(&self) {
         let mut connections = self.lock();
-        let has_room = connections.len() <= self.keep_idle_up_to;
+        let has_room =
+            connections.len() <= self.keep_idle_up_to && !self.is_short_of_memory.load(Ordering::Relaxed);
         connections.retain(|activity| {
             if has_room
                 && activity.multiplexed.load(Ordering::Relaxed)
@@ -142,6 +158,8 @@ pub struct ConnectionActivity {
     head_since: AtomicU64,
     blocked_since: AtomicU64,
     multiplexed: AtomicBool,
+    /// Whether it stays open when memory is needed.
+    is_spared: AtomicBool,
     /// Bytes read between requests, which are the head of the next one. hyper drops `Content-Length` if
     /// `Transfer-Encoding` is also present. Such a request must be rejected, because a proxy may have used either
     /// header.
@@ -161,6 +179,7 @@ impl ConnectionActivity {
             head_since: AtomicU64::new(now),
             blocked_since: AtomicU64::new(0),
             multiplexed: AtomicBool::new(false),
+            is_spared: AtomicBool::new(false),
             head: Mutex::default(),
         }
     }
@@ -272,140 +291,19 @@ impl ConnectionActivity {
     }
 }
 
-/// Counts a request as in progress on its connection until dropped.
-pub struct InFlightRequest(Arc<ConnectionActivity>);
+/// Refers to a connection's state without keeping the connection registered.
+#[derive(Debug, Clone)]
+pub struct ActivityHandle(Weak<ConnectionActivity>);
 
-impl InFlightRequest {
-    pub fn new(activity: Arc<ConnectionActivity>, version: Version) -> Self {
-        activity.open.fetch_add(1, Ordering::Relaxed);
-        activity.head_received();
-        if version == Version::HTTP_2 {
-            activity.multiplexed.store(true, Ordering::Relaxed);
-        }
-        Self(activity)
+impl ActivityHandle {
+    pub fn of(activity: &Arc<ConnectionActivity>) -> Self {
+        Self(Arc::downgrade(activity))
     }
 
-    /// Prepares a response for sending. A stream stays in progress until its body is dropped, and any other response
-    /// ends here. Large bodies and frames are held in [`coracle_app::request::body_budget`] until the client reads them.
-    pub fn track_response(self, mut response: OutgoingResponse, state: HttpState) -> OutgoingResponse {
-        // HTTP/2 has no `Connection` header, so send a GOAWAY instead.
-        if self.0.multiplexed.load(Ordering::Relaxed) && response.headers().contains_key(header::CONNECTION) {
-            self.0.command(ConnectionCommand::Drain);
-        }
-
-        let body = match std::mem::take(response.body_mut()) {
-            OutgoingBody::Streamed(frames) => {
-                let frames = frames.into_data_stream();
-                OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
-                    frames,
-                    rest: None,
-                    state,
-                    open: Some(self),
-                }))
-            }
-            // gRPC reports an error in a head that ends the stream.
-            OutgoingBody::Delegated(body) if http_body::Body::is_end_stream(&body) => OutgoingBody::Empty,
-            OutgoingBody::Delegated(body) => OutgoingBody::Streamed(axum::body::Body::new(RelayedBody {
-                body,
-                rest: None,
-                state,
-                _open: self,
-            })),
-            // A shared buffer is a stored value, which stays in memory whether or not the client reads it.
-            OutgoingBody::Whole(bytes) if bytes.len() > SMALL && bytes.is_unique() => {
-                response
-                    .headers_mut()
-                    .entry(header::CONTENT_LENGTH)
-                    .or_insert(HeaderValue::from(bytes.len()));
-                budgeted_body(state.body_budget.keep(bytes, 0), state)
-            }
-            OutgoingBody::Packed(json) => budgeted_body(state.body_budget.keep_packed(json, 0), state),
-            small => small,
-        };
-
-        *response.body_mut() = body;
-        response
-    }
-}
-
-impl Drop for InFlightRequest {
-    fn drop(&mut self) {
-        self.0.last.store(self.0.now(), Ordering::Relaxed);
-        self.0.open.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// A body that sends a complete response from the body budget in pieces. Its request is no longer in progress.
-fn budgeted_body(response: PendingResponse, state: HttpState) -> OutgoingBody {
-    let body = TrackedBody { frames: futures::stream::empty(), rest: Some(response), state, open: None };
-    OutgoingBody::Streamed(axum::body::Body::from_stream(body))
-}
-
-/// A response body that sends large frames in pieces, and keeps its request in progress until dropped.
-struct TrackedBody<S> {
-    frames: S,
-    /// The unsent part of a large frame.
-    rest: Option<PendingResponse>,
-    state: HttpState,
-    open: Option<InFlightRequest>,
-}
-
-impl<S: Stream<Item = Result<Bytes, axum::Error>> + Unpin> Stream for TrackedBody<S> {
-    type Item = S::Item;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
-        loop {
-            if let Some(piece) = self.rest.as_mut().and_then(PendingResponse::next_chunk) {
-                return Poll::Ready(Some(piece.map_err(axum::Error::new)));
-            }
-            self.rest = None;
-
-            match ready!(Pin::new(&mut self.frames).poll_next(context)) {
-                Some(Ok(frames)) if frames.len() > SMALL => {
-                    self.rest = Some(self.state.body_budget.keep(frames, 0));
-                }
-                None if !self.state.can_serve() => {
-                    // The client must resume on another node, which behind a load balancer requires a new connection.
-                    if let Some(InFlightRequest(activity)) = &self.open {
-                        activity.command(ConnectionCommand::Drain);
-                    }
-                    return Poll::Ready(None);
-                }
-                other => return Poll::Ready(other),
-            }
-        }
-    }
-}
-
-/// The body of a delegated response, including trailers. Large frames are held in [`coracle_app::request::body_budget`] until the
-/// client reads them.
-struct RelayedBody {
-    body: DelegatedBody,
-    rest: Option<PendingResponse>,
-    state: HttpState,
-    _open: InFlightRequest,
-}
-
-impl http_body::Body for RelayedBody {
-    type Data = Bytes;
-    type Error = Box<dyn std::error::Error + Send + Sync>;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        loop {
-            if let Some(piece) = self.rest.as_mut().and_then(PendingResponse::next_chunk) {
-                return Poll::Ready(Some(piece.map(Frame::data).map_err(Into::into)));
-            }
-            self.rest = None;
-            let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-            match frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
-                Some(bytes) if bytes.len() > SMALL => {
-                    self.rest = Some(self.state.body_budget.keep(bytes.clone(), 0));
-                }
-                _ => return Poll::Ready(frame),
-            }
+    /// Keeps the connection open when memory is needed, because closing it could cost a lock.
+    pub fn spare(&self) {
+        if let Some(activity) = self.0.upgrade() {
+            activity.is_spared.store(true, Ordering::Relaxed);
         }
     }
 }

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use coracle_app::request::client_memory::MemoryCharge;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::listener::accept::HEAD_BYTES;
@@ -13,11 +14,16 @@ use crate::listener::http2::Http2PollIo;
 use crate::listener::{close, malformed};
 use crate::socket::ClientSocket;
 
+/// The size of the read buffer that the charge of a new connection includes.
+const FIRST_BUFFER_BYTES: usize = 8 * 1024;
+
 /// A socket that reports its reads and writes to [`ConnectionActivity`]. On HTTP/1 it replaces hyper's empty error
 /// responses with problems. On HTTP/2 it rewrites invalid authorities and coalesces writes.
 pub struct ConnectionIo {
     link: Arc<ClientSocket>,
     activity: Arc<ConnectionActivity>,
+    /// What the reader's buffer has grown by. It does not shrink while the connection is idle.
+    buffer: MemoryCharge,
     /// The response that replaces hyper's empty one for a malformed head, and how many of its bytes have been written.
     replacement: Option<(Vec<u8>, usize)>,
     /// This field and the next are set only for HTTP/2.
@@ -41,11 +47,13 @@ impl ConnectionIo {
     pub fn new(
         link: Arc<ClientSocket>,
         activity: Arc<ConnectionActivity>,
+        buffer: MemoryCharge,
         turn: Option<Arc<Http2PollIo>>,
     ) -> Self {
         Self {
             link,
             activity,
+            buffer,
             replacement: None,
             rewriter: turn.is_some().then(|| Box::new(AuthorityRewriter::new())),
             poll_io: turn,
@@ -108,6 +116,11 @@ impl AsyncRead for ConnectionIo {
         context: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
+        let growth = buf.capacity().saturating_sub(FIRST_BUFFER_BYTES);
+        if growth > self.buffer.bytes() {
+            self.buffer.resize(growth);
+        }
+
         self.rewriter.take_if(|rewriter| rewriter.is_done());
         let before = buf.filled().len();
         loop {

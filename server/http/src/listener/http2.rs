@@ -14,6 +14,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use coracle_app::request::client_memory::MemoryCharge;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use h2::server::{Builder, Connection};
@@ -65,6 +66,7 @@ impl Http2PollIo {
 pub async fn serve<F>(
     link: &Arc<ClientSocket>,
     activity: &Arc<ConnectionActivity>,
+    buffer: MemoryCharge,
     body_timeout: Duration,
     handler: impl Fn(IncomingRequest) -> F,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>>
@@ -72,7 +74,7 @@ where
     F: Future<Output = Result<OutgoingResponse, ClientGone>> + Send + 'static,
 {
     let turn = Arc::<Http2PollIo>::default();
-    let mut connection = handshake(link, activity, &turn, body_timeout).await?;
+    let mut connection = handshake(link, activity, &turn, buffer, body_timeout).await?;
     activity.head_received();
 
     let timer = pin!(tokio::time::sleep(PING_AFTER));
@@ -122,9 +124,10 @@ async fn handshake(
     link: &Arc<ClientSocket>,
     activity: &Arc<ConnectionActivity>,
     turn: &Arc<Http2PollIo>,
+    buffer: MemoryCharge,
     body_timeout: Duration,
 ) -> std::io::Result<Connection<ConnectionIo, Bytes>> {
-    let io = ConnectionIo::new(link.clone(), activity.clone(), Some(turn.clone()));
+    let io = ConnectionIo::new(link.clone(), activity.clone(), buffer, Some(turn.clone()));
     let mut handshake = Box::pin(builder(body_timeout).handshake::<_, Bytes>(io));
     std::future::poll_fn(|context| {
         let polled = handshake.as_mut().poll(context).map_err(std::io::Error::other);

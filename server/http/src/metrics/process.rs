@@ -7,6 +7,7 @@ use coracle_app::App;
 use coracle_app::auth::exposure;
 use coracle_app::calendar::instant;
 use coracle_app::cluster::health;
+use coracle_app::request::client_memory::{ClientMemory, Purpose};
 use coracle_host::{logging, memory};
 use coracle_raft::node::{NodeMetrics, NodeStatus};
 use coracle_raft::runtime::files::DiskSpace;
@@ -66,6 +67,17 @@ pub fn load(page: &mut Samples<'_>, app: &App) -> fmt::Result {
         "Spans dropped because the buffer was full or the collector did not accept them",
         app.spans.dropped(),
     )?;
+
+    let by_purpose = |bytes: fn(&ClientMemory, Purpose) -> usize| {
+        Purpose::ALL.into_iter().map(move |it| ([("purpose", it.as_str())], bytes(&app.memory, it) as u64))
+    };
+    page.gauges("client_memory_bytes", "Memory that clients occupy", by_purpose(ClientMemory::used))?;
+    page.gauges(
+        "client_memory_limit_bytes",
+        "Memory that clients could occupy now",
+        by_purpose(ClientMemory::limit),
+    )?;
+
     let (unsent, dropped) = app.body_budget.stats();
     page.gauge("unsent_bytes", "Bytes of large requests and responses in transit", unsent)?;
     page.counter("unsent_dropped", "Large responses dropped because the client stopped reading", dropped)

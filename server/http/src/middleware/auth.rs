@@ -42,7 +42,7 @@ pub fn authorize(mut request: Request, mut next: impl InnerService) -> impl Futu
     let mut endpoint = HttpEndpoint { route, target: None };
     let is_authorized = |auth: &AuthContext| {
         let permissions = || required_permissions(call).ok();
-        pipeline::is_authorized_by_cache(&call.state, auth, permissions, || route.is_limit_exempt)
+        pipeline::is_authorized_by_cache(&call.state, auth, permissions, || route.is_limit_exempt())
     };
     match pipeline::authenticate_cached(&call.state, &call.client.identity, &endpoint, &credentials) {
         // Routes that need a linearizable policy read or give up their slot are all audited.
@@ -117,7 +117,7 @@ async fn authorize_guarded(
 ) -> HandlerResult<()> {
     let route = request.endpoint.route;
     let credentials = auth.map(|auth| request.auth = auth).err();
-    request.admit(credentials.as_ref(), || route.is_limit_exempt).await?;
+    request.admit(credentials.as_ref(), || route.is_limit_exempt()).await?;
     if !request.needs_slot() {
         call.admitted = None;
     }

@@ -11,19 +11,23 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use coracle_api::{ErrorCode, PROBLEM_JSON, Problem, Retry};
+use coracle_app::ApiError;
+use coracle_app::request::body_budget::SMALL;
 use coracle_raft::node::ReadBudget;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http_body::Body as _;
 
 use crate::endpoint::Endpoint;
 use crate::message::request_id::RequestId;
+use crate::message::take_whole;
 use crate::middleware::browser::BEARER_CHALLENGE;
 use crate::middleware::request_log::{self, RequestRecord, TRACEPARENT};
 use crate::middleware::{InnerService, Refusal};
 use crate::request::call::Context;
 use crate::response::json;
-use crate::response::problem::{PendingProblem, retry_after};
+use crate::response::problem::{HttpError, PendingProblem, retry_after};
 use crate::response::respond::{self, LEADER, MEMBER, REQUEST_ID, REVISION};
 use crate::socket::{ClientGone, while_connected};
 use crate::state::HttpState;
@@ -78,6 +82,12 @@ pub fn respond(
             response = result.unwrap_or_else(IntoResponse::into_response);
         }
 
+        if method == Method::GET
+            && !endpoint.is_limit_exempt()
+            && let Err(error) = require_room(&state, response.body_mut())
+        {
+            response = HttpError::from(error).into_response();
+        }
         if let Some(PendingProblem(problem)) = response.extensions_mut().remove() {
             response = problem_response(&state, *problem, &id, record.as_deref_mut());
         }
@@ -97,6 +107,17 @@ pub fn respond(
         }
         Ok(response)
     }
+}
+
+/// Rejects a large response that there is no room for, so that it is not cut off later. Lists have waited for theirs.
+fn require_room(state: &HttpState, body: &mut Body) -> Result<(), ApiError> {
+    let is_large = body.size_hint().exact().is_some_and(|length| length > SMALL as u64);
+    let Some(bytes) = is_large.then(|| take_whole(body)).flatten() else { return Ok(()) };
+
+    // A shared buffer is a stored or cached value, which takes no more memory.
+    let room = if bytes.is_unique() { state.require_room(bytes.len()) } else { Ok(()) };
+    *body = bytes.into();
+    room
 }
 
 fn overloaded(state: &HttpState, id: &RequestId, mut record: Option<&mut RequestRecord>) -> Response {

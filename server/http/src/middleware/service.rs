@@ -11,6 +11,7 @@ use http::{HeaderValue, Version, header};
 use http_body::Body as _;
 use tower::Service;
 
+use crate::endpoint::Urgency;
 use crate::message::delegate::{self, DelegatedFuture, DelegatedRequest};
 use crate::message::incoming::UnreadBody;
 use crate::message::request_id::RequestId;
@@ -160,8 +161,12 @@ fn start_delegated(
     client: &ClientInfo,
 ) -> Result<DelegatedFuture, HttpError> {
     // etcd's clients build their locks from ordinary calls, so any of them may use a reserved connection.
-    if client.reserved.as_ref().is_some_and(|slot| !slot.try_admit()) {
+    let urgency = if delegation.is_health_check { Urgency::Vital } else { Urgency::Claim };
+    if client.reserved.as_ref().is_some_and(|slot| !slot.try_admit(urgency)) {
         return Err(state.too_many_connections().into());
+    }
+    if delegation.renews_sessions {
+        client.activity.spare();
     }
 
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.

@@ -10,7 +10,7 @@ use axum::extract::Request;
 use bytes::{Bytes, BytesMut};
 use coracle_api::{ErrorCode, OCTET_STREAM, Problem, TEXT};
 use coracle_app::App;
-use coracle_app::request::body_budget::{BudgetReservation, SMALL};
+use coracle_app::request::body_budget::{BodySize, BudgetReservation, SMALL};
 use coracle_store::{ContentType, Value};
 use http::request::Parts;
 use http::{HeaderMap, header};
@@ -18,6 +18,7 @@ use http_body::Body as _;
 use http_body_util::BodyExt;
 use tokio::time::Instant;
 
+use crate::endpoint::Urgency;
 use crate::endpoint::operation::SchemaOf;
 use crate::request::call::{Call, Context};
 use crate::request::query::QueryString;
@@ -26,8 +27,6 @@ use crate::response::problem::{HandlerResult, bad_body, bad_header, too_large};
 
 /// Size limit for JSON bodies other than raw values. It allows several values in a transaction of 128 operations.
 pub const JSON_BYTES: usize = 4 * 1024 * 1024;
-/// A body up to this size needs no space in `--max-unsent`, so large uploads cannot displace claims and renewals.
-const UNCOUNTED_BYTES: usize = 16 * 1024;
 
 /// How a body is read.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -124,6 +123,9 @@ pub async fn read(request: Request, kind: BodyKind) -> HandlerResult<(Call, Head
             return Err(too_large(limit, max as u64, Some(actual)));
         }
 
+        if call.endpoint.urgency > Urgency::Ordinary {
+            call.body_reservation.mark_urgent();
+        }
         let declared = announced.and_then(|length| usize::try_from(length).ok()).unwrap_or(0);
         // Most bodies have already arrived, so poll once before paying for a timer.
         let mut collecting =
@@ -143,6 +145,8 @@ pub async fn read(request: Request, kind: BodyKind) -> HandlerResult<(Call, Head
     }
     if is_json {
         json::check_media_type(&headers)?;
+        let size = BodySize { length: bytes.len(), decoded: json::shape::decoded_bytes(&bytes) };
+        reserve(&call.state, &mut call.body_reservation, size)?;
     } else if kind != BodyKind::Ignored {
         // A session opened with this value counts its TTL from the end of the upload, not from its first byte.
         call.received = Instant::now();
@@ -156,11 +160,10 @@ async fn collect(
     limit: &'static str,
     max: usize,
     app: &App,
-    taken_in: &mut Option<BudgetReservation>,
+    reservation: &mut BudgetReservation,
 ) -> HandlerResult<Bytes> {
     let mut first = Bytes::new();
     let mut rest: Option<BytesMut> = None;
-    let mut reserved = 0;
     while !body.is_end_stream()
         && let Some(frame) = body.frame().await
     {
@@ -174,16 +177,7 @@ async fn collect(
 
         // A body that has proved to be large gets all of its space at once. A buffer that doubles takes three times as much.
         let capacity = declared.min(if length > SMALL { max } else { SMALL }).max(length);
-        if capacity > UNCOUNTED_BYTES.max(reserved) {
-            let reservation =
-                taken_in.get_or_insert_with(|| BudgetReservation::empty(app.body_budget.clone()));
-            if !reservation.reserve(capacity - reserved) {
-                app.count_rejection(ErrorCode::Overloaded);
-                let detail = "too many large requests are in progress; retry later";
-                return Err(Problem::from_code(ErrorCode::Overloaded, detail).into());
-            }
-            reserved = capacity;
-        }
+        reserve(app, reservation, BodySize { length: capacity, decoded: 0 })?;
 
         if length == data.len() {
             first = data;
@@ -195,6 +189,15 @@ async fn collect(
         }
     }
     Ok(rest.map_or(first, BytesMut::freeze))
+}
+
+fn reserve(app: &App, reservation: &mut BudgetReservation, size: BodySize) -> HandlerResult<()> {
+    if reservation.resize(&app.body_budget, size) {
+        return Ok(());
+    }
+    app.count_rejection(ErrorCode::Overloaded);
+    let detail = "too many large requests are in progress; retry later";
+    Err(Problem::from_code(ErrorCode::Overloaded, detail).into())
 }
 
 /// Rejects multipart, compressed and partial bodies.

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::connection_limit::ReservedSlot;
 use crate::endpoint::Endpoint;
+use crate::listener::activity::ActivityHandle;
 use crate::request::field::{Input, QueryField};
 use crate::request::param::param;
 use crate::request::query::QueryString;
@@ -33,6 +34,7 @@ pub struct ClientInfo {
     pub socket: Weak<ClientSocket>,
     /// Set if the connection is beyond the connection limit.
     pub reserved: Option<Arc<ReservedSlot>>,
+    pub activity: ActivityHandle,
 }
 
 /// The extractor of a request's [`Context`].
@@ -53,8 +55,8 @@ pub struct Context {
     pub received: Instant,
     /// The time by which the request must get a response.
     pub deadline: Instant,
-    /// Charges a large body to the node's memory limit while the request is processed.
-    pub body_reservation: Option<BudgetReservation>,
+    /// Counts the memory of the body while the request is processed.
+    pub body_reservation: BudgetReservation,
     /// The request's admission slot. It is released when the request starts to wait.
     pub admitted: Option<AdmissionSlot>,
 }
@@ -73,7 +75,7 @@ impl Clone for Context {
             query: self.query.clone(),
             client: self.client.clone(),
             auth: self.auth.clone(),
-            body_reservation: None,
+            body_reservation: BudgetReservation::default(),
             admitted: None,
             ..*self
         }
@@ -97,7 +99,7 @@ impl Context {
             auth: client.identity.anonymous_context(),
             client,
             received,
-            body_reservation: None,
+            body_reservation: BudgetReservation::default(),
             admitted: None,
         }
     }
@@ -131,7 +133,7 @@ impl Context {
     /// buffer and would keep it allocated.
     pub fn park(&mut self) {
         self.admitted = None;
-        self.body_reservation = None;
+        self.body_reservation.release();
         self.uri = Uri::default();
         self.query = QueryString::default();
     }

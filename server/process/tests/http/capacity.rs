@@ -5,3 +5,4 @@ mod backlog;
 mod bounded_reads;
 mod limit_table;
 mod limits;
+mod memory;

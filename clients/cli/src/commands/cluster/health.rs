@@ -17,8 +17,11 @@ struct MemberHealth {
     /// Empty if no known URL reaches the member.
     url: String,
     ready: bool,
-    /// Why the member is unhealthy, if it is.
+    /// Why the member is unhealthy or at risk, if it is.
     problem: Option<String>,
+    /// A lack of memory does not count, so that it does not stop the rolling restart that adds some.
+    #[serde(skip)]
+    fails: bool,
     milliseconds: u64,
     revision: Option<u64>,
     leader: Option<String>,
@@ -60,11 +63,7 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
 
     let header = ["NAME", "READY", "MS", "REVISION", "LEADER", "URL", "PROBLEM"];
     connection.output().list(&healths, &header, table_row)?;
-    if healths.iter().all(|health| health.problem.is_none()) {
-        Ok(())
-    } else {
-        Err(Failure::Exit(UNAVAILABLE))
-    }
+    if healths.iter().all(|health| !health.fails) { Ok(()) } else { Err(Failure::Exit(UNAVAILABLE)) }
 }
 
 /// Returns the result of the probe that reached `member`, or else of the probe of its advertised URL.
@@ -80,6 +79,7 @@ fn member_health(member: &Member, probes: &[HealthProbe]) -> MemberHealth {
             url: String::new(),
             ready: false,
             problem: Some("none of the known URLs reaches this member".to_owned()),
+            fails: true,
             milliseconds: 0,
             revision: None,
             leader: None,
@@ -108,6 +108,8 @@ struct HealthProbe {
     unready: Option<String>,
     /// Its warning that the storage quota is full. It is ready nevertheless.
     quota: Option<String>,
+    /// Its warning that it has too little memory for the quota.
+    memory: Option<String>,
     /// Set if the node belongs to a different cluster than the one that listed the members.
     other_cluster: Option<ClusterIdentity>,
 }
@@ -130,7 +132,8 @@ impl HealthProbe {
             name,
             url: self.url.clone(),
             ready: problem.is_none(),
-            problem: problem.or_else(|| self.quota.clone()),
+            fails: problem.is_some() || self.quota.is_some(),
+            problem: problem.or_else(|| self.memory.clone()).or_else(|| self.quota.clone()),
             milliseconds: self.milliseconds,
             revision: status.ok().map(|status| status.revision),
             leader: status.ok().and_then(|status| status.leader.clone()),
@@ -157,6 +160,7 @@ async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>)
                 status: Err(problem.clone()),
                 unready: Some(problem),
                 quota: None,
+                memory: None,
                 other_cluster: None,
             };
         }
@@ -169,11 +173,12 @@ async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>)
         report!("coracle: warning: {url}: {warning}");
     }
     let quota = warnings.clone().find(|it| it.starts_with("quota full")).map(str::to_owned);
+    let memory = warnings.clone().find(|it| it.starts_with("too little memory")).map(str::to_owned);
     let unready = checks.err();
     let milliseconds = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
 
     let status = client.cluster().info().await.map_err(|error| error.to_string());
     let other_cluster = identity(&client, status.as_ref().ok());
     let other_cluster = other_cluster.filter(|it| own.is_some_and(|own| own.conflicts_with(it)));
-    HealthProbe { url: url.to_owned(), milliseconds, status, unready, quota, other_cluster }
+    HealthProbe { url: url.to_owned(), milliseconds, status, unready, quota, memory, other_cluster }
 }

@@ -90,6 +90,9 @@ impl Survey {
             attention.extend(
                 member.report.and_then(|report| attention::disk(&member.summary, report, quota_bytes)),
             );
+            attention.extend(
+                member.report.and_then(|report| attention::memory(&member.summary.name, report, quota_bytes)),
+            );
             let clock = members
                 .iter()
                 .filter_map(|it| it.report?.wrong_clocks.as_ref())

@@ -1,6 +1,7 @@
 //! Evaluates a read-only transaction at one revision, in batches, within its deadline and the size limit of its
 //! response.
 
+use coracle_api::ErrorCode;
 use coracle_store::etcd::{
     EtcdCompare, EtcdOp, EtcdOpResult, EtcdTxn, EtcdTxnResult, RangeQuery, RangeResult, ResponseBudget,
     TXN_RESPONSE_BYTES,
@@ -9,7 +10,8 @@ use coracle_store::{Rejection, Revision};
 use tokio::time::Instant;
 
 use super::check_deadline;
-use super::scan::{BATCH_SIZE, run_query, scan};
+use super::query::{Sent, run_query};
+use super::scan::{BATCH_SIZE, scan};
 use crate::error::rejection::rejection_to_error;
 use crate::{ApiError, App};
 
@@ -43,7 +45,9 @@ pub async fn read(
         let mut reading =
             ReadOnlyTxn { app, now, deadline, held, response_budget: None, work: 0, is_compacted: false };
         match reading.transaction(transaction).await {
-            Err(_) if reading.is_compacted => check_deadline(deadline)?,
+            Err(error) if reading.is_compacted && error.code != ErrorCode::Overloaded => {
+                check_deadline(deadline)?
+            }
             read => return Ok((read?, now)),
         }
     }
@@ -85,7 +89,7 @@ impl ReadOnlyTxn<'_> {
             return Err(rejection_to_error(&Rejection::FutureRevision(self.now), self.now));
         }
         self.begin_scan().await?;
-        let found = run_query(self.app, query, query.at.or(Some(self.now))).await;
+        let found = run_query(self.app, query, query.at.or(Some(self.now)), Sent::Whole).await;
         let (found, _) = found.inspect_err(|_| self.is_compacted = query.at.is_none())?;
         self.work += usize::try_from(found.count).unwrap_or(BATCH_SIZE);
         // The limit fits any single range, even of an archived revision that was larger than the state is now. Many

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use coracle_raft::node::KeyCount;
-use coracle_store::etcd::{EtcdKeyRange, RangeCollector, RangeQuery, RangeResult};
+use coracle_store::etcd::{EtcdKeyRange, RangeCollector};
 use coracle_store::{HistoryError, Key, Record, Revision, Selection, Store, View};
 
 use crate::error::rejection::rejection_to_error;
@@ -18,7 +18,7 @@ pub(super) const BATCH_SIZE: usize = 2_000;
 const ARCHIVE_BATCH_BYTES: usize = 1024 * 1024;
 
 /// Receives the keys of a scan.
-trait Visitor {
+pub(super) trait Visitor {
     fn visit(&mut self, key: &Key, record: &Arc<Record>);
 
     /// Returns how many more keys to visit. The others are only counted, which saves reading their archived values.
@@ -72,18 +72,7 @@ pub async fn scan(
     visit(app, keys, at, &mut Each(take)).await
 }
 
-/// Runs a query as of `at`, or else the current revision, and also returns the newest revision at its start.
-pub(super) async fn run_query(
-    app: &App,
-    query: &RangeQuery,
-    at: Option<Revision>,
-) -> Result<(RangeResult, Revision), ApiError> {
-    let mut collector = RangeCollector::new(query);
-    let newest = visit(app, &query.keys, at, &mut collector).await?;
-    Ok((collector.finish(), newest))
-}
-
-async fn visit(
+pub(super) async fn visit(
     app: &App,
     keys: &EtcdKeyRange,
     at: Option<Revision>,

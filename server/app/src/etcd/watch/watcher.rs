@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use coracle_raft::node::Watch;
-use coracle_store::{Change, Event, HistoryError, Revision, Store};
+use coracle_store::{Change, Event, HistoryError, Revision, Selection, Store};
 
 use super::WatcherOptions;
 use super::load::{Load, Loaded, Loader};
@@ -19,6 +19,8 @@ use crate::{AdmissionSlot, ApiError, App};
 
 /// The maximum number of changes and events scanned per acquisition of the state lock.
 const SCAN_LIMIT: usize = 2_048;
+/// The memory of a watch apart from its keys: its state, its waker and its entries in the node's indexes.
+const WATCH_BYTES: usize = 500;
 
 pub struct Watcher {
     options: WatcherOptions,
@@ -59,7 +61,7 @@ pub enum WatcherRead {
 impl Watcher {
     /// Creates a watch. Also returns the node's revision.
     pub fn new(app: &App, request: WatcherOptions, waker: Waker) -> Result<(Self, Revision), ApiError> {
-        let slot = app.admit_etcd_watch()?;
+        let slot = app.admit_etcd_watch(watch_bytes(&request.selection))?;
         let watch = app.node.watch(request.selection.clone());
         let (newest, floor) = app.node.read(|store| (store.revision(), store.etcd_compact_revision()));
         let after = request.from.map_or(newest, |from| Revision(from.0.saturating_sub(1)));
@@ -224,6 +226,17 @@ impl Watcher {
         }
         Some(changes)
     }
+}
+
+/// The memory of a watch. Its options and the node's index each have the keys.
+fn watch_bytes(selection: &Selection) -> usize {
+    let keys = match selection {
+        Selection::Key(key) => key.as_bytes().len(),
+        Selection::Prefix(prefix) => prefix.len(),
+        Selection::Range { start, end } => start.as_bytes().len() + end.as_bytes().len(),
+        Selection::All | Selection::Session(_) => 0,
+    };
+    WATCH_BYTES + 2 * keys
 }
 
 /// Ends a watch that cannot continue at or before `upto`.

@@ -157,7 +157,7 @@ fn unpack(packed: &[u8]) -> Bytes {
 mod tests {
     use std::io::Write as _;
 
-    use super::super::BodyBudget;
+    use super::super::tests::budget;
     use super::*;
 
     #[test]
@@ -170,7 +170,7 @@ mod tests {
             let packed = writer.finish();
             assert_eq!(packed.length, json.len());
             assert!(packed.bytes.len() < json.len() * 3 / 4, "{size}");
-            let mut rest = BodyBudget::new(0).keep_packed(packed.bytes, 0);
+            let mut rest = budget(0).keep_packed(packed.bytes, None);
             let mut sent = Vec::new();
             while let Some(piece) = rest.next_chunk() {
                 let piece = piece.unwrap();

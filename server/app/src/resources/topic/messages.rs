@@ -155,7 +155,7 @@ pub struct TopicMessagePage {
 /// Reads a page. It can be empty even after a wait.
 ///
 /// # Errors
-/// This node cannot reach the required freshness in time, or has too many waiters.
+/// This node cannot reach the required freshness in time, or has too many waiters or large responses.
 pub async fn read(
     app: &App,
     caller: &Caller,
@@ -169,7 +169,7 @@ pub async fn read(
     app.prepare_read(caller, &what, freshness).await?;
 
     let (after, gap) = begin.resolve(app, caller, &subject).await?;
-    let mut page = TopicMessagePage::read(app, &subject, after, limit, begin.may_miss()).await;
+    let mut page = TopicMessagePage::read(app, &subject, after, limit, begin.may_miss()).await?;
     if gap.is_some() && page.gap.is_some() {
         // A page reports one gap, so the next page reports the other.
         page = TopicMessagePage { found: Vec::new(), upto: after, more: true, ..page };
@@ -191,7 +191,7 @@ pub async fn read(
                     // Boxed, so that this rare step does not make every waiter's future larger.
                     page =
                         Box::pin(TopicMessagePage::read(&app, &subject, page.upto, limit, begin.may_miss()))
-                            .await;
+                            .await?;
                 }
                 WakeReason::Timeout => break,
                 WakeReason::Evicted(why) => return Err(why.into()),
@@ -202,8 +202,22 @@ pub async fn read(
 }
 
 impl TopicMessagePage {
+    async fn read(
+        app: &App,
+        subject: &str,
+        after: MessagePosition,
+        limit: usize,
+        may_miss: bool,
+    ) -> Result<Self, ApiError> {
+        /// A message's position, time and other fields in a response.
+        const FIELD_BYTES: usize = 128;
+        let read = || async move { Ok(Self::scan(app, subject, after, limit, may_miss).await) };
+        let size = |page: &Self| page.found.iter().map(|found| found.message.bytes() + FIELD_BYTES).sum();
+        app.read_with_room(read, size).await
+    }
+
     /// Reads until the page is full or there are no more messages. A page of a pattern ends at a revision boundary.
-    async fn read(app: &App, subject: &str, after: MessagePosition, limit: usize, may_miss: bool) -> Self {
+    async fn scan(app: &App, subject: &str, after: MessagePosition, limit: usize, may_miss: bool) -> Self {
         let mut page = Self { found: Vec::new(), gap: None, upto: after, more: false, revision: Revision(0) };
         let mut bytes = 0;
         let mut first = true;

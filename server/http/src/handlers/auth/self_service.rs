@@ -24,7 +24,7 @@ pub fn routes() -> Routes {
             .problems(&[NotImplemented]),
         Endpoint::post("/v1/auth/logout", logout, Authenticated)
             .summary("Log out by revoking the login's token.")
-            .limit_exempt(),
+            .urgency(Urgency::Exempt),
         Endpoint::put("/v1/auth/password", password, Permission::Password)
             .summary("Change the caller's password and revoke its logins.")
             .required_body(api::PasswordChange::EXAMPLE),

@@ -19,7 +19,7 @@ pub fn routes() -> Routes {
             .responds(200, Content::Text(respond::HTML))
             .responds(200, Content::Text(JAVASCRIPT))
             .responds(200, Content::Text(CSS))
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[ErrorCode::RouteNotFound]),
     ]
 }

@@ -18,7 +18,7 @@ pub fn routes() -> Routes {
             .operation_id("home")
             .responds(200, Content::Text(api::TEXT))
             .responds(200, Content::Text(respond::HTML))
-            .limit_exempt(),
+            .urgency(Urgency::Exempt),
     ]
 }
 

@@ -72,7 +72,9 @@ async fn list(QueryParams(params): QueryParams<HistoryParams>, mut call: Call) -
     });
 
     let query = HistoryQuery { filter, item, ops, author, before, until, limit };
-    let page = app::list(&call.state, &call.plain_caller().principal, &query).await?;
+    let caller = call.plain_caller();
+    let read = || app::list(&call.state, &caller.principal, &query);
+    let page = call.state.read_with_room(read, response_bytes).await?;
     Ok(reply(&page, list))
 }
 
@@ -87,8 +89,12 @@ fn decode_cursor(text: &str, list: u64) -> HandlerResult<EventPosition> {
     Ok(EventPosition { revision, index: usize::try_from(u64::from_be_bytes(index)).unwrap_or(usize::MAX) })
 }
 
+fn response_bytes(page: &HistoryPage) -> usize {
+    128 + 192 * page.events.len()
+}
+
 fn reply(page: &HistoryPage, list: u64) -> Reply<api::History> {
-    let mut body = Packer::with_capacity(128 + 192 * page.events.len());
+    let mut body = Packer::with_capacity(response_bytes(page));
     body.buffer().extend_from_slice(b"{\"items\":[");
     for (number, (change, index)) in page.events.iter().enumerate() {
         let out = body.buffer();

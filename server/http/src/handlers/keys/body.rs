@@ -6,7 +6,7 @@ use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::{Key, Record};
 
 use crate::handlers::prelude::*;
-use crate::handlers::shared::list::{ListCount, PAGE_BYTES, Pagination};
+use crate::handlers::shared::list::{ListCount, PAGE_BYTES, Pagination, page_bytes};
 use crate::response::json;
 
 pub fn entry(revision: Revision, key: &Key, record: &Record) -> Reply<api::Entry> {
@@ -81,6 +81,14 @@ pub fn counted(ListCount { count, scanned, next_cursor, revision }: ListCount) -
     Reply::read(revision, &page)
 }
 
+/// Estimates the size of [`listed`].
+pub fn listed_bytes(listed: &KeyListPage, keys_only: bool) -> usize {
+    page_bytes(listed.rows.iter().map(|row| match row {
+        KeyListRow::Key(key, record) if !keys_only => key.name().len() + record.value.len(),
+        _ => row.name().len(),
+    }))
+}
+
 /// Builds a page of keys and folders, which ends early once it exceeds [`PAGE_BYTES`].
 pub fn listed(
     pagination: &Pagination,
@@ -143,6 +151,13 @@ fn append_folder(folders: &mut Vec<u8>, name: &[u8]) {
     folders.push(b'{');
     json::bytes_field(folders, "prefix", name);
     folders.push(b'}');
+}
+
+/// Estimates the size of [`history`].
+pub fn history_bytes(key: &Key, history: &KeyHistory) -> usize {
+    let values =
+        history.versions.iter().map(|version| version.record.as_ref().map_or(0, |it| it.value.len()));
+    page_bytes(values.map(|value| key.name().len() + value))
 }
 
 /// Builds a page of a key's versions, newest last. If the page grows too large, the oldest versions are left for the

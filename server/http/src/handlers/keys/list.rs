@@ -3,6 +3,7 @@
 use coracle_app::request::text_filter::TextFilter;
 use coracle_app::resources::kv::{self as app, KeyListPage, KeyListQuery, KeySelector};
 use coracle_store::{Key, Order, Selection, limits};
+use futures::TryFutureExt;
 
 use super::{ANY_EXACT, WITH_KEY, WITHOUT_KEY, body, read, write};
 use crate::handlers::prelude::*;
@@ -135,7 +136,9 @@ async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) 
 
     let after = cursor_position(&call, &pagination).await?;
     let list = view.query(&keys, &pagination, after.as_deref());
-    let listed = app::list(&call.state, &list).await.map_err(|error| pagination.history_error(error))?;
+    let read = || app::list(&call.state, &list).map_err(|error| pagination.history_error(error));
+    let size = |page: &KeyListPage| if count_only { 0 } else { body::listed_bytes(page, keys_only) };
+    let listed = call.state.read_with_room(read, size).await?;
 
     if count_only {
         return Ok(body::counted(count_of_page(&pagination, &listed)).widen(Listed::List));
@@ -260,6 +263,7 @@ pub async fn history(call: Call, key: Key, params: HistoryParams) -> ApiResult<a
     let before = cursor.map(|cursor| cursor.revision);
     freshness.min_revision = freshness.min_revision.max(before);
     call.await_freshness(&Selection::Key(key.clone()), freshness).await?;
-    let history = app::history(&call.state, &key, before, limit).await?;
+    let read = || app::history(&call.state, &key, before, limit);
+    let history = call.state.read_with_room(read, |history| body::history_bytes(&key, history)).await?;
     Ok(body::history(&key, &history, |revision| ListCursor { revision, list, last: Vec::new() }.encode()))
 }

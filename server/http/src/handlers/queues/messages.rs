@@ -184,6 +184,8 @@ async fn search(
 
     let end = selector.search(&call.state, filter, pagination.pinned_revision(), after, add).await;
     let end = end.map_err(|error| pagination.history_error(error))?;
+    call.state.await_room(bytes).await?;
+
     let next_cursor = pagination.next_cursor(end.revision, end.next.map(String::into_bytes));
     Ok(ListPage { items, next_cursor, revision: end.revision, scanned: Some(end.scanned) })
 }

@@ -14,17 +14,17 @@ pub fn routes() -> Routes {
         Endpoint::post("/v1/queues/{name}/ack", ack, Object(Verb::Write))
             .summary("Acknowledge deliveries, which removes their messages.")
             .example_query("receipt=r1:812-0.830")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[ReceiptStale]),
         Endpoint::post("/v1/queues/{name}/nack", nack, Object(Verb::Write))
             .summary("Requeue deliveries now or later, or move them to the dead-letter queue.")
             .example_query("receipt=r1:812-0.830")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[ReceiptStale]),
         Endpoint::post("/v1/queues/{name}/renew", renew, Object(Verb::Write))
             .summary("Restart the visibility timeout of deliveries.")
             .example_query("receipt=r1:812-0.830")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[ReceiptStale]),
         Endpoint::get("/v1/queues/{name}/receipts", receipts, Object(Verb::Read))
             .summary("Get the receipts of the deliveries that are attached to a session.")

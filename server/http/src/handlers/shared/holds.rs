@@ -44,11 +44,12 @@ pub fn reserve(call: &Context, Hold { options, sse }: Hold) -> HandlerResult<Pre
         HoldClient { sse, socket: call.client.socket.clone(), auth: call.auth.clone(), idle_timeout };
     call.auth.count_usage(&call.state, UsageKind::Stream)?;
 
-    let slot = if call.endpoint.is_limit_exempt {
+    let slot = if call.endpoint.is_limit_exempt() {
         call.state.admit_renewal_stream()
     } else {
         call.state.admit_stream()
     }?;
+    call.client.activity.spare();
     Ok(PreparedHold { hold: options, client, slot })
 }
 

@@ -107,6 +107,17 @@ impl Pagination {
         many: &ObjectLister<impl ListNames, impl ReadObject<T>>,
         size: fn(&T) -> usize,
     ) -> HandlerResult<ListPage<T>> {
+        let read = || self.read_page(call, many, size);
+        Ok(call.state.read_with_room(read, |(_, bytes)| *bytes).await?.0)
+    }
+
+    /// Also returns the size of the page's items.
+    async fn read_page<T>(
+        &self,
+        call: &Context,
+        many: &ObjectLister<impl ListNames, impl ReadObject<T>>,
+        size: fn(&T) -> usize,
+    ) -> HandlerResult<(ListPage<T>, usize)> {
         let mut after = self.after_name()?.map(str::to_owned);
         let mut items = Vec::new();
         let mut left = self.limit;
@@ -132,7 +143,7 @@ impl Pagination {
             if !more || left == 0 || bytes > PAGE_BYTES {
                 let last = after.filter(|_| more).map(String::into_bytes);
                 let next_cursor = self.next_cursor(revision, last);
-                return Ok(ListPage { items, next_cursor, revision, scanned: None });
+                return Ok((ListPage { items, next_cursor, revision, scanned: None }, bytes));
             }
             tokio::task::yield_now().await;
         }
@@ -188,6 +199,13 @@ impl<T: Serialize> ListPage<T> {
         let Self { items, next_cursor, revision, .. } = self;
         Reply::read(revision, &api::Page { items, next_cursor, revision: revision.0 })
     }
+}
+
+/// Estimates the size of a page of stored keys, from the bytes of each one's name and values.
+pub fn page_bytes(items: impl Iterator<Item = usize>) -> usize {
+    /// An item's revisions and other fields.
+    const FIELD_BYTES: usize = 128;
+    items.map(|bytes| bytes + FIELD_BYTES).sum::<usize>().min(PAGE_BYTES + limits::VALUE_BYTES)
 }
 
 /// The result of a list with `count_only=true`.

@@ -16,17 +16,17 @@ pub fn routes() -> Routes {
         Endpoint::post("/v1/topics/{topic}/subscriptions/{name}/ack", ack, CONSUME)
             .summary("Acknowledge deliveries.")
             .example_query("receipt=r1:goMYKQEBGCo")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[ReceiptStale, SubscriptionNotFound]),
         Endpoint::post("/v1/topics/{topic}/subscriptions/{name}/nack", nack, CONSUME)
             .summary("Requeue deliveries.")
             .example_query("receipt=r1:goMYKQEBGCo")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[ReceiptStale, SubscriptionNotFound]),
         Endpoint::post("/v1/topics/{topic}/subscriptions/{name}/renew", renew, CONSUME)
             .summary("Extend the visibility timeout of deliveries.")
             .example_query("receipt=r1:goMYKQEBGCo")
-            .limit_exempt()
+            .urgency(Urgency::Exempt)
             .problems(&[ReceiptStale, SubscriptionNotFound]),
         Endpoint::get("/v1/topics/{topic}/subscriptions/{name}/receipts", attached, Object(Verb::Read))
             .summary("Get the receipts of the deliveries that are attached to a session.")

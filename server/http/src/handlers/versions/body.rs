@@ -7,7 +7,7 @@ use coracle_app::resources::versions::{DiffPage, VersionPage};
 use coracle_store::versions::{KeyVersion, RolledBack, VersionPolicy};
 use coracle_store::{Key, Record, Revision};
 
-use crate::handlers::shared::list::PAGE_BYTES;
+use crate::handlers::shared::list::{PAGE_BYTES, page_bytes};
 use crate::response::reply::Reply;
 use crate::response::{json, wire};
 
@@ -24,6 +24,25 @@ pub fn rolled_back(done: &AppReply<RolledBack>) -> api::RolledBack {
     body.skipped = skipped;
     body.revision = done.revision.0;
     body
+}
+
+/// Estimates the size of [`versions`].
+pub fn versions_bytes(page: &VersionPage, with_values: bool) -> usize {
+    let value = |version: &KeyVersion| value_bytes(version.record.as_ref().filter(|_| with_values));
+    page_bytes(page.versions.iter().map(|version| version.key.name().len() + value(version)))
+}
+
+/// Estimates the size of [`diff`].
+pub fn diff_bytes(page: &DiffPage) -> usize {
+    let differences = page.differences.iter();
+    page_bytes(
+        differences
+            .map(|it| it.key.name().len() + value_bytes(it.before.as_ref()) + value_bytes(it.after.as_ref())),
+    )
+}
+
+fn value_bytes(record: Option<&Record>) -> usize {
+    record.map_or(0, |record| record.value.len())
 }
 
 pub fn versions(

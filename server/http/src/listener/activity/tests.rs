@@ -1,5 +1,7 @@
 //! Tests the connection timeouts with a manually advanced clock.
 
+use http::Version;
+
 use super::*;
 
 fn sweep() -> Arc<ConnectionMonitor> {
@@ -99,4 +101,21 @@ fn ended_connections_are_removed_and_new_ones_drain_after_stop() {
     monitor.stop();
     assert_eq!(second.current_command(), ConnectionCommand::Drain);
     assert_eq!(monitor.register(Waker::noop().clone()).current_command(), ConnectionCommand::Drain);
+}
+
+#[test]
+fn the_newest_connections_are_closed_first_unless_a_lock_may_depend_on_them() {
+    let monitor = sweep();
+    let connections = [(); 4].map(|()| monitor.register(Waker::noop().clone()));
+    for connection in &connections[..3] {
+        connection.head_received();
+    }
+    ActivityHandle::of(&connections[2]).spare();
+    let closed = || connections.each_ref().map(|it| it.current_command() == ConnectionCommand::Close);
+
+    assert_eq!(monitor.close_newest(1), 1);
+    assert_eq!(closed(), [false, true, false, false]);
+
+    assert_eq!(monitor.close_newest(4), 1);
+    assert_eq!(closed(), [true, true, false, false]);
 }

@@ -4,13 +4,25 @@ use crate::response::problem::{HandlerResult, bad_body, too_large};
 
 /// Nesting levels in a body, embedded values included.
 const DEPTH: usize = 128;
-/// List items and object fields in a body. A parsed item takes up to 200 bytes, however short it is in JSON.
+/// List items and object fields in a body.
 pub const ITEMS: usize = 128 * 1024;
+/// A parsed item takes up to this much memory, however short it is in JSON.
+const ITEM_BYTES: usize = 200;
 /// The depth of the fields of an operation or message: `{"then":[{"value":…}]}`.
 const FIELD_DEPTH: usize = 3;
 
-/// Checks both limits. The `value` of an operation or message counts as one item, because it is kept as bytes.
+/// Checks both limits.
 pub fn check(json: &[u8]) -> HandlerResult<()> {
+    count_items(json).map(drop)
+}
+
+/// The memory of the structures that a body is parsed into. One beyond the limits is not parsed.
+pub fn decoded_bytes(json: &[u8]) -> usize {
+    count_items(json).map_or(0, |items| items * ITEM_BYTES)
+}
+
+/// The `value` of an operation or message counts as one item, because it is kept as bytes.
+fn count_items(json: &[u8]) -> HandlerResult<usize> {
     let mut depth = 0usize;
     let mut items = 0;
     let mut in_string = false;
@@ -52,7 +64,7 @@ pub fn check(json: &[u8]) -> HandlerResult<()> {
         }
     }
 
-    if items > ITEMS { Err(too_large("body_items", ITEMS as u64, Some(items as u64))) } else { Ok(()) }
+    if items > ITEMS { Err(too_large("body_items", ITEMS as u64, Some(items as u64))) } else { Ok(items) }
 }
 
 #[cfg(test)]

@@ -10,9 +10,10 @@ use crate::support::server::{TestServer, start};
 const KEY: &[u8] = br#"{"key":"YQ=="}"#;
 const WATCH: &[u8] = br#"{"create_request":{"key":"YQ=="}}"#;
 
-async fn unsent_bytes(server: &TestServer) -> usize {
+async fn queued_bytes(server: &TestServer) -> usize {
     let metrics = server.expect(200, "GET", "/metrics", "").await.text();
-    metrics.lines().find_map(|line| line.strip_prefix("coracle_unsent_bytes ")?.parse().ok()).unwrap()
+    let name = r#"coracle_client_memory_bytes{purpose="uploads"} "#;
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap()
 }
 
 #[tokio::test]
@@ -31,11 +32,11 @@ async fn at_overload_watches_are_served_and_other_calls_wait() {
     assert_eq!(watch.frame().await["result"]["created"], true);
     let mut queued = Vec::new();
     for (method, path) in [("POST", "/v3/kv/put"), ("POST", "/v3/kv/range"), ("GET", "/v2/keys/")] {
-        let before = unsent_bytes(&server).await;
+        let before = queued_bytes(&server).await;
         let mut client = Client::connect(server.address).await;
         client.send(&request(method, path, &[], if method == "POST" { KEY } else { b"" })).await;
         let is_queued = async {
-            wait::until("a response is held back", async || unsent_bytes(&server).await > before).await;
+            wait::until("a response is held back", async || queued_bytes(&server).await > before).await;
         };
         timeout(TIMEOUT, is_queued).await.expect(path);
         queued.push(client);
@@ -45,7 +46,7 @@ async fn at_overload_watches_are_served_and_other_calls_wait() {
         assert_eq!(client.response(false).await.status, 200);
     }
     assert_eq!(watch.frame().await["result"]["events"][0]["kv"]["key"], "YQ==");
-    assert_eq!(unsent_bytes(&server).await, 0);
+    assert_eq!(queued_bytes(&server).await, 0);
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Tests that a node at its limits of connections and streams still serves renewals, releases and claims.
+//! Tests that a node at its limits of connections and streams still serves health checks, renewals, releases and claims.
 
 use coracle_test_support::wait;
 
@@ -68,6 +68,9 @@ async fn silent_connections_and_holds_do_not_use_up_the_reserve() {
         silent.push(Client::connect(server.address).await);
     }
     server.expect(200, "POST", &format!("/v1/sessions/{session}/renew"), "").await;
+    for path in ["/readyz?exclude=space", "/livez", "/health", "/readyz/serializable_read"] {
+        server.expect(200, "GET", path, "").await;
+    }
 }
 
 #[tokio::test]

@@ -254,7 +254,8 @@ async fn a_full_queue_does_not_abort_a_large_response() {
     let server = start(|config| {
         config.max_requests = 1;
         config.request_timeout = TIMEOUT.into();
-        config.max_unsent = Some("2MiB".parse().unwrap());
+        config.budget.ceiling = 0;
+        config.budget.clients.uploads = 1 << 20;
     })
     .await;
     server.expect(201, "PUT", "/v1/kv/k", vec![b'x'; 400_000]).await;

@@ -190,10 +190,14 @@ async fn a_dropped_and_compacted_frame_aborts_the_stream() {
     assert_eq!(streams[1].next_non_progress().await["type"], "change", "the newest stays whole");
 }
 
-/// A response cannot be rebuilt, so dropping it aborts it. A single request is always accepted.
+/// A response cannot be rebuilt, so dropping it aborts it. That happens only after its client has stalled.
 #[tokio::test]
 async fn unread_large_responses_use_bounded_memory() {
-    let server = start(|config| config.max_unsent = Some("1KiB".parse().unwrap())).await;
+    let server = start(|config| {
+        config.max_unsent = Some("1KiB".parse().unwrap());
+        config.body_timeout = "5s".parse().unwrap();
+    })
+    .await;
     let mut client = Client::connect(server.address).await;
     for key in 0..2 {
         assert!(client.put(&format!("/v1/kv/l/{key}"), &vec![b'x'; 1 << 20]).await.status < 300);

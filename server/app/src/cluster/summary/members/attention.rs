@@ -2,6 +2,7 @@
 //! `deploy/monitoring/alerts.yml`.
 
 use coracle_api::{AttentionItem, MemberState, MemberSummary, Role, Severity, Span};
+use coracle_host::budget;
 use coracle_raft::node::{HealthReport, MAX_LAG_ENTRIES};
 use coracle_store::Timestamp;
 
@@ -70,6 +71,14 @@ pub(super) fn disk(member: &MemberSummary, report: &HealthReport, quota_bytes: u
     };
     let message = format!("The disk of `{name}` {state}. Free some space, or enlarge the disk.");
     Some(named(AttentionItem::new("disk", severity, message), name))
+}
+
+pub(super) fn memory(name: &str, report: &HealthReport, quota_bytes: u64) -> Option<AttentionItem> {
+    let shortage = budget::shortage(quota_bytes, report.memory_bytes?)?;
+    let message = format!(
+        "The member `{name}` has {shortage}. Add memory, or lower the quota with `coracle cluster set --quota`."
+    );
+    Some(named(AttentionItem::new("memory", Severity::Warning, message), name))
 }
 
 pub(super) fn clock(name: &str, ahead_millis: i64) -> AttentionItem {

@@ -149,3 +149,10 @@ fn disks_and_certificates_are_reported_before_they_fail() {
     certificate(13).assert(0, &[("certificate", Warning, "n1")]);
     certificate(0).assert(0, &[("certificate", Critical, "n1")]);
 }
+
+#[test]
+fn a_member_with_too_little_memory_is_named_and_still_counts() {
+    let memory = |bytes| Cluster::of(3).with_report(2, |report| report.memory_bytes = Some(bytes));
+    memory(8 * GIB).assert(1, &[]);
+    memory(4 * GIB).assert(1, &[("memory", Warning, "n2")]);
+}

@@ -127,7 +127,7 @@ impl WatchFeed {
                 return Some(Ok(bytes.slice(known..)));
             } else {
                 self.partial =
-                    Some(PartialSend { rest: self.state.body_budget.keep_packed(bytes, known), before });
+                    Some(PartialSend { rest: self.state.body_budget.keep_rebuildable(bytes, known), before });
                 known = 0;
             }
         }

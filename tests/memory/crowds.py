@@ -1,0 +1,152 @@
+"""Sends a node more clients of one kind than fit. It must serve those that do, and survive."""
+
+import asyncio
+import base64
+import collections
+import contextlib
+import itertools
+import json
+from pathlib import Path
+
+from runner.nodes import Ports
+
+from . import idle, trial
+from .client import BUSY, CutOff, Failure, require_success
+from .limit import Limit
+from .resources import FILLS
+from .server import MIB, Server
+
+KIB = 1024
+# Below `--max-waiters` and `--max-streams`, so that memory is the only limit.
+MOST_IDLE = 9_000
+READERS = 200
+VALUE = b"x" * 10_000
+
+
+def _base64(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def _json(**fields: object) -> bytes:
+    return json.dumps(fields).encode()
+
+
+_TINY_MESSAGES = _json(items=[{"value": "x"}] * 1000)
+_PUTS = [{"op": "put", "key": f"k{n}", "value": "x"} for n in range(128)]
+_ETCD_PUTS = [{"requestPut": {"key": _base64(f"k{n}")}} for n in range(128)]
+BATCHES: dict[str, tuple[str, bytes]] = {
+    "send_batches": ("POST /v1/queues/jobs/batch", _TINY_MESSAGES),
+    "publish_batches": ("POST /v1/topics/news/batch", _TINY_MESSAGES),
+    "transactions": ("POST /v1/txn", _json(then=_PUTS)),
+    "etcd_transactions": ("POST /v3/kv/txn", _json(success=_ETCD_PUTS, failure=_ETCD_PUTS)),
+}
+
+# The write that stores one value, and the read that returns all of them.
+READS: dict[str, tuple[str, str, bytes]] = {
+    "key_lists": ("PUT /v1/kv/k#", "GET /v1/kv?limit=1000", b""),
+    "key_histories": ("PUT /v1/kv/k", "GET /v1/kv?key=k&history=true&limit=1000", b""),
+    "queue_lists": ("POST /v1/queues/q/messages", "GET /v1/queues/q/messages?limit=1000", b""),
+    "topic_reads": ("POST /v1/topics/t/messages", "GET /v1/topics/t/messages?limit=1000", b""),
+    "etcd_ranges": ("PUT /v1/kv/k#", "POST /v3/kv/range", _json(key="aw==", range_end="bA==")),
+}
+
+CASES = [*idle.KINDS, *BATCHES, *READS]
+
+
+async def run(case: str, limit: Limit, directory: Path, ports: Ports) -> None:
+    server = Server("n1", directory, ports, limit)
+    try:
+        await server.start()
+        lock = json.loads((await server.call("POST /v1/locks/held/acquire?ttl=24h")).body)
+        crowd = _idle if case in idle.KINDS else _produce if case in BATCHES else _read
+        tasks = [
+            asyncio.create_task(crowd(server, case)),
+            asyncio.create_task(_check(server, lock["session"])),
+        ]
+        done, running = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*done)
+        peak = server.take_peak()
+    finally:
+        server.close()
+
+    print(f"  peak: {peak // MIB} MiB")
+    if peak > limit.size:
+        raise Failure(f"the node exceeded {limit.size // MIB} MiB")
+
+
+async def _check(server: Server, session: str) -> None:
+    """Keeps checking health and renewing a session on new connections, as behind a balancer."""
+    while server.node.is_running():
+        for target in ("GET /readyz", f"POST /v1/sessions/{session}/renew"):
+            with contextlib.closing(server.connect()) as connection:
+                response = await connection.attempt(target)
+            if b"overloaded" in response.body:
+                raise Failure(f"{target} was rejected")
+        await asyncio.sleep(0.5)
+    raise Failure("the node was killed")
+
+
+async def _idle(server: Server, kind: str) -> None:
+    """Opens idle clients until the node is full, and then lets the data claim their memory."""
+    with contextlib.ExitStack() as stack:
+        writers = [stack.enter_context(contextlib.closing(server.connect())) for _ in range(4)]
+        for writer in writers:
+            await writer.expect("GET /version")
+
+        served = await idle.open_until_rejected(server, kind, MOST_IDLE, stack)
+        print(f"{kind}: {served} are served with {server.memory() // MIB} MiB")
+        if served < min(MOST_IDLE, server.limit.size // (64 * KIB)):
+            raise Failure("the node rejected clients that fit")
+
+        await trial.fill(writers, *FILLS["values"])
+        closed = await server.metric("connections_shed_total")
+        print(f"  {closed:.0f} connections are closed while the quota fills")
+
+
+async def _produce(server: Server, case: str) -> None:
+    """Lets more producers than there is memory for each send a few batches at once."""
+    target, body = BATCHES[case]
+    producers = [server.connect() for _ in range(min(4000, server.limit.size // (200 * KIB)))]
+    for producer in producers:
+        await producer.attempt("GET /version")
+
+    statuses: collections.Counter[int] = collections.Counter()
+    for _ in range(3):
+        for response in await asyncio.gather(*(it.attempt(target, body) for it in producers)):
+            if response.status not in (*BUSY, trial.QUOTA_EXCEEDED):
+                require_success(target, response)
+            statuses[response.status] += 1
+
+    for producer in producers:
+        producer.close()
+    print(f"{case}: responses by status: {dict(statuses)}")
+    if min(statuses) >= 300:
+        raise Failure("no batch was accepted")
+
+
+async def _read(server: Server, case: str) -> None:
+    """Lets a fleet read the same large response at once. Each client retries until it has it."""
+    write, target, body = READS[case]
+    count = min(800, server.limit.size // (320 * KIB))
+    with contextlib.closing(server.connect()) as connection:
+        for number in range(count):
+            await connection.expect(write.replace("#", str(number)), VALUE)
+
+    rejections = itertools.count()
+
+    async def read() -> None:
+        with contextlib.closing(server.connect()) as connection:
+            while (response := await connection.attempt(target, body)).status in BUSY:
+                if isinstance(response, CutOff):
+                    raise Failure("a response was cut off")
+                next(rejections)
+                await asyncio.sleep(0.2)
+        require_success(target, response)
+        if len(response.body) < MIB:
+            raise Failure(f"the response has only {len(response.body)} bytes")
+
+    async with asyncio.timeout(600):
+        await asyncio.gather(*(read() for _ in range(READERS)))
+    print(f"{case}: {READERS} are served after {next(rejections)} rejections")
