@@ -46,7 +46,7 @@ pub async fn read(
             ReadOnlyTxn { app, now, deadline, held, response_budget: None, work: 0, is_compacted: false };
         match reading.transaction(transaction).await {
             Err(error) if reading.is_compacted && error.code != ErrorCode::Overloaded => {
-                check_deadline(deadline)?
+                check_deadline(deadline)?;
             }
             read => return Ok((read?, now)),
         }
