@@ -45,7 +45,7 @@ async fn the_first_response_of_a_node_includes_the_writes_before_its_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_starts_without_a_majority_serves_its_stored_state() {
-    let mut cluster = Cluster::start_with(3, &["--request-timeout", "1m"]).await;
+    let mut cluster = Cluster::start_with(3, &["--request-timeout", "20s"]).await;
     let http = cluster.nodes[0].http().clone();
     put(&http, "k", "stored", 0).await;
     cluster.converged().await;
@@ -53,6 +53,8 @@ async fn a_node_that_starts_without_a_majority_serves_its_stored_state() {
     cluster.nodes[1].kill9();
     cluster.nodes[2].kill9();
 
+    // With this, the node takes longer than the request timeout to decide that it is cut off.
+    cluster.nodes[0].add_args(&["--election-timeout", "5s"]);
     start_listening(&mut cluster.nodes[0]).await;
     let found = v3(&http, "kv/range", json!({"key": b64("k"), "serializable": true})).await;
     assert_eq!(found["kvs"][0]["value"], b64("stored"));

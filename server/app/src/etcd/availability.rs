@@ -15,6 +15,9 @@ use crate::{ApiError, App};
 /// A node that finds no majority serves its stored state once it has run for this long.
 const STARTUP_GRACE: Duration = Duration::from_secs(4);
 
+/// After that, a call still looks for a leader for this long, unless the node knows that it has none.
+const LEADER_SEARCH: Duration = Duration::from_secs(1);
+
 /// etcd's clients reopen a rejected watch almost without a pause, also while no node can serve.
 const WATCH_REJECTION_DELAY: Duration = Duration::from_millis(250);
 
@@ -27,20 +30,25 @@ const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
 /// # Errors
 /// The node does not catch up before the deadline, or is stopping.
 pub async fn await_catch_up(app: &App, deadline: Instant, is_local: bool) -> Result<(), ApiError> {
+    let grace_end = app.etcd.started + STARTUP_GRACE;
     let mut backoff = Backoff::UNTIL_DEADLINE;
-    while !app.node.has_caught_up() {
-        if is_local
-            && app.is_cut_off()
-            && app.etcd.started.elapsed() >= app.node.timing().scale(STARTUP_GRACE)
-        {
-            break;
-        }
 
+    while !app.node.has_caught_up() {
         let began = Instant::now();
-        match Box::pin(app.read_barrier(deadline)).await {
-            Ok(()) => app.node.mark_fresh(began),
-            Err(error) if app.is_draining() || !Box::pin(backoff.pause(deadline)).await => return Err(error),
-            Err(_) => {}
+        let patience = if is_local { grace_end.max(began + LEADER_SEARCH).min(deadline) } else { deadline };
+        let cause = match Box::pin(app.node.read_barrier(patience)).await {
+            Ok(()) => {
+                app.node.mark_fresh(began);
+                break;
+            }
+            Err(Unavailable::NoLeader) if is_local && Instant::now() >= grace_end => break,
+            // The call has proposed nothing, so it must not report a committed write.
+            Err(Unavailable::Behind) => Unavailable::NoLeader,
+            Err(cause) => cause,
+        };
+
+        if app.is_draining() || !Box::pin(backoff.pause(deadline)).await {
+            return Err(cause.into());
         }
     }
     Ok(())
