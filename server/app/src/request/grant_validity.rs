@@ -1,7 +1,8 @@
-//! Determines the `valid_for` of a grant. It comes from opening the session, or from a renewal that the leader has
-//! confirmed to the same request. Nothing is remembered between requests.
+//! Determines the `valid_for` of a grant. It comes from opening the session, or from a leader that a majority has
+//! confirmed during the same request. Nothing is remembered between requests.
 //!
-//! The renewal travels with the request's write, so it usually costs no round trip.
+//! A request renews its session only when it arrives, because a client can freeze while it waits. The renewal travels
+//! with the request's write, so it usually costs no round trip.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,6 +13,9 @@ use coracle_store::{Attach, SessionId, Store};
 use tokio::time::Instant;
 
 use crate::{App, Caller};
+
+/// For this long after its arrival, a request shows that its client is alive.
+const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 
 /// The renewal that the writes of one request carry. Clones share its result.
 #[derive(Debug, Clone)]
@@ -61,15 +65,16 @@ impl App {
     /// Takes the renewal that the caller's next write can carry.
     pub(crate) fn take_renewal(&self, caller: &mut Caller) -> Option<PiggybackedRenewal> {
         caller.renewal.take().filter(|renewal| {
-            self.node.read(Store::level).writes_carry_renewals()
+            caller.received.elapsed() < SIGN_OF_LIFE
+                && self.node.read(Store::level).writes_carry_renewals()
                 && self.may_renew_session(&caller.principal, renewal.session)
         })
     }
 
     /// Returns how long `session` certainly lives, for a response that grants it something. `private` is the session that
-    /// the request's last write was to open, with its TTL. Any other session is renewed, unless a write has just done that.
+    /// the request's last write was to open, with its TTL.
     ///
-    /// The result is zero if the session has ended, the caller may not renew it, or no leader confirms a renewal.
+    /// The result is zero if the session has ended, or no leader can be confirmed.
     pub async fn grant_validity(
         &self,
         caller: &Caller,
@@ -80,23 +85,31 @@ impl App {
             return ttl;
         }
 
-        let piggybacked = caller.renewal.as_ref().filter(|renewal| renewal.session == session);
-        let earlier = piggybacked.and_then(PiggybackedRenewal::confirmed);
-        let earlier_validity = || earlier.map_or(Span::ZERO, ConfirmedRenewal::left);
-        if earlier.is_some_and(|it| !it.is_due()) || !self.may_renew_session(&caller.principal, session) {
-            return earlier_validity();
+        let named = caller.renewal.as_ref().filter(|renewal| renewal.session == session);
+        let earlier = named.and_then(PiggybackedRenewal::confirmed);
+        if let Some(earlier) = earlier.filter(|it| !it.is_due()) {
+            return earlier.left();
         }
 
+        // The node keeps a request's own session alive for as long as the request lasts.
         let sent = Instant::now();
-        match Box::pin(self.node.renew(session, self.deadline())).await {
-            Ok(ttl) => ConfirmedRenewal { sent, ttl }.left(),
-            Err(RenewError::Expired) => Span::ZERO,
-            Err(RenewError::Unavailable(_)) => earlier_validity(),
+        let deadline = if named.is_some() { caller.received + SIGN_OF_LIFE } else { self.deadline() };
+        if sent < deadline && self.may_renew_session(&caller.principal, session) {
+            match Box::pin(self.node.renew(session, deadline)).await {
+                Ok(ttl) => return ConfirmedRenewal { sent, ttl }.left(),
+                Err(RenewError::Expired) => return Span::ZERO,
+                Err(RenewError::Unavailable(_)) => {}
+            }
+        }
+
+        match Box::pin(self.read_barrier(self.deadline())).await {
+            Ok(()) => Box::pin(self.validity_without_renewal(session)).await,
+            Err(_) => earlier.map_or(Span::ZERO, ConfirmedRenewal::left),
         }
     }
 
-    /// Returns how long a session certainly lives, after a write that gave it something without its holder's request. That
-    /// shows no sign of life, so it renews nothing.
+    /// Returns how long a session certainly lives, counted from before a write or a read barrier that has confirmed the
+    /// leader. It is for a session whose holder has shown no sign of life.
     pub async fn validity_without_renewal(&self, session: SessionId) -> Span {
         let left = self.remaining_ttls(&[session]).await.pop().flatten();
         left.map_or(Span::ZERO, Span::from)

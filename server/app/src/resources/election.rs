@@ -5,7 +5,7 @@ use coracle_recipes::election::{
     self, Candidacy, CandidateRef as Held, ElectionDetails, Leader, NAME, Operation, Outcome, Rejection,
 };
 use coracle_recipes::{self as recipes, ClaimState};
-use coracle_store::{Attach, ContentType, Event, Revision, Selection, SessionId, Store, Value};
+use coracle_store::{ContentType, Event, Revision, Selection, SessionId, Store, Value};
 
 use super::holder::RenewedHold;
 use crate::claim::{Claim, ClaimedResources, WaitPosition, wait_queue_selection};
@@ -48,13 +48,11 @@ pub async fn proclaim(
     value: Value,
     content_type: ContentType,
 ) -> Result<AppReply<RenewedHold>, ApiError> {
-    let caller = caller.renewing(&Attach::Session(held.session));
-    let done =
-        app.run_recipe(caller.clone(), Operation::Proclaim { claim: held, value, content_type }).await?;
+    let done = app.run_recipe(caller, Operation::Proclaim { claim: held, value, content_type }).await?;
     let Outcome::Elected(leader) = &done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
-    let valid_for = app.grant_validity(&caller, None, leader.session).await;
+    let valid_for = app.validity_without_renewal(leader.session).await;
     let renewed = RenewedHold { token: leader.token, valid_for };
     Ok(done.map(|_| renewed))
 }

@@ -169,7 +169,8 @@ fn a_grant_does_not_count_a_renewal_that_is_not_logged() {
                 drop(leader.run(renew));
             };
             let grant = async {
-                leader.run(try_acquire).await.unwrap().unwrap();
+                let valid_for = leader.run(try_acquire).await.unwrap().unwrap();
+                assert!(valid_for > ttl / 4, "{valid_for:?}");
                 leader.hold_down();
             };
             join(grant, renewal).await;
@@ -298,7 +299,7 @@ fn a_grant_renews_its_session_without_a_further_round_trip() {
 }
 
 #[test]
-fn a_grant_renews_the_session_of_a_waiter_only_if_its_request_is_still_there() {
+fn a_grant_after_a_wait_does_not_renew_the_session() {
     for is_there in [true, false] {
         on_three_nodes(async move |cluster| {
             let ttl = Duration::from_secs(10);
@@ -309,14 +310,17 @@ fn a_grant_renews_the_session_of_a_waiter_only_if_its_request_is_still_there() {
             let began = Instant::now();
             open(&leader, SESSION, ttl).await;
             let follower = followers(&cluster, &leader).remove(0);
-            let _grant = follower.run(async move |app| acquire(app, SESSION, ttl).await);
+            let grant = follower.run(async move |app| acquire(app, SESSION, ttl).await);
             sleep(Duration::from_secs(1)).await;
-            if !is_there {
+            if is_there {
+                let valid_for = grant.await.unwrap().unwrap();
+                assert!(valid_for > ttl / 4, "{valid_for:?}");
+            } else {
                 follower.hold_down();
             }
 
             expiry(&cluster).await;
-            assert_eq!(began.elapsed() > ttl * 5 / 4, is_there, "{:?}", began.elapsed());
+            assert!(began.elapsed() < ttl * 5 / 4, "{:?}", began.elapsed());
         });
     }
 }
