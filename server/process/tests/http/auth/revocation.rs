@@ -180,8 +180,15 @@ async fn a_session_with_forbidden_holds_can_be_closed_but_not_renewed() {
         team.expect_denied("write locks/lost", &line, "").await;
     }
     team.expect_error("permission_denied", "POST /v1/services/s/instances/i/renew", "").await;
-    let granted = team.expect_ok(&format!("POST /v1/locks/kept/acquire?session={id}"), "").await;
-    assert_eq!(granted["valid_for"], "0s", "a grant must not renew it either");
+
+    let validity_of_grant = async || {
+        let granted = team.expect_ok(&format!("POST /v1/locks/kept/acquire?session={id}"), "").await;
+        granted["valid_for"].as_str().unwrap().parse::<coracle_api::Span>().unwrap().as_millis()
+    };
+    let earlier = validity_of_grant().await;
+    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    assert!(validity_of_grant().await < earlier - 100, "a grant must not renew it either");
+
     assert_eq!(admin.expect_ok("GET /v1/locks/lost", "").await["holders"][0]["session"], *id);
     team.expect_ok(&format!("DELETE /v1/sessions/{id}"), "").await;
     assert_eq!(admin.expect_ok("GET /v1/locks", "").await["items"], json!([]));
