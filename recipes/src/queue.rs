@@ -102,8 +102,8 @@ pub use overdue::overdue_delivery;
 pub use pagination::{MessageQuery, messages, position_before, positions};
 pub use read::{
     ActiveConsumer, MessageDetails, MessageHandle, MessageStateKind, MessageStatus, ReceiverState,
-    Statistics, WaitingReceiver, active_consumer, active_consumer_key, count_ahead, find, in_flight_keys,
-    is_current, receipts, visibility_end, waiting_receivers,
+    Statistics, WaitingReceiver, active_consumer, active_consumer_key, count_ahead, expected_bytes, find,
+    in_flight_keys, is_current, receipts, visibility_end, waiting_receivers,
 };
 pub(crate) use redrive::dead_letter_source;
 pub(crate) use scheduled::{

@@ -81,7 +81,7 @@ pub use read::{
     LocatedMessage, ScanLimits, TopicDetails, TopicScan, before_last, before_time, bounds, kept_before,
     message, message_selection, newest, oldest, read, read_after,
 };
-pub use receive::is_idle;
+pub use receive::{expected_bytes, is_idle};
 use retention::PublishSummary;
 pub(crate) use retention::timer_owner;
 pub use retention::{MAX_PER_KEY, Overflow, Retention};

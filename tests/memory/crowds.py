@@ -50,7 +50,7 @@ READS: dict[str, tuple[str, str, bytes]] = {
     "etcd_ranges": ("PUT /v1/kv/k#", "POST /v3/kv/range", _json(key="aw==", range_end="bA==")),
 }
 
-CASES = [*idle.KINDS, *BATCHES, *READS]
+CASES = [*idle.KINDS, *BATCHES, *READS, "subscribers"]
 
 
 async def run(case: str, limit: Limit, directory: Path, ports: Ports) -> None:
@@ -58,9 +58,8 @@ async def run(case: str, limit: Limit, directory: Path, ports: Ports) -> None:
     try:
         await server.start()
         lock = json.loads((await server.call("POST /v1/locks/held/acquire?ttl=24h")).body)
-        crowd = _idle if case in idle.KINDS else _produce if case in BATCHES else _read
         tasks = [
-            asyncio.create_task(crowd(server, case)),
+            asyncio.create_task(_crowd(server, case)),
             asyncio.create_task(_check(server, lock["session"])),
         ]
         done, running = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -74,6 +73,17 @@ async def run(case: str, limit: Limit, directory: Path, ports: Ports) -> None:
     print(f"  peak: {peak // MIB} MiB")
     if peak > limit.size:
         raise Failure(f"the node exceeded {limit.size // MIB} MiB")
+
+
+async def _crowd(server: Server, case: str) -> None:
+    if case in idle.KINDS:
+        await _idle(server, case)
+    elif case in BATCHES:
+        await _produce(server, case)
+    elif case in READS:
+        await _read(server, case)
+    else:
+        await _fan_out(server)
 
 
 async def _check(server: Server, session: str) -> None:
@@ -134,9 +144,29 @@ async def _read(server: Server, case: str) -> None:
         for number in range(count):
             await connection.expect(write.replace("#", str(number)), VALUE)
 
+    await _read_all(server, case, [target] * READERS, body)
+
+
+async def _fan_out(server: Server) -> None:
+    """Publishes one large message, of which each waiting subscriber gets a copy."""
+    subscriptions = [f"/v1/topics/t/subscriptions/s{number}" for number in range(READERS)]
+    for subscription in subscriptions:
+        await server.call(f"PUT {subscription}", b"{}")
+
+    async def publish() -> None:
+        while await server.metric("parked_requests") < READERS:
+            await asyncio.sleep(0.1)
+        await server.call("POST /v1/topics/t/messages", b"x" * MIB)
+
+    receives = [f"POST {subscription}/receive?wait=5m&ack=true" for subscription in subscriptions]
+    await asyncio.gather(_read_all(server, "subscribers", receives, b""), publish())
+
+
+async def _read_all(server: Server, case: str, targets: list[str], body: bytes) -> None:
+    """Sends all requests at once, and retries each until it has its large response."""
     rejections = itertools.count()
 
-    async def read() -> None:
+    async def read(target: str) -> None:
         with contextlib.closing(server.connect()) as connection:
             while (response := await connection.attempt(target, body)).status in BUSY:
                 if isinstance(response, CutOff):
@@ -148,5 +178,5 @@ async def _read(server: Server, case: str) -> None:
             raise Failure(f"the response has only {len(response.body)} bytes")
 
     async with asyncio.timeout(600):
-        await asyncio.gather(*(read() for _ in range(READERS)))
-    print(f"{case}: {READERS} are served after {next(rejections)} rejections")
+        await asyncio.gather(*(read(target) for target in targets))
+    print(f"{case}: {len(targets)} are served after {next(rejections)} rejections")

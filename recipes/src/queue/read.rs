@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coracle_store::limits::VALUE_BYTES;
 use coracle_store::{ContentType, Key, Record, Revision, SessionId, Timestamp, Value, View};
 
 use super::barrier::{self, Generation};
@@ -188,6 +189,15 @@ pub(super) fn dead_letter(config: &Config, name: &str) -> Option<String> {
         None if name.ends_with(DEAD_LETTER_SUFFIX) => None,
         None => Some(format!("{name}{DEAD_LETTER_SUFFIX}")),
     }
+}
+
+/// Estimates the size of up to `max` ready messages from the queue's average, or with `None` the size of any one message.
+#[must_use]
+pub fn expected_bytes(view: View<'_>, queue: &str, max: Option<u32>) -> usize {
+    let Some(head) = head(view, &QueueKeys::new(queue)) else { return 0 };
+    let count = max.map_or(1, |max| head.ready.min(max.into()));
+    let bytes = head.bytes / head.length().max(1) * count;
+    usize::try_from(bytes).unwrap_or(usize::MAX).min(VALUE_BYTES)
 }
 
 pub(super) fn receiver_state(view: View<'_>, queue: &str, ticket: Ticket) -> ReceiverState {

@@ -2,8 +2,10 @@
 //!
 //! Only its request shows what a connection is for. So a connection beyond the limit gets a reserved slot, in which it
 //! can send one request that does not wait. While the reserve is full too, new connections stay in the kernel's queue.
+//! A stream that keeps a session alive does not end, so it takes the regular slot of another connection.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use coracle_app::App;
@@ -33,7 +35,7 @@ pub struct ConnectionLimit {
 
 /// The right to keep a connection open. It is released on drop.
 pub struct ConnectionSlot {
-    _permit: OwnedSemaphorePermit,
+    _permit: Option<OwnedSemaphorePermit>,
     _charge: MemoryCharge,
     /// Set if the connection is beyond the limit.
     pub reserved: Option<Arc<ReservedSlot>>,
@@ -42,10 +44,13 @@ pub struct ConnectionSlot {
 /// The state of a connection beyond the limit.
 #[derive(Debug)]
 pub struct ReservedSlot {
+    regular: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
     shared: Arc<Semaphore>,
-    /// Set once a request is admitted. A vital one needs no permit.
-    admitted: OnceLock<Option<OwnedSemaphorePermit>>,
+    permits: Mutex<Vec<OwnedSemaphorePermit>>,
+    /// Set once a request is admitted, to whether it has a shared permit. A vital one needs none.
+    admitted: OnceLock<bool>,
+    needs_regular_slot: AtomicBool,
 }
 
 impl ConnectionLimit {
@@ -66,24 +71,31 @@ impl ConnectionLimit {
             if self.memory.has_room(Purpose::Connections, CONNECTION_BYTES)
                 && let Ok(permit) = self.regular.clone().try_acquire_owned()
             {
-                return self.slot(permit, None);
+                return self.slot(Some(permit), None);
             }
             if let Ok(Ok(permit)) = timeout(CHECK_INTERVAL, self.reserved.clone().acquire_owned()).await {
-                return self.slot(permit, Some(self.reserved_slot()));
+                return self.slot(None, Some(self.reserved_slot(permit)));
             }
         }
     }
 
-    fn slot(&self, permit: OwnedSemaphorePermit, reserved: Option<Arc<ReservedSlot>>) -> ConnectionSlot {
+    fn slot(
+        &self,
+        permit: Option<OwnedSemaphorePermit>,
+        reserved: Option<Arc<ReservedSlot>>,
+    ) -> ConnectionSlot {
         let charge = self.memory.charge(Purpose::Connections, CONNECTION_BYTES);
         ConnectionSlot { _permit: permit, _charge: charge, reserved }
     }
 
-    fn reserved_slot(&self) -> Arc<ReservedSlot> {
+    fn reserved_slot(&self, permit: OwnedSemaphorePermit) -> Arc<ReservedSlot> {
         Arc::new(ReservedSlot {
+            regular: self.regular.clone(),
             reserved: self.reserved.clone(),
             shared: self.shared.clone(),
+            permits: Mutex::new(vec![permit]),
             admitted: OnceLock::new(),
+            needs_regular_slot: AtomicBool::new(false),
         })
     }
 }
@@ -95,7 +107,7 @@ impl ReservedSlot {
             Urgency::Ordinary => false,
             Urgency::Claim | Urgency::Exempt => self.try_admit_shared(),
             Urgency::Vital => {
-                let _ = self.admitted.set(None);
+                let _ = self.admitted.set(false);
                 true
             }
         }
@@ -103,20 +115,42 @@ impl ReservedSlot {
 
     fn try_admit_shared(&self) -> bool {
         // An HTTP/2 client can send several requests before it learns that the connection is closing.
-        if let Some(permit) = self.admitted.get() {
-            return permit.is_some();
+        if let Some(is_shared) = self.admitted.get() {
+            return *is_shared;
         }
-        self.shared.clone().try_acquire_owned().is_ok_and(|permit| self.admitted.set(Some(permit)).is_ok())
+
+        let Ok(permit) = self.shared.clone().try_acquire_owned() else { return false };
+        self.permits().push(permit);
+        self.admitted.set(true).is_ok()
     }
 
-    /// Resolves when the connection must give up the slot. That never interrupts an admitted request.
-    pub async fn expired(&self, has_requests: impl Fn() -> bool) {
+    /// Records that the connection carries a stream that keeps a session alive.
+    pub fn request_regular_slot(&self) {
+        self.needs_regular_slot.store(true, Ordering::Relaxed);
+    }
+
+    /// Resolves when the connection must give up the slot. That never interrupts an admitted request. `close_other`
+    /// returns whether it has closed a regular connection.
+    pub async fn expired(&self, has_requests: impl Fn() -> bool, close_other: impl Fn() -> bool) {
         let mut unused = Duration::ZERO;
         while unused < self.grace() {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let is_in_use = self.admitted.get().is_some() && has_requests();
             unused = if is_in_use { Duration::ZERO } else { unused + CHECK_INTERVAL };
+
+            if is_in_use
+                && self.needs_regular_slot.load(Ordering::Relaxed)
+                && close_other()
+                && let Ok(Ok(permit)) = timeout(GRACE, self.regular.clone().acquire_owned()).await
+            {
+                *self.permits() = vec![permit];
+                self.needs_regular_slot.store(false, Ordering::Relaxed);
+            }
         }
+    }
+
+    fn permits(&self) -> MutexGuard<'_, Vec<OwnedSemaphorePermit>> {
+        self.permits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn grace(&self) -> Duration {

@@ -33,7 +33,7 @@ pub use handlers::effective;
 pub use listener::accept::{ClientListener, listen};
 pub use listener::probes::ProbeListener;
 pub use message::IncomingRequest;
-pub use message::delegate::{DelegatedRequest, ProtocolMatcher};
+pub use message::delegate::{DelegatedKind, DelegatedRequest, ProtocolMatcher};
 #[cfg(debug_assertions)]
 pub use openapi::{acquiring_paths, text as document};
 pub use request::json::JsonBody;

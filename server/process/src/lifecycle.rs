@@ -16,7 +16,9 @@ use coracle_host::audit::AuditFile;
 use coracle_host::budget::MemoryBudget;
 use coracle_host::config::Config;
 use coracle_host::{file_limit, logging, memory};
-use coracle_http::{AllowedHosts, Assets, ClientListener, DelegatedRequest, HttpState, ProbeListener};
+use coracle_http::{
+    AllowedHosts, Assets, ClientListener, DelegatedKind, DelegatedRequest, HttpState, ProbeListener,
+};
 use coracle_raft::node::{Node, Options, PartialSettings, RejectionKind, StartMode};
 use coracle_raft::transport::tls::Acceptor;
 use coracle_raft::types::Member;
@@ -436,13 +438,20 @@ const ASSETS: Assets = Assets {
 /// Hands a request to the etcd APIs if it is for one of them. They share the HTTP server's connections.
 fn route_to_etcd(request: &coracle_http::IncomingRequest) -> Option<DelegatedRequest> {
     let route = coracle_etcd::route(request)?;
+    let kind = if route.is_health_check() {
+        DelegatedKind::HealthCheck
+    } else if route.renews_leases() {
+        DelegatedKind::Renewals
+    } else {
+        DelegatedKind::Other
+    };
+
     Some(DelegatedRequest {
         route: route.name(),
         is_grpc: route.is_grpc(),
         reject_host: coracle_etcd::reject_host,
         waits: route.waits(),
-        is_health_check: route.is_health_check(),
-        renews_sessions: route.renews_leases(),
+        kind,
         handle: Box::new(move |app, identity, request| Box::pin(route.respond(app, identity, request))),
     })
 }

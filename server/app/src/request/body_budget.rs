@@ -19,16 +19,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::request::client_memory::{ClientMemory, MemoryCharge, Purpose};
 
 pub use packed::{Packed, Packer, pack};
-pub use room::{ResponseRoom, take_room, with_room};
+pub use room::{ResponseRoom, poll_with_room, take_room, with_room};
 pub use upload::{BodySize, BudgetReservation};
 
 /// A body of up to this many bytes is not large, because a connection buffers that much anyway.
 pub const SMALL: usize = 64 * 1024;
+/// A response of up to this many bytes, which covers any single value, does not compete with larger ones for its floor.
+const MEDIUM: usize = 2 * 1024 * 1024;
+/// The size after which a page of a list ends.
+const PAGE_BYTES: usize = 8 * 1024 * 1024;
 /// A body is in memory this many times while it is decoded and proposed, or built.
 const COPIES: usize = 2;
 /// The size of the chunks in which a larger body is given to a connection.
@@ -46,16 +51,18 @@ pub struct BodyBudget {
     /// A client has stalled once it has read nothing for this long.
     stall_timeout: Duration,
     state: Mutex<BudgetState>,
-    /// Orders the reads that wait for room.
-    turn: tokio::sync::Mutex<()>,
+    /// While the medium responses, or the larger ones, total less than this, another of their kind always fits.
+    floor: usize,
+    /// Limits the reads that are collecting a page of unknown size.
+    collecting: Semaphore,
 }
 
 #[derive(Default)]
 struct BudgetState {
-    /// The bytes of large requests, of responses that are being built, and of stored responses.
+    /// The bytes of large requests.
     uploads: usize,
-    rooms: usize,
-    responses: usize,
+    /// The bytes of the medium and of the larger responses that are being built or are stored.
+    responses: [usize; 2],
     /// The part of `responses` that has no room.
     without_room: usize,
     bodies: BTreeMap<u64, StoredResponse>,
@@ -76,12 +83,14 @@ impl BodyBudget {
     #[must_use]
     pub fn new(memory: Arc<ClientMemory>, max: u64, stall_timeout: Duration) -> Arc<Self> {
         let max = usize::try_from(max).unwrap_or(usize::MAX);
+        let share = memory.share(Purpose::Responses);
         Arc::new(Self {
             memory,
             max,
             stall_timeout,
             state: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            floor: (share.min(max) / 4).max(1),
+            collecting: Semaphore::new((share / PAGE_BYTES).clamp(2, 64)),
         })
     }
 
@@ -125,10 +134,10 @@ impl BodyBudget {
             body.last_read = last_read;
             *id
         } else {
-            held.responses += end;
+            *held.responses_like(end) += end;
             held.without_room += if has_room { 0 } else { end };
             let charge = self.memory.charge(Purpose::Responses, end);
-            self.make_room(&mut held, |held| has_room || self.fits_response(held, 0, 0));
+            self.make_room(&mut held, |held| has_room || self.is_within_limits(held, 0));
 
             held.next += 1;
             let id = held.next;
@@ -141,18 +150,23 @@ impl BodyBudget {
         PendingResponse { budget: self.clone(), id, at: 0, end, is_packed: false }
     }
 
-    /// Whether a response of `bytes` fits, which takes `charge` bytes of memory. The only one always does. Responses
-    /// leave a quarter of `--max-unsent` to uploads, which cannot wait.
-    fn fits_response(&self, held: &BudgetState, bytes: usize, charge: usize) -> bool {
-        let is_within_max = held.total().saturating_add(bytes) <= self.max / 4 * 3;
-        held.rooms + held.responses == 0
-            || (is_within_max && self.memory.has_room(Purpose::Responses, charge))
+    /// Whether a response of `bytes` can be built. The floors keep slow readers from stopping all other reads.
+    fn fits_response(&self, held: &BudgetState, bytes: usize) -> bool {
+        held.responses[usize::from(bytes > MEDIUM)] < self.floor || self.is_within_limits(held, bytes)
     }
 
-    /// Reserves `bytes` more for a large request that already has `own` bytes. The only one always fits.
+    fn is_within_limits(&self, held: &BudgetState, bytes: usize) -> bool {
+        held.total().saturating_add(bytes) <= self.max
+            && self.memory.has_room(Purpose::Responses, bytes.saturating_mul(COPIES))
+    }
+
+    /// Reserves `bytes` more for a large request that already has `own` bytes. The only one always fits, and so does a
+    /// quarter of `--max-unsent`, because uploads cannot wait.
     fn reserve_upload(&self, bytes: usize, own: usize) -> bool {
         let mut held = self.lock();
-        let fits = self.make_room(&mut held, |held| held.total() + bytes <= self.max) || held.uploads == own;
+        let fits = self.make_room(&mut held, |held| held.total() + bytes <= self.max)
+            || held.uploads == own
+            || held.uploads + bytes <= self.max / 4;
         if fits {
             held.uploads += bytes;
         }
@@ -181,13 +195,17 @@ impl BodyBudget {
 
 impl BudgetState {
     fn total(&self) -> usize {
-        self.uploads + self.rooms + self.responses
+        self.uploads + self.responses.iter().sum::<usize>()
+    }
+
+    fn responses_like(&mut self, bytes: usize) -> &mut usize {
+        &mut self.responses[usize::from(bytes > MEDIUM)]
     }
 
     /// Removes a response, and returns how many readers it had.
     fn remove(&mut self, id: u64) -> u64 {
         let Some(body) = self.bodies.remove(&id) else { return 0 };
-        self.responses -= body.bytes.len();
+        *self.responses_like(body.bytes.len()) -= body.bytes.len();
         self.without_room -= if body.has_room { 0 } else { body.bytes.len() };
         body.readers as u64
     }

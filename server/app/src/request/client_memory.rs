@@ -80,6 +80,10 @@ impl ClientMemory {
         self.used[purpose as usize].load(Relaxed)
     }
 
+    pub(crate) fn share(&self, purpose: Purpose) -> usize {
+        self.shares[purpose as usize]
+    }
+
     /// The bytes that `purpose` could use now, including those that it does use.
     #[must_use]
     pub fn limit(&self, purpose: Purpose) -> usize {

@@ -9,9 +9,10 @@
 use coracle_raft::node::Unavailable;
 use coracle_raft::runtime;
 use coracle_raft::telemetry::request_trace;
-use coracle_recipes as recipes;
-use coracle_store::{Action, InjectedBug, Outcome};
+use coracle_recipes::{self as recipes, queue, topic};
+use coracle_store::{Action, InjectedBug, Outcome, View};
 
+use crate::request::body_budget::take_room;
 use crate::request::undo::{Undo, UndoGuard};
 use crate::{ApiError, App, AppReply, Caller};
 
@@ -32,8 +33,28 @@ impl App {
     /// the caller can check which parts of the delivery are still current.
     ///
     /// # Errors
-    /// As [`App::write`].
+    /// As [`App::write`], or there is no room for the response.
     pub(crate) async fn deliver(
+        &self,
+        mut caller: Caller,
+        operation: &recipes::Operation,
+        build_undo: DeliveryUndo,
+    ) -> Result<DeliveryReply, ApiError> {
+        // The reply has copies of the messages, and cannot be rejected once they are delivered.
+        let bytes = self.node.read(|store| expected_bytes(store.view(), operation));
+        if !self.try_room(bytes) {
+            Box::pin(self.await_room(bytes)).await?;
+            caller = caller.with_deadline(self.deadline());
+        }
+
+        let delivery = self.propose_delivery(caller, operation, build_undo).await;
+        if !delivery.as_ref().is_ok_and(|delivery| has_messages(&delivery.done.outcome)) {
+            drop(take_room());
+        }
+        delivery
+    }
+
+    async fn propose_delivery(
         &self,
         caller: Caller,
         operation: &recipes::Operation,
@@ -69,5 +90,27 @@ impl App {
         delivery.was_undone = reply.result != Ok(Outcome::None);
         *undo_caller = undo_caller.unconditional();
         self.read_barrier(undo_caller.deadline).await
+    }
+}
+
+/// Estimates the size of the messages that an operation would deliver now.
+fn expected_bytes(view: View<'_>, operation: &recipes::Operation) -> usize {
+    match operation {
+        recipes::Operation::Queue(queue::Operation::Receive(it)) => {
+            queue::expected_bytes(view, &it.queue, Some(it.terms.max))
+        }
+        recipes::Operation::Queue(queue::Operation::Collect(name, _)) => {
+            queue::expected_bytes(view, name, None)
+        }
+        recipes::Operation::Topic(topic::Operation::Receive(it)) => topic::expected_bytes(view, it),
+        _ => 0,
+    }
+}
+
+fn has_messages(outcome: &recipes::Outcome) -> bool {
+    match outcome {
+        recipes::Outcome::Queue(queue::Outcome::Delivered(it)) => !it.messages.is_empty(),
+        recipes::Outcome::Topic(topic::Outcome::Received(it)) => !it.deliveries.is_empty(),
+        _ => false,
     }
 }

@@ -178,7 +178,12 @@ impl ClientConnection {
     /// Serves a connection beyond the limit, for as long as it may keep its slot.
     async fn run_reserved(self, tcp: TcpStream, reserved: Arc<ReservedSlot>) {
         let has_requests = || self.activity.get().and_then(Weak::upgrade).is_some_and(|it| it.has_requests());
-        let mut expired = pin!(reserved.expired(has_requests));
+        let close_other = || {
+            let closed = self.monitor.close_newest(1);
+            self.state.metrics.connections_shed.inc_by(closed as u64);
+            closed > 0
+        };
+        let mut expired = pin!(reserved.expired(has_requests, close_other));
 
         if !self.acceptor.is_tls() {
             let mut first = [0];

@@ -30,13 +30,20 @@ pub struct DelegatedRequest {
     /// Whether the request may wait. Its time is then counted as wait time, and it is canceled if the client
     /// disconnects.
     pub waits: bool,
-    /// Whether a load balancer may judge the node by this request.
-    pub is_health_check: bool,
-    /// Whether it opens a stream that keeps sessions alive.
-    pub renews_sessions: bool,
+    pub kind: DelegatedKind,
     /// Handles the request. If the HTTP status does not reflect the outcome, the response has the effective status as
     /// an extension.
     pub handle: Box<dyn FnOnce(App, Arc<ClientIdentity>, IncomingRequest) -> DelegatedFuture + Send>,
+}
+
+/// What a request is for, which matters to a node that is full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DelegatedKind {
+    /// A load balancer may judge the node by it.
+    HealthCheck,
+    /// It opens a stream that keeps sessions alive.
+    Renewals,
+    Other,
 }
 
 pub(crate) type DelegatedFuture = BoxFuture<'static, http::Response<DelegatedBody>>;

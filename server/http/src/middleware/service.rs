@@ -12,7 +12,7 @@ use http_body::Body as _;
 use tower::Service;
 
 use crate::endpoint::Urgency;
-use crate::message::delegate::{self, DelegatedFuture, DelegatedRequest};
+use crate::message::delegate::{self, DelegatedFuture, DelegatedKind, DelegatedRequest};
 use crate::message::incoming::UnreadBody;
 use crate::message::request_id::RequestId;
 use crate::message::{self, IncomingRequest, OutgoingBody, OutgoingResponse};
@@ -161,12 +161,12 @@ fn start_delegated(
     client: &ClientInfo,
 ) -> Result<DelegatedFuture, HttpError> {
     // etcd's clients build their locks from ordinary calls, so any of them may use a reserved connection.
-    let urgency = if delegation.is_health_check { Urgency::Vital } else { Urgency::Claim };
+    let urgency = if delegation.kind == DelegatedKind::HealthCheck { Urgency::Vital } else { Urgency::Claim };
     if client.reserved.as_ref().is_some_and(|slot| !slot.try_admit(urgency)) {
         return Err(state.too_many_connections().into());
     }
-    if delegation.renews_sessions {
-        client.activity.spare();
+    if delegation.kind == DelegatedKind::Renewals {
+        client.mark_renewing();
     }
 
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.

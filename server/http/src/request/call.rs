@@ -37,6 +37,16 @@ pub struct ClientInfo {
     pub activity: ActivityHandle,
 }
 
+impl ClientInfo {
+    /// Records that the connection carries a stream that keeps a session alive, so that it outranks the others.
+    pub fn mark_renewing(&self) {
+        self.activity.spare();
+        if let Some(slot) = &self.reserved {
+            slot.request_regular_slot();
+        }
+    }
+}
+
 /// The extractor of a request's [`Context`].
 pub type Call = Box<Context>;
 

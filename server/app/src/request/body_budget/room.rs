@@ -7,19 +7,14 @@ use std::cell::RefCell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
 use coracle_api::ErrorCode;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use super::{BodyBudget, COPIES, SMALL};
+use super::{BodyBudget, COPIES, PAGE_BYTES, SMALL};
+use crate::request::backoff::Backoff;
 use crate::request::client_memory::{MemoryCharge, Purpose};
 use crate::{ApiError, App};
-
-/// How often the first waiting read looks for room, which also appears when memory is measured or a client stalls.
-const RETRY_INTERVAL: Duration = Duration::from_millis(5);
-/// The size after which a page of a list ends.
-const PAGE_BYTES: usize = 8 * 1024 * 1024;
 
 tokio::task_local! {
     static ROOM: RefCell<Option<ResponseRoom>>;
@@ -28,6 +23,15 @@ tokio::task_local! {
 /// Runs a request, which may take room for its response. [`take_room`] then returns that.
 pub fn with_room<F: Future>(request: F) -> impl Future<Output = F::Output> {
     ROOM.scope(RefCell::new(None), request)
+}
+
+/// Polls a stream, which may take room for its next frame. `room` keeps that between polls.
+pub fn poll_with_room<T>(room: &mut Option<ResponseRoom>, poll: impl FnOnce() -> T) -> T {
+    ROOM.sync_scope(RefCell::new(room.take()), || {
+        let polled = poll();
+        *room = take_room();
+        polled
+    })
 }
 
 /// Removes the room that the current request has taken.
@@ -45,34 +49,30 @@ pub struct ResponseRoom {
 
 impl Drop for ResponseRoom {
     fn drop(&mut self) {
-        self.budget.lock().rooms -= self.bytes;
+        *self.budget.lock().responses_like(self.bytes) -= self.bytes;
     }
 }
 
 impl BodyBudget {
-    /// Returns room for a response of `bytes`, if there is any. That ignores the reads that wait.
+    /// Returns room for a response of `bytes`, if there is any.
     pub fn try_room(self: &Arc<Self>, bytes: usize) -> Option<ResponseRoom> {
         let mut held = self.lock();
-        let charge = bytes.saturating_mul(COPIES);
-        self.make_room(&mut held, |held| self.fits_response(held, bytes, charge)).then(|| {
-            held.rooms += bytes;
-            let charge = self.memory.charge(Purpose::Responses, charge);
+        self.make_room(&mut held, |held| self.fits_response(held, bytes)).then(|| {
+            *held.responses_like(bytes) += bytes;
+            let charge = self.memory.charge(Purpose::Responses, bytes.saturating_mul(COPIES));
             ResponseRoom { budget: self.clone(), bytes, _charge: charge }
         })
     }
 
-    /// Waits for room behind the reads that came earlier. Returns `None` at the deadline.
+    /// Waits for room, and returns `None` at the deadline. Reads do not queue, so one that cannot fit holds up no other.
     pub async fn wait_for_room(self: &Arc<Self>, bytes: usize, deadline: Instant) -> Option<ResponseRoom> {
-        let wait = pin!(async {
-            let _turn = self.turn.lock().await;
-            loop {
-                if let Some(room) = self.try_room(bytes) {
-                    return room;
-                }
-                sleep(RETRY_INTERVAL).await;
+        let mut backoff = Backoff::UNTIL_DEADLINE;
+        loop {
+            let room = self.try_room(bytes);
+            if room.is_some() || !backoff.pause(deadline).await {
+                return room;
             }
-        });
-        timeout_at(deadline, wait).await.ok()
+        }
     }
 }
 
@@ -82,13 +82,12 @@ impl App {
     #[must_use]
     pub fn try_room(&self, bytes: usize) -> bool {
         let replace = |room: &RefCell<Option<ResponseRoom>>| {
-            let had_room = room.take().is_some();
+            room.take();
             if bytes <= SMALL {
                 return true;
             }
 
-            let is_next = had_room || self.body_budget.turn.try_lock().is_ok();
-            *room.borrow_mut() = is_next.then(|| self.body_budget.try_room(bytes)).flatten();
+            *room.borrow_mut() = self.body_budget.try_room(bytes);
             room.borrow().is_some()
         };
         ROOM.try_with(replace).unwrap_or(true)
@@ -121,7 +120,7 @@ impl App {
         size: impl Fn(&T) -> usize,
     ) -> Result<T, E> {
         let bytes = {
-            let found = self.gather(&read).await?;
+            let found = self.collect(&read).await?;
             let bytes = size(&found);
             if self.try_room(bytes) {
                 return Ok(found);
@@ -134,22 +133,24 @@ impl App {
     }
 
     /// Runs a read of unknown size. One that takes several steps runs beside others, and may be copying values from the
-    /// archive, so it needs room for a whole page.
-    async fn gather<T, E: From<ApiError>, F: Future<Output = Result<T, E>>>(
+    /// archive, so only a few of those run at once.
+    async fn collect<T, E: From<ApiError>, F: Future<Output = Result<T, E>>>(
         &self,
         read: &impl Fn() -> F,
     ) -> Result<T, E> {
+        let collecting = &self.body_budget.collecting;
         {
             let mut reading = pin!(read());
             if let Poll::Ready(found) = futures::poll!(&mut reading) {
                 return found;
             }
-            if self.try_room(PAGE_BYTES) {
+            if let Ok(_permit) = collecting.try_acquire() {
                 return reading.await;
             }
         }
 
-        self.await_room(PAGE_BYTES).await?;
+        let permit = Box::pin(timeout_at(self.deadline(), collecting.acquire())).await;
+        let _permit = permit.map_err(|_| self.no_room(PAGE_BYTES))?;
         read().await
     }
 

@@ -27,7 +27,7 @@ fn upload(budget: &Arc<BodyBudget>, length: usize) -> Option<BudgetReservation> 
 
 #[tokio::test(start_paused = true)]
 async fn a_response_with_room_is_dropped_only_after_its_client_has_stalled() {
-    let budget = budget(3 * LARGE);
+    let budget = budget(2 * LARGE);
     let mut reading = budget.keep(large(), None);
     let mut stalled = budget.keep(large(), None);
 
@@ -55,6 +55,16 @@ async fn responses_without_room_displace_only_each_other() {
     assert!(reads(&mut with_room));
     assert!(!reads(&mut older));
     assert!(reads(&mut newer));
+}
+
+#[test]
+fn medium_responses_and_larger_ones_cannot_stop_each_other() {
+    for (held, wanted) in [(16 * MEDIUM, LARGE), (LARGE, 16 * MEDIUM)] {
+        let budget = budget(2 * MEDIUM);
+        let rooms: Vec<_> = std::iter::from_fn(|| budget.try_room(held)).collect();
+        assert!(!rooms.is_empty());
+        assert!(budget.try_room(wanted).is_some());
+    }
 }
 
 #[test]

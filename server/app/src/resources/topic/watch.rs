@@ -102,6 +102,14 @@ impl WatchSource for TopicSource {
             (newest_loss_number(store), lost, topic::read_after(view, subject, at, reach), view.revision())
         });
 
+        let bytes = ahead.found.iter().map(|found| found.message.bytes()).sum();
+        if !app.try_room(bytes) {
+            drop(ahead);
+            // A stream does not fail for lack of room.
+            let _ = Box::pin(app.await_room(bytes)).await;
+            return SourceStep::More;
+        }
+
         self.last_loss_number = last_loss_seen;
         if let Some((from, to)) = lost {
             if is_live && self.backlog {

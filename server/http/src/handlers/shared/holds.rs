@@ -49,7 +49,7 @@ pub fn reserve(call: &Context, Hold { options, sse }: Hold) -> HandlerResult<Pre
     } else {
         call.state.admit_stream()
     }?;
-    call.client.activity.spare();
+    call.client.mark_renewing();
     Ok(PreparedHold { hold: options, client, slot })
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use coracle_app::request::body_budget::{PendingResponse, ResponseRoom, SMALL};
+use coracle_app::request::body_budget::{PendingResponse, ResponseRoom, SMALL, poll_with_room};
 use futures::Stream;
 use http::{HeaderValue, Version, header};
 use http_body::Frame;
@@ -48,6 +48,7 @@ impl InFlightRequest {
                 OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
                     frames,
                     rest: None,
+                    room: None,
                     state,
                     open: Some(self),
                 }))
@@ -87,7 +88,8 @@ impl Drop for InFlightRequest {
 
 /// A body that sends a complete response from the body budget in pieces. Its request is no longer in progress.
 fn budgeted_body(response: PendingResponse, state: HttpState) -> OutgoingBody {
-    let body = TrackedBody { frames: futures::stream::empty(), rest: Some(response), state, open: None };
+    let body =
+        TrackedBody { frames: futures::stream::empty(), rest: Some(response), room: None, state, open: None };
     OutgoingBody::Streamed(axum::body::Body::from_stream(body))
 }
 
@@ -96,6 +98,8 @@ struct TrackedBody<S> {
     frames: S,
     /// The unsent part of a large frame.
     rest: Option<PendingResponse>,
+    /// The room that the stream has taken for its next frame.
+    room: Option<ResponseRoom>,
     state: HttpState,
     open: Option<InFlightRequest>,
 }
@@ -110,9 +114,12 @@ impl<S: Stream<Item = Result<Bytes, axum::Error>> + Unpin> Stream for TrackedBod
             }
             self.rest = None;
 
-            match ready!(Pin::new(&mut self.frames).poll_next(context)) {
+            let Self { frames, room, .. } = &mut *self;
+            let next = ready!(poll_with_room(room, || Pin::new(frames).poll_next(context)));
+            let room = room.take();
+            match next {
                 Some(Ok(frames)) if frames.len() > SMALL => {
-                    self.rest = Some(self.state.body_budget.keep(frames, None));
+                    self.rest = Some(self.state.body_budget.keep(frames, room));
                 }
                 None if !self.state.can_serve() => {
                     // The client must resume on another node, which behind a load balancer requires a new connection.

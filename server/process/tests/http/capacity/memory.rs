@@ -113,7 +113,7 @@ async fn batches_count_with_their_decoded_size() {
     }
 }
 
-/// Starts a node that has room for one large response, and returns the reads that have one.
+/// Starts a node that has room for one large and one medium response, and returns the reads that have one.
 async fn with_large_reads(change: impl FnOnce(&mut Config)) -> (TestServer, Vec<Vec<u8>>) {
     let server = start(|config| {
         config.max_unsent = Some("1KiB".parse().unwrap());
@@ -163,23 +163,41 @@ async fn large_reads_wait_for_room_and_cut_off_no_reader() {
 }
 
 #[tokio::test]
-async fn large_reads_are_rejected_if_no_room_appears() {
+async fn large_reads_and_receives_are_rejected_if_no_room_appears() {
     let (server, mut reads) = with_large_reads(|config| {
         config.request_timeout = "2s".parse().unwrap();
         config.body_timeout = "1h".parse().unwrap();
     })
     .await;
-    let mut slow = Client::connect(server.address).await;
-    slow.send(&reads[0]).await;
-    let head = slow.head().await.unwrap();
+    server.expect(201, "PUT", "/v1/topics/a/subscriptions/s", r#"{"from":"first"}"#).await;
 
-    reads.push(request("GET", "/v1/kv/a?format=json", &[], b""));
-    for read in reads {
+    // A slow reader of a list leaves room for one of a single value.
+    let mut slow = Vec::new();
+    for read in &reads[..2] {
         let mut client = Client::connect(server.address).await;
-        client.send(&read).await;
-        assert_eq!(client.response(false).await.status, 503, "{}", read.escape_ascii());
+        client.send(read).await;
+        let head = client.head().await.unwrap();
+        slow.push((client, head));
     }
-    assert!(slow.read_body(head, false).await.body.len() > 3 << 20);
+
+    let receives = ["/v1/queues/a/receive?ack=true", "/v1/topics/a/subscriptions/s/receive?ack=true"];
+    reads.extend(receives.map(|path| request("POST", path, &[], b"")));
+    reads.push(request("GET", "/v1/kv/a?format=json", &[], b""));
+    let rejections = reads.iter().map(async |read| {
+        let mut client = Client::connect(server.address).await;
+        client.send(read).await;
+        assert_eq!(client.response(false).await.status, 503, "{}", read.escape_ascii());
+    });
+    futures::future::join_all(rejections).await;
+    server.expect(201, "PUT", "/v1/kv/small", "").await;
+    server.expect(200, "GET", "/v1/kv?key=small&history=true", "").await;
+
+    for (mut client, head) in slow {
+        assert!(client.read_body(head, false).await.body.len() > 1 << 20);
+    }
+    for path in receives {
+        assert!(server.expect(200, "POST", path, "").await.body.len() > 1 << 20);
+    }
 }
 
 #[tokio::test]

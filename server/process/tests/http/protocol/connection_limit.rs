@@ -74,6 +74,30 @@ async fn silent_connections_and_holds_do_not_use_up_the_reserve() {
 }
 
 #[tokio::test]
+async fn holds_beyond_the_limit_displace_other_connections_and_leave_the_reserve_free() {
+    let server = start(|config| {
+        config.max_connections = 6;
+        config.budget.reserved_connections = 4;
+    })
+    .await;
+    let hold = format!("/v1/sessions/{}/hold", server.session().await);
+
+    let mut streams = Vec::new();
+    for (method, path) in [("GET", "/v1/kv/a?watch=true"), ("POST", &hold)] {
+        let wanted = streams.len() + 6;
+        wait::until_mut("six more streams are open", async || {
+            let mut client = Client::connect(server.address).await;
+            client.send(&request(method, path, &[], b"")).await;
+            if client.head().await.is_some_and(|head| head.status == 200) {
+                streams.push(client);
+            }
+            streams.len() == wanted
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn an_etcd_lease_is_renewed_beyond_the_limits_of_connections_and_streams() {
     let server = start(|config| {
         config.max_connections = 4;
