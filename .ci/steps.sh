@@ -33,11 +33,13 @@ manifests='.cargo Cargo.toml Cargo.lock'
 simulated="$manifests api/Cargo.toml api/src core recipes server"
 # Without the manual and the console, which the program only embeds.
 program="$simulated clients/cli clients/rust"
+# The packages and the chart use the settings, the lifecycle and the commands. The manifest in clients/cli describes the Debian package.
+deployed="$manifests .dockerignore deploy clients/cli/Cargo.toml clients/cli/src server/host server/process/src"
 rust_tests='tests/Cargo.toml tests/build.rs tests/releases tests/slow tests/src tests/support'
 # What the checks of all client libraries share, besides the server.
 client_tests='api/openapi.json api/conformance clients/check clients/install-from-git clients/with-node'
 libraries='clients/python clients/typescript clients/go clients/java clients/rust'
-celery='clients/python/adapters clients/python/src clients/python/pyproject.toml'
+celery='api/conformance/runner clients/python/adapters clients/python/src clients/python/pyproject.toml'
 
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
 export PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
@@ -198,7 +200,7 @@ step_client_rust() { with_release clients/check rust; }
 inputs[etcd_go]="$program tests/etcd/go tests/etcd/moving"
 step_etcd_go() { with_release tests/etcd/go/run; }
 
-inputs[etcd_programs]="$program tests/etcd/programs tests/etcd/configuration"
+inputs[etcd_programs]="$program api/conformance/runner tests/etcd/programs tests/etcd/configuration"
 step_etcd_programs() { with_release tests/etcd/programs/run; }
 
 inputs[release_artifacts]="$program $libraries clients/server-packages deploy/release deploy/debian deploy/systemd deploy/third-party-notices"
@@ -206,15 +208,15 @@ step_release_artifacts() {
 	install_packages dpkg-dev xz-utils && rm -rf target/artifacts && with_release deploy/release target/artifacts
 }
 
-inputs[server_packages]="$program clients/server-packages clients/python/src clients/typescript/src deploy/third-party-notices"
+inputs[server_packages]="$program clients/check clients/server-packages clients/python/src clients/typescript/src deploy/third-party-notices"
 step_server_packages() { install_packages binutils && with_release clients/check server-packages; }
 
 # --- The on-change steps
 
-inputs[client_applications]='clients/python clients/typescript clients/java'
+inputs[client_applications]='clients/check clients/python clients/typescript clients/java'
 step_client_applications() { need_python && need_maven && with_release clients/check applications; }
 
-inputs[client_adapters]='api/openapi.json clients/python clients/go clients/java docs/adapters'
+inputs[client_adapters]='api/openapi.json api/conformance/runner clients/check clients/with-node clients/python clients/go clients/java docs/adapters'
 step_client_adapters() { need_python && need_maven && with_release clients/check adapters; }
 
 inputs[celery_suites]="$celery api/openapi.json"
@@ -229,10 +231,10 @@ step_airflow() { need_python && with_release clients/python/adapters/run airflow
 inputs[half_failure_sizes]='Cargo.lock core/raft tests/half_failures'
 step_half_failure_sizes() { run_half_failures --nodes 1 && run_half_failures --nodes 5; }
 
-inputs[generators]='api/openapi.json tests/generators'
+inputs[generators]='api/openapi.json clients/check clients/with-node tests/generators'
 step_generators() { need_python && need_maven && with_release clients/check generators; }
 
-inputs[compatibility_self_test]='api/codegen clients/compatibility clients/*/compare clients/*/tools/*'
+inputs[compatibility_self_test]='api/codegen clients/compatibility clients/*/compare clients/*/tools/* tests/api-compat'
 step_compatibility_self_test() { need_python && need_maven && clients/compatibility --self-test; }
 
 inputs[injected_bugs]='core recipes server/app tests/sim'
@@ -267,14 +269,14 @@ step_threaded_faults() {
 	CORACLE_THREADS=4 tests/slow faults:: network:: recipes:: claims::
 }
 
-inputs[memory]='Cargo.lock core recipes server tests/memory'
+inputs[memory]='Cargo.lock core recipes server api/conformance/runner tests/memory'
 step_memory() {
 	with_release tests/memory/run
 	with_release tests/memory/run --rounds 8000 locks values
 	with_release tests/memory/run --limit 1024
 }
 
-inputs[memory_soak]='Cargo.lock core recipes server tests/memory'
+inputs[memory_soak]='Cargo.lock core recipes server api/conformance/runner tests/memory'
 step_memory_soak() { with_release tests/memory/run soak; }
 
 inputs[instructions]="$simulated tests/bench/instructions tests/bench/src"
@@ -283,10 +285,10 @@ step_instructions() { install_packages valgrind && tests/bench/instructions/run;
 inputs[openapi_fuzzing]='api/openapi.json api/src server/http tests/schemathesis'
 step_openapi_fuzzing() { need_python && with_release tests/schemathesis/run; }
 
-inputs[client_console]='api/openapi.json clients/console clients/typescript server/http server/manual'
+inputs[client_console]='api/openapi.json clients/check clients/console clients/typescript server/http server/manual'
 step_client_console() { install_packages chromium fonts-dejavu-core && with_release clients/check console browser; }
 
-inputs[client_mutations]='api/conformance clients/python/src clients/python/tools'
+inputs[client_mutations]='api/conformance clients/check clients/python/src clients/python/tools'
 step_client_mutations() { need_python && with_release clients/check mutations; }
 
 # This only shows that the measurements still work. Their figures depend on the machine.
@@ -301,13 +303,13 @@ step_job_benchmarks() {
 	with_release tests/bench/jobs/run --rounds 1 --duration 1s --rate 20 --waiting 3000
 }
 
-inputs[packages]="$manifests .dockerignore api/Cargo.toml core/tls/Cargo.toml clients/rust/Cargo.toml deploy"
+inputs[packages]="$deployed api/Cargo.toml core/tls/Cargo.toml clients/rust/Cargo.toml"
 step_packages() {
 	install_packages dpkg-dev xz-utils curl iproute2 lintian systemd binutils busybox iptables libdevmapper1.02.1 &&
 		deploy/checks/run
 }
 
-inputs[kubernetes]="$manifests deploy docs/operations/kubernetes*.md server/host server/process/src"
+inputs[kubernetes]="$deployed docs/operations/kubernetes*.md"
 step_kubernetes() {
 	install_packages iproute2 procps openssl binutils busybox iptables bind9-dnsutils libdevmapper1.02.1 liblua5.3-0 \
 		libopentracing-c-wrapper0 && with_release deploy/checks/run kubernetes
