@@ -28,7 +28,7 @@ OVERLOAD = [
     ("POST /v1/queues/jobs/batch", BATCH, 256),
     ("GET /v1/kv/large", "", 32),
 ]
-REPETITIONS = 6
+REPETITIONS = 10
 FILLER = "x" * 12_000
 
 
