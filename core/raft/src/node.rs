@@ -176,6 +176,14 @@ impl Node {
         self.0.availability.has_caught_up()
     }
 
+    /// Whether another member has just reported that it leads and serves. This node may not follow it yet, because that
+    /// takes a write to its disk.
+    #[must_use]
+    pub fn has_serving_leader(&self) -> bool {
+        let reports = self.0.availability.reports(3 * self.0.timing.election_timeout);
+        reports.values().flatten().any(|report| report.leads && report.can_serve)
+    }
+
     /// Records that a read barrier requested at `at` has completed. Staleness is measured from that moment.
     pub fn mark_fresh(&self, at: Instant) {
         self.0.availability.mark_fresh(at);

@@ -41,7 +41,11 @@ pub async fn await_catch_up(app: &App, deadline: Instant, is_local: bool) -> Res
                 app.node.mark_fresh(began);
                 break;
             }
-            Err(Unavailable::NoLeader) if is_local && Instant::now() >= grace_end => break,
+            Err(Unavailable::NoLeader)
+                if is_local && Instant::now() >= grace_end && !app.node.has_serving_leader() =>
+            {
+                break;
+            }
             // The call has proposed nothing, so it must not report a committed write.
             Err(Unavailable::Behind) => Unavailable::NoLeader,
             Err(cause) => cause,
