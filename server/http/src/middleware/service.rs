@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use bytes::Bytes;
 use coracle_api::ErrorCode;
 use futures::future::Either;
 use futures::{FutureExt, TryFutureExt};
 use http::{HeaderValue, Version, header};
-use http_body::Body as _;
+use http_body::{Body as _, Frame};
+use http_body_util::BodyExt;
 use tower::Service;
 
 use crate::endpoint::Urgency;
-use crate::message::delegate::{self, DelegatedFuture, DelegatedKind, DelegatedRequest};
+use crate::message::delegate::{self, DelegatedBody, DelegatedFuture, DelegatedKind, DelegatedRequest};
 use crate::message::incoming::UnreadBody;
 use crate::message::request_id::RequestId;
 use crate::message::{self, IncomingRequest, OutgoingBody, OutgoingResponse};
@@ -158,24 +160,39 @@ fn start_delegated(
     state: &HttpState,
     delegation: DelegatedRequest,
     request: IncomingRequest,
-    client: &ClientInfo,
+    client: &Arc<ClientInfo>,
 ) -> Result<DelegatedFuture, HttpError> {
     // etcd's clients build their locks from ordinary calls, so any of them may use a reserved connection.
     let urgency = if delegation.kind == DelegatedKind::HealthCheck { Urgency::Vital } else { Urgency::Claim };
     if client.reserved.as_ref().is_some_and(|slot| !slot.try_admit(urgency)) {
         return Err(state.too_many_connections().into());
     }
-    if delegation.kind == DelegatedKind::Renewals {
-        client.mark_renewing();
-    }
 
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
     let checked = if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, client, false) };
     match checked {
-        Ok(()) => Ok((delegation.handle)(state.app.clone(), client.identity.clone(), request)),
+        Ok(()) => {
+            let response = (delegation.handle)(state.app.clone(), client.identity.clone(), request);
+            let is_renewing = delegation.kind == DelegatedKind::Renewals;
+            Ok(if is_renewing { mark_when_renewed(response, client.clone()) } else { response })
+        }
         Err(error) if error.0.error_code() == ErrorCode::HostNotAllowed => {
             Ok(std::future::ready((delegation.reject_host)(&request, &error.0.detail)).boxed())
         }
         Err(error) => Err(error),
     }
+}
+
+/// Gives a stream of renewals its rank once it has a response. Before that, it may not even be authenticated.
+fn mark_when_renewed(response: DelegatedFuture, client: Arc<ClientInfo>) -> DelegatedFuture {
+    let inspect = move |frame: &Frame<Bytes>| {
+        if frame.is_data() {
+            client.mark_renewing();
+        }
+    };
+    let wrap = |body: DelegatedBody| {
+        // gRPC reports an error in a head that ends the stream.
+        if body.is_end_stream() { body } else { body.inspect_frame(inspect).boxed_unsync() }
+    };
+    response.map(|response| response.map(wrap)).boxed()
 }
