@@ -99,7 +99,8 @@ fn next_messages(
     }
 }
 
-/// Estimates the size of the bodies that a receive would deliver now. Beyond 64 KiB, it assumes a full response.
+/// Estimates the size of the bodies that a receive would deliver now. If more follow the first 64 KiB, it assumes a full
+/// response.
 #[must_use]
 pub fn expected_bytes(view: View<'_>, wanted: &Receive) -> usize {
     const MEASURED_BYTES: usize = 64 * 1024;
@@ -108,13 +109,15 @@ pub fn expected_bytes(view: View<'_>, wanted: &Receive) -> usize {
 
     let messages = usize::try_from(wanted.max).unwrap_or(usize::MAX);
     let limits = ScanLimits { messages, bytes: MEASURED_BYTES, scanned: MAX_SCANNED, whole_revisions: false };
-    let mut found = skip::matching(view, &wanted.from, &subscription, subscription.cursor, limits).found;
-    found.extend(
-        keys.first_returned(view).and_then(|(at, returned)| read::message(view, &returned.topic, at.seq)),
-    );
+    let TopicScan { mut found, upto, .. } =
+        skip::matching(view, &wanted.from, &subscription, subscription.cursor, limits);
+    let requeued = keys.first_returned(view);
+    found.extend(requeued.and_then(|(at, returned)| read::message(view, &returned.topic, at.seq)));
 
     let bytes = found.iter().map(|found| found.message.body.len()).sum();
-    if bytes < MEASURED_BYTES { bytes } else { MAX_BODY_BYTES }
+    let has_more =
+        || found.len() < messages && pending(view, &wanted.from, &subscription, upto, MAX_SCANNED).ready;
+    if bytes >= MEASURED_BYTES && has_more() { MAX_BODY_BYTES } else { bytes }
 }
 
 /// Returns whether the receive would succeed at `now` without delivering or changing anything. A receiver that is going

@@ -19,6 +19,14 @@ use crate::{ApiError, App, AppReply, Caller};
 /// Builds the undo for what an entry has delivered, if it delivered anything.
 pub type DeliveryUndo = Box<dyn FnOnce(&recipes::Outcome) -> Option<Undo> + Send>;
 
+/// What a delivery does while there is no room for its response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WithoutRoom {
+    Wait,
+    /// A hold stream must keep renewing its session, so it tries again later instead.
+    Fail,
+}
+
 /// The result of [`App::deliver`].
 pub struct DeliveryReply {
     pub done: AppReply<recipes::Outcome>,
@@ -39,10 +47,14 @@ impl App {
         mut caller: Caller,
         operation: &recipes::Operation,
         build_undo: DeliveryUndo,
+        without_room: WithoutRoom,
     ) -> Result<DeliveryReply, ApiError> {
         // The reply has copies of the messages, and cannot be rejected once they are delivered.
         let bytes = self.node.read(|store| expected_bytes(store.view(), operation));
         if !self.try_room(bytes) {
+            if without_room == WithoutRoom::Fail {
+                return Err(self.no_room(bytes));
+            }
             Box::pin(self.await_room(bytes)).await?;
             caller = caller.with_deadline(self.deadline());
         }

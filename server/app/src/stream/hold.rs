@@ -14,16 +14,19 @@ mod session_keeper;
 
 use std::future::Future;
 
-use coracle_api::{ErrorCode, Span};
+use coracle_api::{Effect, ErrorCode, Span};
 use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, ClaimStep, Revision, SessionId, Timestamp, session};
-use tokio::time::Instant;
+use futures::future::Either;
+use tokio::time::{Instant, sleep_until};
 
 use crate::auth::AuthContext;
 use crate::claim::WaitPosition;
 use crate::wait::renewals::{NOT_RENEWED, RenewalAttempt, SESSION_EXPIRED, SessionRenewer};
 use crate::wait::wakeup::{EvictionReason, WakeReason};
 use crate::{AdmissionSlot, ApiError, App, Caller};
+
+const RETRY_DELAY: Span = Span::from_millis_saturating(100);
 
 use heartbeat::HoldHeartbeat;
 pub use heartbeat::{ClientProbe, HEARTBEAT_INTERVAL};
@@ -175,6 +178,8 @@ pub struct HoldStream<H: HoldTarget> {
     holding: HoldState<H::Update>,
     target: H,
     begun: bool,
+    /// When to repeat an update that the node was too busy for.
+    retry_at: Option<Instant>,
     heartbeat: HoldHeartbeat,
     auth: Option<AuthContext>,
 }
@@ -228,7 +233,14 @@ impl<H: HoldTarget> HoldStream<H> {
             keeper: keeping,
             _slot: slot,
         };
-        Ok(Self { holding, target: held, begun: false, heartbeat: HoldHeartbeat::new(), auth: None })
+        Ok(Self {
+            holding,
+            target: held,
+            begun: false,
+            retry_at: None,
+            heartbeat: HoldHeartbeat::new(),
+            auth: None,
+        })
     }
 
     #[must_use]
@@ -272,7 +284,11 @@ impl<H: HoldTarget> HoldStream<H> {
             let end = until.filter(|_| !granted);
             let next = self.heartbeat.next_renewal(renewal.next);
             let wake_at = end.map_or(next, |end| end.min(next));
-            match app.wait_for_wakeup(self.target.changed(), Some(wake_at)).await {
+            let changed = match self.retry_at {
+                Some(at) => Either::Left(Box::pin(sleep_until(at))),
+                None => Either::Right(self.target.changed()),
+            };
+            match app.wait_for_wakeup(changed, Some(wake_at)).await {
                 WakeReason::Evicted(EvictionReason::CutOff) if self.can_stay_cut_off() => {}
                 WakeReason::Evicted(why) => self.bye(why),
                 WakeReason::Changed(()) => {
@@ -297,8 +313,12 @@ impl<H: HoldTarget> HoldStream<H> {
     }
 
     async fn update(&mut self) {
+        self.retry_at = None;
         match Box::pin(self.target.update(&mut self.holding)).await {
             Ok(()) => {}
+            Err(error) if error.code == ErrorCode::Overloaded && error.effect == Effect::None => {
+                self.retry_at = Some(Instant::now() + RETRY_DELAY.as_duration());
+            }
             Err(error) if error.code == ErrorCode::SessionExpired => {
                 let reason = session_end_reason(&self.holding.app, self.holding.session).await;
                 self.holding.lost(reason.unwrap_or(SESSION_EXPIRED), None);

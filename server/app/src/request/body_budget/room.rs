@@ -165,7 +165,7 @@ impl App {
         Ok(())
     }
 
-    fn no_room(&self, bytes: usize) -> ApiError {
+    pub(crate) fn no_room(&self, bytes: usize) -> ApiError {
         self.count_rejection(ErrorCode::Overloaded);
         let detail =
             format!("too many large responses are being sent; retry later or read less bytes={bytes}");

@@ -17,7 +17,7 @@ use super::receive::{check_owner_supported, requeue_uncounted, undo_receive, wit
 use super::{QueueReceived, watch_stable};
 use crate::claim::WaitPosition;
 use crate::error::claim::Blocker;
-use crate::request::delivery::DeliveryReply;
+use crate::request::delivery::{DeliveryReply, WithoutRoom};
 use crate::request::undo::UndoGuard;
 use crate::request::write::AppReply;
 use crate::resources::session;
@@ -109,7 +109,7 @@ impl HoldTarget for QueueConsumer {
                 match self.propose(holding, collect).await {
                     // The collection came too late, or the session has ended, which the next proposal will report.
                     Err(error) if error.code == ErrorCode::SessionExpired => None,
-                    got => got?,
+                    got => got.inspect_err(|_| self.ticket = Some(ticket))?,
                 }
             }
             _ => None,
@@ -178,8 +178,10 @@ impl QueueConsumer {
     ) -> Result<Option<QueueReceived>, ApiError> {
         let queue = self.queue.clone();
         let caller = holding.caller.clone().with_deadline(self.app.deadline());
-        let DeliveryReply { done, mut undo_guard, .. } =
-            self.app.deliver(caller, &operation.into(), undo_receive(queue, false)).await?;
+        let DeliveryReply { done, mut undo_guard, .. } = self
+            .app
+            .deliver(caller, &operation.into(), undo_receive(queue, false), WithoutRoom::Fail)
+            .await?;
         self.app.catch_up(done.revision).await?;
 
         if let Some(mut before) = self.place.take() {

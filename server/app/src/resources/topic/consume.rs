@@ -18,6 +18,7 @@ use crate::app::generate_session_id;
 use crate::claim::WaitPosition;
 use crate::error::claim::Blocker;
 use crate::error::topic::rejection_error;
+use crate::request::delivery::WithoutRoom;
 use crate::request::write::AppReply;
 use crate::stream::hold::{
     HEARTBEAT_INTERVAL, HoldOptions, HoldSession, HoldState, HoldStream, HoldStreamFrame, HoldTarget,
@@ -97,7 +98,8 @@ pub async fn hold(
 
 impl SubscriptionConsumer {
     /// Creates the consumer for a session that was opened at `revision`.
-    fn new(receiving: SubscriptionReceiver, session: SessionId, revision: Revision) -> Self {
+    fn new(mut receiving: SubscriptionReceiver, session: SessionId, revision: Revision) -> Self {
+        receiving.without_room = WithoutRoom::Fail;
         let own = receiving.app.node.watch(Selection::Key(session::key(session)));
         Self {
             max: receiving.receive.max,

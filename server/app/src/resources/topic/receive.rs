@@ -20,7 +20,7 @@ use super::receiver_scan::{ReceiveReadiness, ReceiverScan};
 use crate::app::generate_session_id;
 use crate::claim::claiming_session;
 use crate::error::rejection::private_session_lost;
-use crate::request::delivery::DeliveryReply;
+use crate::request::delivery::{DeliveryReply, WithoutRoom};
 use crate::request::undo::{Undo, UndoGuard};
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
@@ -115,6 +115,7 @@ async fn run(
 pub(super) struct SubscriptionReceiver {
     pub app: App,
     pub receive: Receive,
+    pub without_room: WithoutRoom,
     caller: Caller,
     /// The number of entries proposed. Each uses a key derived from the request's idempotency key, so that a retry
     /// finds what the request received.
@@ -169,6 +170,7 @@ impl SubscriptionReceiver {
         Self {
             app: app.clone(),
             receive,
+            without_room: WithoutRoom::Wait,
             caller,
             part: 0,
             settled: Vec::new(),
@@ -232,7 +234,7 @@ impl SubscriptionReceiver {
         let operation = self.operation();
 
         let DeliveryReply { done, undo_guard, was_undone: was_given_back } =
-            match self.app.deliver(caller, &operation, undo).await {
+            match self.app.deliver(caller, &operation, undo, self.without_room).await {
                 Err(error) if error.code == ErrorCode::SubscriptionBusy => {
                     return Ok(ReceiveAttempt::Busy(error));
                 }

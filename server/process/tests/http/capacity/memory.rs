@@ -201,6 +201,31 @@ async fn large_reads_and_receives_are_rejected_if_no_room_appears() {
 }
 
 #[tokio::test]
+async fn a_consumer_keeps_its_session_while_it_waits_for_room() {
+    let (server, reads) = with_large_reads(|config| config.body_timeout = "1h".parse().unwrap()).await;
+    server.expect(201, "PUT", "/v1/topics/a/subscriptions/s", r#"{"from":"first"}"#).await;
+
+    for path in ["/v1/queues/a/receive", "/v1/topics/a/subscriptions/s/receive"] {
+        let mut slow = Client::connect(server.address).await;
+        slow.send(&reads[1]).await;
+        slow.head().await.unwrap();
+
+        let mut consumer =
+            Frames::open(server.address, "POST", &format!("{path}?hold=true&ttl=5s"), &[]).await;
+        tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+        drop(slow);
+
+        loop {
+            let frame = consumer.frame().await;
+            assert!(!["error", "lost"].contains(&frame["type"].as_str().unwrap()), "{frame}");
+            if frame.to_string().len() > 1 << 20 {
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_node_with_too_little_memory_for_the_quota_reports_it() {
     let server = start(|config| config.budget = MemoryBudget::of(Some(64 * 1024 * MIB))).await;
     let reports = async || {

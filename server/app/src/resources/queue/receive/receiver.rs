@@ -9,7 +9,7 @@ use coracle_store::command::OpenSession;
 use coracle_store::{self as store, Action, Attach, Revision, Selection, SessionId, Store};
 
 use super::{QueueReceived, kept_positions, receipt, undo_receive};
-use crate::request::delivery::{DeliveryReply, DeliveryUndo};
+use crate::request::delivery::{DeliveryReply, DeliveryUndo, WithoutRoom};
 use crate::request::undo::Undo;
 use crate::resources::queue::generation::{Batches, batch_of, read_batches};
 use crate::{ApiError, App, AppReply, Caller, UndoGuard, generate_session_id};
@@ -108,23 +108,26 @@ impl QueueReceiver {
     pub async fn propose(&mut self) -> Result<AppReply<ReceiveStatus>, ApiError> {
         loop {
             let caller = self.next_entry();
-            let DeliveryReply { done, undo_guard, was_undone } =
-                match self.app.deliver(caller, &self.operation(), self.delivery_undo()).await {
-                    Err(error) if self.is_position_lost(&error) => {
-                        // A rejection is not stored, and a retry looks under the request's own key first.
-                        if self.is_continued && self.entries == 1 {
-                            self.entries = 0;
-                        }
-                        self.reset();
-                        continue;
+            let DeliveryReply { done, undo_guard, was_undone } = match self
+                .app
+                .deliver(caller, &self.operation(), self.delivery_undo(), WithoutRoom::Wait)
+                .await
+            {
+                Err(error) if self.is_position_lost(&error) => {
+                    // A rejection is not stored, and a retry looks under the request's own key first.
+                    if self.is_continued && self.entries == 1 {
+                        self.entries = 0;
                     }
-                    Err(error) if self.must_bind(&error) => {
-                        self.entries -= 1;
-                        self.request.terms.bound = true;
-                        continue;
-                    }
-                    reply => reply?,
-                };
+                    self.reset();
+                    continue;
+                }
+                Err(error) if self.must_bind(&error) => {
+                    self.entries -= 1;
+                    self.request.terms.bound = true;
+                    continue;
+                }
+                reply => reply?,
+            };
 
             std::mem::replace(&mut self.undo_guard, undo_guard).disarm();
             let mut done = done.and_then(|outcome| self.record_outcome(outcome))?;
