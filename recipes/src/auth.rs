@@ -325,7 +325,13 @@ impl TypeAuthorizer<'_> {
         }
         settings.forward_to.iter().try_for_each(|queue| self.require_send(queue))?;
 
+        let is_chosen = |dead: &str| {
+            self.authorizer.view.level().merges_forwarding()
+                && dead != topic::dead_letter(name)
+                && stored.as_ref().is_none_or(|stored| stored.dead_letter != settings.dead_letter)
+        };
         match &settings.dead_letter {
+            Some(dead) if is_chosen(dead) => self.require(Verb::Write, dead),
             _ if settings.forward_to.is_some() && !has_deliveries => Ok(()),
             Some(dead) => self.require(Verb::Write, dead),
             // The default dead-letter topic is named after the subscription, and the caller chooses that name.

@@ -73,6 +73,7 @@ pub(crate) fn check(view: View<'_>) -> Checked {
             check(&Object { view, name: &name, resource_type })?;
         }
     }
+    topic::forwarding::check_invariants(view)?;
     check_schedule_index(view)
 }
 

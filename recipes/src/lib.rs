@@ -403,6 +403,12 @@ impl coracle_store::Program for Recipes {
         topic::on_restore(txn);
     }
 
+    fn upgrade(&self, txn: &mut Txn<'_>) {
+        if txn.level().merges_forwarding() {
+            topic::upgrade_subscriptions(txn);
+        }
+    }
+
     fn advance(&self, txn: &mut Txn<'_>) {
         shared::timer::fire_due(txn, timer_owner, on_timer);
         topic::forwarding::advance(txn);

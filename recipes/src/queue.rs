@@ -85,7 +85,9 @@ pub(crate) use events::{describe, event_owner};
 pub use events::{is_message_event, sent_value, state_transition};
 pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};
 pub use forwarded::HeldBack;
-pub(crate) use forwarded::{ForwardTarget, check_forward_target};
+pub(crate) use forwarded::{
+    ForwardTarget, ForwardWriter, Obstacle, Occupancy, check_forward_target, obstacle,
+};
 pub use groups::SCHEDULE_GROUP_PREFIX;
 pub use kept_position::{KeptPosition, kept_position};
 pub(crate) use keys::key_group;
@@ -103,7 +105,7 @@ pub use pagination::{MessageQuery, messages, position_before, positions};
 pub use read::{
     ActiveConsumer, MessageDetails, MessageHandle, MessageStateKind, MessageStatus, ReceiverState,
     Statistics, WaitingReceiver, active_consumer, active_consumer_key, count_ahead, expected_bytes, find,
-    in_flight_keys, is_current, receipts, visibility_end, waiting_receivers,
+    in_flight_keys, is_current, receipts, size_with_dead_letters, visibility_end, waiting_receivers,
 };
 pub(crate) use redrive::dead_letter_source;
 pub(crate) use scheduled::{

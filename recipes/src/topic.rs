@@ -7,6 +7,7 @@
 //! | `m` seq | [`Message`] | In topic order. Sequence numbers are dense within an epoch, and never reused |
 //! | `k` message key, seq | empty | An index of the messages that have a key |
 //! | `o` seq | empty | The message is [`superseded`], but not forwarded yet |
+//! | `e` seq | empty | The message is a dead letter that no subscription has received. See [`unconsumed`] |
 //! | `s` | [`TopicState`] | Last seq, count, bytes and floor |
 //! | `c` | [`Retention`] | Only if it was set |
 //! | `n` | a number | The number of subscriptions |
@@ -19,8 +20,8 @@
 //! - `l` and `g`: the loss counters and the tombstones of deleted topics. They ensure that a loss is always reported
 //!   and a seq is never reused. See [`losses`].
 //! - `j`: the newest loss for each pattern and filter. See [`interests`].
-//! - `t`: the counts of the messages that subscriptions lose. See [`unconsumed`].
-//! - `w` to `z`: the state of [`forwarding`].
+//! - `t` and `o`: the counts of the messages that subscriptions lose. See [`unconsumed`].
+//! - `a`, `b`, `e`, `p`, `q` and `v` to `z`: the state of [`forwarding`].
 //! - `f` and `h`: from feature level 1. `h` is still used for deleted topics that have no tombstone.
 //!
 //! Readers follow keys, not the store's history, so compaction does not affect what a topic delivers. Messages that
@@ -42,16 +43,19 @@ mod operation;
 mod position;
 mod read;
 mod receive;
+mod removal;
 mod retention;
 mod settings;
 mod skip;
 mod subject;
 mod subject_index;
+mod subscribe;
 mod subscription;
 mod subscription_keys;
 mod superseded;
 mod suspects;
 pub(crate) mod unconsumed;
+mod upgrade;
 mod wakeup;
 
 use std::sync::Arc;
@@ -82,6 +86,7 @@ pub use read::{
     message, message_selection, newest, oldest, read, read_after,
 };
 pub use receive::{expected_bytes, is_idle};
+use removal::Removal;
 use retention::PublishSummary;
 pub(crate) use retention::timer_owner;
 pub use retention::{MAX_PER_KEY, Overflow, Retention};
@@ -95,6 +100,7 @@ pub use subscription::{
 use subscription_keys::SubscriptionKeyKind;
 pub(crate) use subscription_keys::delivery_timer;
 pub use unconsumed::{LostMessages, lost_messages};
+pub(crate) use upgrade::upgrade_subscriptions;
 pub use wakeup::{is_cursor_stale, message_pattern, settings_selection};
 
 /// The name of the resource type in API paths.
@@ -141,13 +147,13 @@ pub(crate) fn apply(
         Operation::Configure(name, retention) => configure(txn, &name, retention),
         Operation::Delete(name) => delete(txn, &name),
         Operation::Subscribe { name, settings, start } => {
-            subscription::subscribe(txn, principal, &name, SettingsChange::replacing(settings), start)
+            subscribe::subscribe(txn, principal, &name, SettingsChange::replacing(settings), start)
         }
         Operation::Declare { .. } if !txn.level().forwards_subscriptions() => Err(StoreRejection::Malformed),
         Operation::Declare { name, change, start } => {
-            subscription::subscribe(txn, principal, &name, change, start)
+            subscribe::subscribe(txn, principal, &name, change, start)
         }
-        Operation::Unsubscribe(name) if subscription::unsubscribe(txn, &name) => Ok(Outcome::Unsubscribed),
+        Operation::Unsubscribe(name) if subscribe::unsubscribe(txn, &name) => Ok(Outcome::Unsubscribed),
         Operation::Unsubscribe(_) => Err(Rejection::NoSubscription.into()),
         Operation::Receive(receive) => receive::receive(txn, &receive),
         Operation::Settle { name, receipts, how } => delivery::settle(txn, &name, &receipts, &how),
@@ -155,7 +161,7 @@ pub(crate) fn apply(
             Outcome::Settled { were_current, .. } if were_current == [false] => Err(Rejection::Stale.into()),
             outcome => Ok(outcome),
         },
-        Operation::Seek(name, start) => subscription::seek(txn, &name, start),
+        Operation::Seek(name, start) => subscribe::seek(txn, principal, &name, start),
     }
 }
 
@@ -293,7 +299,7 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
     retention::enforce(txn, &topic, &mut log, &retention, &published)?;
     if log.bytes > before {
         // The new messages, and any that retention removed for them, are already counted in the quota.
-        txn.check_quota(Purpose::Send, 1)?;
+        txn.check_send_quota(1, |_| log.bytes)?;
     }
 
     topic.save(txn, log);
@@ -361,14 +367,17 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
 
     for subscription in &subscriptions {
         let name = SubscriptionName { subject: name.into(), name: subscription.as_str().into() };
-        subscription::unsubscribe(txn, &name);
+        subscribe::unsubscribe(txn, &name);
     }
 
     let mut messages = 0;
     if let Some(mut log) = known {
         topic.set_retention(txn, None);
         let slice = if txn.level().small_delete_batches() { DELETE_BATCH } else { legacy::DELETE_BATCH };
-        while messages < slice && topic.drop_oldest(txn, &mut log).is_some() {
+        while messages < slice
+            && let Some(oldest) = topic.oldest_seq(txn.view(), &log)
+        {
+            removal::remove(txn, &topic, &mut log, oldest, Removal::Deletion);
             messages += 1;
         }
         topic.save(txn, log);

@@ -224,6 +224,8 @@ pub struct MessageInfo {
     pub topic: Option<String>,
     /// The message's sequence number in that topic.
     pub seq: Option<u64>,
+    /// The origin of that topic's message. Only present if it is a dead letter from a subscription.
+    pub topic_dead: Option<crate::DeadLetter>,
 }
 
 impl From<Message> for MessageInfo {
@@ -238,6 +240,7 @@ impl From<Message> for MessageInfo {
             dedup_id: None,
             topic: None,
             seq: None,
+            topic_dead: None,
         }
     }
 }
@@ -254,11 +257,23 @@ impl From<MessageInfo> for MessageWire {
             dedup_id,
             topic,
             seq,
+            topic_dead,
         } = info;
 
         // The beginning of a value must not be mistaken for the whole text or JSON document.
         let wire = if truncated { ValueEncoding::Base64.scope(|| message.into()) } else { message.into() };
-        Self { waiting_for, value_size, truncated, dedup_id, topic, seq, valid_for, owner, ..wire }
+        Self {
+            waiting_for,
+            value_size,
+            truncated,
+            dedup_id,
+            topic,
+            seq,
+            topic_dead,
+            valid_for,
+            owner,
+            ..wire
+        }
     }
 }
 
@@ -276,6 +291,7 @@ impl TryFrom<MessageWire> for MessageInfo {
             dedup_id: wire.dedup_id.take(),
             topic: wire.topic.take(),
             seq,
+            topic_dead: wire.topic_dead.take(),
             message: wire.try_into()?,
         })
     }
@@ -361,6 +377,9 @@ struct MessageWire {
     /// The message's sequence number in that topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     seq: Option<u64>,
+    /// The origin of that topic's message. Only present if it is a dead letter from a subscription.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    topic_dead: Option<crate::DeadLetter>,
     /// When the message expires and is no longer delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<Instant>,
@@ -439,6 +458,7 @@ impl From<Message> for MessageWire {
             dedup_id: None,
             topic: None,
             seq: None,
+            topic_dead: None,
             expires,
             until,
             valid_for: None,

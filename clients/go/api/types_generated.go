@@ -2817,6 +2817,8 @@ type QueueMessage struct {
 	Seq int64 `json:"seq,omitzero"`
 	// The topic to which the message was published, if a subscription has forwarded it.
 	Topic string `json:"topic,omitzero"`
+	// The origin of that topic's message. Only present if it is a dead letter from a subscription.
+	TopicDead *TopicDeadLetter `json:"topic_dead,omitzero"`
 	// Why the message has not been delivered. Only present when a waiting message is read.
 	WaitingFor QueueWaitingFor `json:"waiting_for,omitzero"`
 }

@@ -408,6 +408,9 @@ impl EntryContext<'_> {
         if !before.evicts_waiters() {
             self.record_earlier_waiters();
         }
+        if level > before {
+            self.program.upgrade(&mut self.txn);
+        }
     }
 
     fn apply_transaction(&mut self, transaction: Transaction) -> Result<Outcome, Rejection> {

@@ -46,10 +46,11 @@ impl FeatureLevel {
     /// Level 11: subscriptions can forward into queues, and no write uses a key after its deadline.
     /// `CHANGELOG.md` marks its changes with (11).
     pub const FORWARDING: Self = Self(11);
-    /// Level 12 (unreleased): a write can carry a session's renewal. `CHANGELOG.md` marks its changes with (12).
-    pub const RENEWING_WRITES: Self = Self(12);
+    /// Level 12 (unreleased): the subscriptions of a queue forward together, and a backlog leaves an allowance for short
+    /// queues. `CHANGELOG.md` marks its changes with (12).
+    pub const MERGED_FORWARDING: Self = Self(12);
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::RENEWING_WRITES;
+    pub const NEWEST: Self = Self::MERGED_FORWARDING;
 
     /// Whether this build knows the rules of this level.
     #[must_use]
@@ -385,8 +386,16 @@ rules! {
         overrides_instances,
     }
 
-    RENEWING_WRITES {
+    MERGED_FORWARDING {
         /// A write that is forwarded to the leader can carry a session's renewal. Below, the renewal follows the write.
         writes_carry_renewals,
+        /// The subscriptions of a queue forward together, within the limits of the roles that set them up. Below, each
+        /// forwards alone, within the byte limit of a principal that still exists.
+        merges_forwarding,
+        /// A subscription counts each message that it was owed and did not get. Below, it misses those that are overdue or
+        /// replaced, and some dead letters.
+        counts_all_losses,
+        /// Short queues and topics share an allowance beyond a full quota. Below, all sends and publishes are rejected.
+        allows_short_sends,
     }
 }

@@ -64,6 +64,6 @@ pub use session::countdown::{Countdown, ListedSession};
 pub use store::{HistoryError, Order, RangePage, RangeRead, Store};
 pub use testing::injected_bug::InjectedBug;
 pub use trace::Trace;
-pub use txn::Txn;
+pub use txn::{HistoryMark, Txn};
 pub use view::View;
 pub use watch::{KeyPattern, Selection, WatcherId, Watchers};

@@ -80,6 +80,11 @@ pub const fn reserve_bytes(quota_bytes: u64) -> u64 {
     let least = 1024 * 1024;
     if share > least { share } else { least }
 }
+/// Returns the allowance that short queues and topics share beyond the quota: an eighth of it, but at least 2 MiB.
+#[must_use]
+pub const fn allowance_bytes(quota_bytes: u64) -> u64 {
+    2 * reserve_bytes(quota_bytes)
+}
 /// Bytes counted per key in addition to its name and value.
 pub const KEY_OVERHEAD: usize = 192;
 /// Bytes counted per session from level 11, in addition to its key and a second copy of its value. They cover the

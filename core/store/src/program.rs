@@ -75,6 +75,12 @@ pub trait Program: Send + Sync + 'static {
     /// sessions that end in this entry, so that nothing is granted to one of those sessions.
     fn released(&self, txn: &mut Txn<'_>, gone: &[(Key, Arc<Record>)], cause: Cause);
 
+    /// Converts what lower feature levels have stored. It is called when the level has risen, and when a restored cluster
+    /// begins, so there may be nothing to convert.
+    fn upgrade(&self, txn: &mut Txn<'_>) {
+        let _ = txn;
+    }
+
     /// Called when an epoch has begun and the old sessions have ended. Reclaims everything that was handed out without
     /// a session, with no batch limit.
     fn restored(&self, txn: &mut Txn<'_>) {

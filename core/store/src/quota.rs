@@ -8,7 +8,7 @@ use minicbor::{Decode, Encode};
 use crate::command::Principal;
 use crate::command::reply::Rejection;
 use crate::ids::ResourceType;
-use crate::limits::{SMALL_WRITE_BYTES, reserve_bytes};
+use crate::limits::{SMALL_WRITE_BYTES, allowance_bytes, reserve_bytes};
 use crate::store::{State, Store};
 use crate::testing::injected_bug::InjectedBug;
 use crate::txn::Txn;
@@ -18,6 +18,8 @@ use crate::view::View;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
     Send,
+    /// Messages for a queue or topic that holds little. They have an allowance, which is not part of the reserve.
+    ShortSend,
     /// New queues, topics and subscriptions, and messages that do not build a backlog.
     Messaging,
     Keys,
@@ -36,7 +38,7 @@ impl Purpose {
     fn share(self, reserve: u64) -> u64 {
         let quarter = reserve / 4;
         match self {
-            Self::Send => 0,
+            Self::Send | Self::ShortSend => 0,
             Self::Messaging => quarter,
             Self::Keys => 2 * quarter,
             Self::Coordination | Self::Lease => 3 * quarter,
@@ -63,7 +65,7 @@ pub(crate) struct Shortage {
 /// The bytes beyond the quota that count against its reserve.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ReserveUse {
-    /// [`Purpose::Messaging`] has a quarter of its own, to which every removed message returns its bytes.
+    /// [`Purpose::Messaging`] has the allowance and a quarter of its own, to which every removed message returns its bytes.
     #[n(0)]
     messaging: u64,
     #[n(1)]
@@ -96,6 +98,25 @@ impl Txn<'_> {
         }
         self.ask(purpose, bytes, 0)?;
         self.check_role_limit(bytes)
+    }
+
+    /// Like [`Self::check_quota`], for new messages. `size` returns the bytes of their queue or topic, including them.
+    /// If that is at most half of the unused allowance, they can use it, so each further backlog leaves two thirds.
+    /// The backlog that has filled the quota never can, even if the quota is smaller than the allowance.
+    ///
+    /// # Errors
+    /// As [`Self::check_quota`].
+    pub fn check_send_quota(
+        &mut self,
+        bytes: usize,
+        size: impl FnOnce(View<'_>) -> u64,
+    ) -> Result<(), Rejection> {
+        let State { keys, settings, reserve_used, .. } = &*self.state;
+        let unused = self.state.allowance().saturating_sub(reserve_used.messaging);
+        let lacks_space = keys.live_bytes.saturating_add(bytes as u64) > settings.quota_bytes;
+
+        let is_short = lacks_space && unused > 0 && size(self.view()) <= unused.min(settings.quota_bytes) / 2;
+        self.check_quota(if is_short { Purpose::ShortSend } else { Purpose::Send }, bytes)
     }
 
     /// Like [`Self::check_quota`] for [`Purpose::Drain`], but ignores the byte limits of roles.
@@ -202,13 +223,14 @@ impl Txn<'_> {
             None => true,
             Some(_) if excess == 0 => true,
             // A job that sends itself again could otherwise keep the bytes of each of its deliveries, without a bound.
-            Some(_) if is_messaging && excess > max_excess(quota) => false,
+            Some(_) if is_messaging && excess > max_excess(quota).saturating_add(self.state.allowance()) => {
+                false
+            }
             Some(_) if growth == 0 => !InjectedBug::ShrinkingWriteRejected.is_on(),
             Some(Purpose::Keys) if growth > SMALL_WRITE_BYTES => false,
             Some(Purpose::Send) => false,
-            Some(Purpose::Messaging) => {
-                covers(Purpose::Messaging, used.messaging)
-                    && (used.others <= others || covers(beside, used.others))
+            Some(purpose @ (Purpose::ShortSend | Purpose::Messaging)) => {
+                covers(purpose, used.messaging) && (used.others <= others || covers(beside, used.others))
             }
             Some(purpose) => covers(purpose, used.others),
         };
@@ -227,6 +249,10 @@ impl State {
         Usage { total: self.keys.live_bytes, messages }
     }
 
+    fn allowance(&self) -> u64 {
+        if self.level.allows_short_sends() { allowance_bytes(self.settings.quota_bytes) } else { 0 }
+    }
+
     /// For stored data, the reserve only makes up for a backlog, so all that data must fit into the quota itself.
     fn reserve_covers(&self, purpose: Purpose, used: u64, without_messages: u64) -> bool {
         let quota = self.settings.quota_bytes;
@@ -237,9 +263,8 @@ impl State {
             }
             Purpose::Lease | Purpose::Claim => (share(Purpose::Coordination), quota),
             Purpose::Drain => (share(purpose), quota.saturating_add(share(purpose))),
-            Purpose::Send | Purpose::Messaging | Purpose::Keys | Purpose::Coordination => {
-                (share(purpose), quota)
-            }
+            Purpose::ShortSend | Purpose::Messaging => (self.allowance() + share(purpose), quota),
+            Purpose::Send | Purpose::Keys | Purpose::Coordination => (share(purpose), quota),
         };
         used <= share && without_messages <= most && !InjectedBug::BacklogStopsCoordination.is_on()
     }
@@ -258,18 +283,20 @@ impl View<'_> {
         self.state.keys.live_bytes < self.state.settings.quota_bytes
     }
 
-    /// Returns whether the state exceeds the quota by less than the share of [`Purpose::Messaging`].
+    /// Returns whether the state exceeds the quota and its allowance by less than the share of [`Purpose::Messaging`].
     #[must_use]
     pub fn has_reserve_for_messaging(self) -> bool {
-        let quota = self.state.settings.quota_bytes;
-        self.state.keys.live_bytes < quota.saturating_add(Purpose::Messaging.share(reserve_bytes(quota)))
+        self.excess() < Purpose::Messaging.share(reserve_bytes(self.quota_bytes()))
     }
 
-    /// Returns whether the state exceeds the quota by less than this percentage of what the draining of a backlog may add.
+    /// Returns whether it exceeds them by less than this percentage of what the draining of a backlog may add.
     #[must_use]
     pub fn has_excess_below(self, percent: u64) -> bool {
-        let quota = self.state.settings.quota_bytes;
-        self.state.keys.live_bytes.saturating_sub(quota) < max_excess(quota) / 100 * percent
+        self.excess() < max_excess(self.quota_bytes()) / 100 * percent
+    }
+
+    fn excess(self) -> u64 {
+        self.state.keys.live_bytes.saturating_sub(self.quota_bytes()).saturating_sub(self.state.allowance())
     }
 
     /// Returns whether one of a principal's roles has used up its byte limit.

@@ -137,6 +137,7 @@ pub(crate) fn begin_pending(
         delete_budget: None,
     };
     entry.txn.is_restore = true;
+    program.upgrade(&mut entry.txn);
     entry.end_sessions(&others, Cause::SessionClosed);
     for session in &of_keys {
         move_to_new_session(&mut entry.txn, session);

@@ -48,6 +48,10 @@ pub struct Txn<'a> {
     pub(crate) shortage: Shortage,
 }
 
+/// A point in the changes of one entry.
+#[derive(Debug, Clone, Copy)]
+pub struct HistoryMark(usize);
+
 /// This many bytes of values add as much to the cost as one key.
 const BYTES_PER_COST: usize = 8 * 1024;
 /// Up to this many events are searched linearly, without the index.
@@ -225,11 +229,24 @@ impl<'a> Txn<'a> {
         if !self.state.write_rates.is_charging() {
             return Ok(());
         }
-        let events = self.events.iter().filter(|event| event.record.is_some() || event.previous.is_some());
-        match events.map(mvcc::history::event_bytes).sum::<usize>() {
+        match self.history_bytes(HistoryMark(0)) {
             0 => Ok(()),
-            bytes => Ok(self.state.charge_write_rates(self.principal, bytes as u64)?),
+            bytes => Ok(self.state.charge_write_rates(self.principal, bytes)?),
         }
+    }
+
+    /// Marks the point from which [`Txn::history_bytes`] counts.
+    #[must_use]
+    pub fn history_mark(&self) -> HistoryMark {
+        HistoryMark(self.events.len())
+    }
+
+    /// Returns how much the keys that were first changed after a mark add to the history.
+    #[must_use]
+    pub fn history_bytes(&self, since: HistoryMark) -> u64 {
+        let events = self.events[since.0..].iter();
+        let kept = events.filter(|event| event.record.is_some() || event.previous.is_some());
+        kept.map(mvcc::history::event_bytes).sum::<usize>() as u64
     }
 
     /// Returns a key with its current record. If the key exists, the returned key shares the stored one's bytes.

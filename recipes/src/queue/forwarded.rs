@@ -4,12 +4,13 @@
 //! message that it is not full, and so exceed it by one message at most.
 
 use coracle_store::{Principal, Rejection as StoreRejection, Txn, View};
+use minicbor::{Decode, Encode};
 
 use super::keys::QueueKeys;
 use super::state::{DeliveryHistory, QueueHead};
 use super::txn::{NewMessage, QueueTxn};
-use super::{Header, Kind, Rejection, TopicSource, check_queue, read};
-use crate::topic::LocatedMessage;
+use super::{Config, Header, Kind, Rejection, TopicSource, check_queue, read};
+use crate::topic::{LocatedMessage, forwarding};
 
 /// A queue without ready messages takes this many from the reserve of a full quota, so that its workers can make progress.
 const MAX_MESSAGES_FROM_RESERVE: usize = 100;
@@ -26,17 +27,72 @@ pub enum HeldBack {
     QueueFull,
     /// The queue has become a barrier queue.
     WrongKind,
-    /// A role of the principal that configured the subscription has reached its byte limit.
+    /// A role of the principal that configured the subscription has reached its byte limit or its write rate.
     RoleLimit,
     Quota,
 }
 
-/// The queue into which a subscription forwards.
+/// Why a queue takes no forwarded message, whoever forwards it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    Full,
+    WrongKind,
+    Quota(Occupancy),
+}
+
+/// What a queue holds. That decides how far beyond the quota it can take a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(index_only)]
+pub(crate) enum Occupancy {
+    #[n(0)]
+    Empty,
+    #[n(1)]
+    NoneReady,
+    #[n(2)]
+    Ready,
+}
+
+/// Adds one batch of forwarded messages to a queue.
+pub(crate) struct ForwardWriter<'t, 'a> {
+    queue_txn: QueueTxn<'t, 'a>,
+    had_none_ready: bool,
+    added: usize,
+}
+
+/// At feature level 11, the queue into which a subscription forwards.
 #[derive(Clone, Copy)]
 pub(crate) struct ForwardTarget<'t> {
     pub queue: &'t str,
     /// The byte limits of its roles apply.
     pub principal: &'t Principal,
+}
+
+impl From<Obstacle> for HeldBack {
+    fn from(obstacle: Obstacle) -> Self {
+        match obstacle {
+            Obstacle::Full => Self::QueueFull,
+            Obstacle::WrongKind => Self::WrongKind,
+            Obstacle::Quota(_) => Self::Quota,
+        }
+    }
+}
+
+impl Occupancy {
+    fn of(head: &QueueHead) -> Self {
+        match head.ready {
+            0 if head.length() == 0 => Self::Empty,
+            0 => Self::NoneReady,
+            _ => Self::Ready,
+        }
+    }
+
+    pub fn has_space(self, view: View<'_>) -> bool {
+        match self {
+            Self::Empty => view.has_excess_below(EXCESS_PERCENT_IF_EMPTY),
+            Self::NoneReady => view.has_excess_below(EXCESS_PERCENT_IF_NONE_READY),
+            Self::Ready => view.is_below_quota(),
+        }
+    }
 }
 
 /// Rejects a queue that a subscription cannot forward into.
@@ -48,80 +104,114 @@ pub(crate) fn check_forward_target(view: View<'_>, queue: &str) -> Result<(), St
     Ok(())
 }
 
+/// Returns why a queue would not take the first message of a batch.
+pub(crate) fn obstacle(view: View<'_>, queue: &str) -> Option<Obstacle> {
+    let keys = QueueKeys::new(queue);
+    let head = read::head(view, &keys).unwrap_or_default();
+    check_room(view, &read::config(view, &keys, queue), &head).err()
+}
+
+fn check_room(view: View<'_>, config: &Config, head: &QueueHead) -> Result<(), Obstacle> {
+    if config.kind == Kind::Barrier {
+        return Err(Obstacle::WrongKind);
+    }
+    if config.max_length.is_some_and(|most| head.length() >= most) {
+        return Err(Obstacle::Full);
+    }
+
+    let occupancy = Occupancy::of(head);
+    if occupancy.has_space(view) { Ok(()) } else { Err(Obstacle::Quota(occupancy)) }
+}
+
+impl<'t, 'a> ForwardWriter<'t, 'a> {
+    pub fn open(txn: &'t mut Txn<'a>, queue: &str) -> Self {
+        let queue_txn = QueueTxn::open(txn, queue);
+        Self { had_none_ready: queue_txn.head.ready == 0, queue_txn, added: 0 }
+    }
+
+    pub fn txn(&mut self) -> &mut Txn<'a> {
+        self.queue_txn.txn
+    }
+
+    /// Checks that the queue takes another message.
+    pub fn check(&self) -> Result<(), Obstacle> {
+        let QueueTxn { txn, config, head, .. } = &self.queue_txn;
+        let may_use_reserve = self.had_none_ready && self.added < MAX_MESSAGES_FROM_RESERVE;
+        match check_room(txn.view(), config, head) {
+            Err(Obstacle::Quota(Occupancy::Ready))
+                if may_use_reserve && txn.view().has_reserve_for_messaging() =>
+            {
+                Ok(())
+            }
+            checked => checked,
+        }
+    }
+
+    pub fn add(&mut self, found: &LocatedMessage) {
+        let keeps_origin = self.queue_txn.txn.level().merges_forwarding();
+        let (id, body) = self.queue_txn.write_body(draft_of(found, keeps_origin), None);
+        self.queue_txn.make_ready(id, &body, &DeliveryHistory::default());
+        self.added += 1;
+    }
+
+    pub fn finish(self) {
+        if self.added > 0 {
+            self.queue_txn.finish();
+        }
+    }
+}
+
+impl QueueTxn<'_, '_> {
+    /// Wakes the subscriptions that forward into the queue, if it may take a message that it has refused.
+    pub(super) fn wake_forwarding(&mut self) {
+        let before = &self.before;
+        let has_more_room = self.config.max_length.is_some() && self.head.length() < before.length();
+        if has_more_room || Occupancy::of(&self.head) < Occupancy::of(before) {
+            forwarding::on_queue_changed(self.txn, &self.keys.name());
+        }
+    }
+}
+
 impl ForwardTarget<'_> {
     /// Returns how many messages the queue can take at most, or why it takes none.
     pub fn room(self, view: View<'_>) -> Result<u64, HeldBack> {
         let keys = QueueKeys::new(self.queue);
         let config = read::config(view, &keys, self.queue);
-        if config.kind == Kind::Barrier {
-            return Err(HeldBack::WrongKind);
-        }
-
         let head = read::head(view, &keys).unwrap_or_default();
-        let room = config.max_length.map_or(u64::MAX, |most| most.saturating_sub(head.length()));
-        if room == 0 {
-            return Err(HeldBack::QueueFull);
-        }
 
-        self.check_space(view, &head, false)?;
-        Ok(room)
+        match check_room(view, &config, &head) {
+            Ok(()) | Err(Obstacle::Quota(_)) if view.is_at_byte_limit(self.principal) => {
+                Err(HeldBack::RoleLimit)
+            }
+            Ok(()) => Ok(config.max_length.map_or(u64::MAX, |most| most - head.length())),
+            Err(obstacle) => Err(obstacle.into()),
+        }
     }
 
     /// Adds the first of these messages, as many as fit. Returns their number.
     pub fn add(self, txn: &mut Txn<'_>, messages: &[LocatedMessage]) -> usize {
-        if messages.is_empty() {
-            return 0;
-        }
-        let mut queue_txn = QueueTxn::open(txn, self.queue);
-        let had_none_ready = queue_txn.head.ready == 0;
-
-        let mut added = 0;
+        let mut writer = ForwardWriter::open(txn, self.queue);
         for message in messages {
-            let length = queue_txn.head.length();
-            let may_use_reserve = had_none_ready && added < MAX_MESSAGES_FROM_RESERVE;
-
-            if queue_txn.config.max_length.is_some_and(|most| length >= most)
-                || self.check_space(queue_txn.txn.view(), &queue_txn.head, may_use_reserve).is_err()
-            {
+            if writer.check().is_err() || writer.txn().view().is_at_byte_limit(self.principal) {
                 break;
             }
-
-            let (id, body) = queue_txn.write_body(draft_of(message), None);
-            queue_txn.make_ready(id, &body, &DeliveryHistory::default());
-            added += 1;
+            writer.add(message);
         }
 
-        if added > 0 {
-            queue_txn.finish();
-        }
+        let added = writer.added;
+        writer.finish();
         added
-    }
-
-    fn check_space(self, view: View<'_>, head: &QueueHead, may_use_reserve: bool) -> Result<(), HeldBack> {
-        if view.is_at_byte_limit(self.principal) {
-            return Err(HeldBack::RoleLimit);
-        }
-
-        let fits = if head.length() == 0 {
-            view.has_excess_below(EXCESS_PERCENT_IF_EMPTY)
-        } else if head.ready == 0 {
-            view.has_excess_below(EXCESS_PERCENT_IF_NONE_READY)
-        } else if may_use_reserve {
-            view.has_reserve_for_messaging()
-        } else {
-            view.is_below_quota()
-        };
-        if fits { Ok(()) } else { Err(HeldBack::Quota) }
     }
 }
 
-fn draft_of(found: &LocatedMessage) -> NewMessage<'_> {
+fn draft_of(found: &LocatedMessage, keeps_origin: bool) -> NewMessage<'_> {
     let LocatedMessage { topic, position, content_type, message } = found;
     let header = |(name, value): &(Box<str>, Box<str>)| Header { name: name.clone(), value: value.clone() };
+    let dead = message.dead.clone().filter(|_| keeps_origin).map(Box::new);
     NewMessage {
         group: message.key.as_deref(),
         expires: message.expires,
-        source: Some(TopicSource { topic: Box::from(&**topic), seq: position.seq }),
+        source: Some(TopicSource { topic: Box::from(&**topic), seq: position.seq, dead }),
         ..NewMessage::plain(&message.body, content_type.clone(), message.headers.iter().map(header).collect())
     }
 }

@@ -177,6 +177,9 @@ pub struct TopicSource {
     pub topic: Box<str>,
     #[n(1)]
     pub seq: u64,
+    /// Set from feature level 12 if it is a subscription's dead letter.
+    #[n(2)]
+    pub dead: Option<Box<crate::topic::DeadLetterInfo>>,
 }
 
 /// The role and place of a delivered message within its barrier queue generation.

@@ -8,6 +8,7 @@ use super::state::DeliveryHistory;
 use super::txn::{NewMessage, QueueTxn};
 use super::{
     Kind, MAX_HEADERS, MAX_SEND_BATCH, Message, Outcome, Rejection, Send, SendingSchedule, Sent, check_queue,
+    read,
 };
 use crate::check_bounds;
 
@@ -141,9 +142,13 @@ fn check_send_quota(
     // A schedule whose earlier runs have ended builds no backlog.
     let is_only_run = is_scheduled
         && message.group.as_deref().map_or(queue_txn.head.ready == 0, |group| !queue_txn.has_group(group));
-    let purpose = if is_only_run { Purpose::Messaging } else { Purpose::Send };
     let bytes = quota_bytes(queue_txn, message);
-    queue_txn.txn.check_quota(purpose, bytes)
+    if is_only_run {
+        return queue_txn.txn.check_quota(Purpose::Messaging, bytes);
+    }
+
+    let QueueTxn { txn, keys, config, head, .. } = queue_txn;
+    txn.check_send_quota(bytes, |view| read::backlog_size(view, keys, config, head) + bytes as u64)
 }
 
 /// Estimates how many bytes of the quota a message and its state keys use. It never underestimates.

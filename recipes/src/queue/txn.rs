@@ -14,6 +14,7 @@ use super::{
 use crate::EventCause;
 use crate::event_detail::explain;
 use crate::shared::timer;
+use crate::topic::forwarding;
 
 /// A queue that the current entry is modifying. The counts are only written by [`QueueTxn::finish`] or
 /// [`QueueTxn::save`].
@@ -22,7 +23,7 @@ pub(super) struct QueueTxn<'t, 'a> {
     pub keys: QueueKeys,
     pub config: Config,
     pub head: QueueHead,
-    before: QueueHead,
+    pub before: QueueHead,
     /// How many of the messages that were dropped meanwhile are no loss, because they had been broadcast.
     pub ended_broadcast_items: u64,
 }
@@ -109,6 +110,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         self.head.turns.take_if(|_| empty);
         self.update_rate_timer();
         self.record_dropped(self.before.dropped);
+        self.wake_forwarding();
 
         let remains = || {
             self.config.kind == Kind::Barrier
@@ -136,6 +138,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             self.delete(&key);
         }
         self.head.configured = is_there;
+        forwarding::on_queue_changed(self.txn, &self.keys.name());
     }
 
     pub fn put(&mut self, key: Key, value: Value) {

@@ -3,7 +3,8 @@
 //! A few are published immediately. The rest are stored under the subscription as pending dead letters, and a timer
 //! publishes them in later entries. A message counts as dead from the moment it is given up.
 
-use coracle_store::{Cause, Revision, Txn};
+use coracle_store::auth::Verb;
+use coracle_store::{Cause, Principal, Revision, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::delivery::DeadLetterInfo;
@@ -11,9 +12,10 @@ use super::log::{TopicHandle, decoded, put};
 use super::position::MessagePosition;
 use super::read::{self, LocatedMessage};
 use super::retention::{self, Overflow, PublishSummary, Retention, TopicTimer, next_entry_time};
-use super::subscription::{Subscription, dead_letter};
+use super::subscription::{Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
-use super::{Message, NewTopicMessage, RESOURCE_TYPE};
+use super::{Message, NewTopicMessage, RESOURCE_TYPE, subject, unconsumed};
+use crate::auth;
 use crate::losses::{self, Object};
 use crate::shared::timer;
 
@@ -62,6 +64,26 @@ impl DeadLetters {
     }
 }
 
+/// Records whether the principal that has chosen the dead-letter topic of a forwarding subscription may write it. It
+/// needs no such permission for a default, because only receivers cause dead letters.
+pub(super) fn record_choice(
+    view: View<'_>,
+    principal: &Principal,
+    name: &SubscriptionName,
+    subscription: &mut Subscription,
+) {
+    let topic = auth::object(RESOURCE_TYPE, &subscription.settings.dead_letter_topic(name));
+    let is_chosen = subscription.settings.dead_letter.is_some() || subject::is_pattern(&name.subject);
+    let is_denied = is_chosen && !view.is_allowed(principal, &Verb::Write.on(topic));
+    subscription.is_dead_letter_denied = is_denied.then_some(true);
+}
+
+/// Returns the `dead_letter` setting that replaces a denied one when forwarding stops. It is among the subject's names.
+pub(super) fn permitted_setting(name: &SubscriptionName) -> Option<Box<str>> {
+    let prefix = subject::literal_prefix(&name.subject);
+    subject::is_pattern(&name.subject).then(|| format!("{prefix}subscriptions.{}.dead", name.name).into())
+}
+
 /// Dead-letters a message, either now or, if the budget is used up, in a later entry.
 pub(super) fn move_to_dead_letters(
     txn: &mut Txn<'_>,
@@ -78,8 +100,7 @@ pub(super) fn move_to_dead_letters(
         return;
     };
 
-    let to = subscription.settings.dead_letter.clone();
-    let to = to.unwrap_or_else(|| dead_letter(&keys.subscription_name()).into());
+    let to = subscription.settings.dead_letter_topic(&keys.subscription_name()).into();
     let InFlight { topic, deliveries, .. } = delivery;
     let letter =
         PendingDeadLetter { topic: topic.clone(), deliveries: *deliveries, reason: reason.into(), to };
@@ -127,7 +148,7 @@ fn record_missed(
     let record = txn.get(&keys.record()).filter(|record| record.create_revision <= since);
     let Some(mut subscription) = record.map(|record| decoded::<Subscription>(&record.value)) else { return };
     subscription.record_missed(txn.view(), keys.subject, topic, position);
-    if TopicHandle::new(topic).has_lost(txn.view(), position.seq) {
+    if txn.level().counts_all_losses() || TopicHandle::new(topic).has_lost(txn.view(), position.seq) {
         losses::add(txn, &Object::Subscription(keys.subscription_name()), 1);
     }
     keys.store(txn, &subscription);
@@ -182,6 +203,7 @@ fn publish(
 
     let published = PublishSummary::of(std::slice::from_ref(&draft));
     topic.append(txn, &mut log, vec![draft]);
+    unconsumed::mark_unreceived(txn, &topic, log.last_seq);
     let kept = retention::enforce(txn, &topic, &mut log, &retention, &published);
     debug_assert!(kept.is_ok(), "`DropOldest` never rejects a publish");
     topic.save(txn, log);

@@ -405,7 +405,7 @@ fn requeue_or_dead_letter(
     put(txn, keys.returned(position), &Returned { topic, deliveries });
     subscription.returned += 1;
     if subscription.settings.forward_to.is_some() {
-        forwarding::wake(txn, &keys.subscription_name());
+        forwarding::on_requeued(txn, &keys.subscription_name(), subscription);
     }
 }
 

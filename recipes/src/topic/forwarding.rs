@@ -1,38 +1,44 @@
 //! Forwards the messages of subscriptions into queues (ADR 0066). Requires feature level 11.
 //!
-//! A publish does nothing for it. Instead, the `Advance` entries that fire timers also run a *round*: it examines the
-//! new publishes, marks the subscriptions that they match as *behind*, and lets those take turns to move a batch. One
-//! entry both adds a batch to the queue and moves the cursor, so each message arrives exactly once.
+//! A publish does nothing for it. Instead, the `Advance` entries that fire timers also run a [`round`]: it examines the
+//! new publishes, and marks the subscriptions that they match as [`behind`]. Those of one queue are its [`feed`], and
+//! take a [`turn`] together, oldest message first. One entry both adds messages to the queue and moves the cursors, so
+//! each message arrives exactly once.
 //!
-//! Whether a round is due follows from the state. A subscription that waits for space therefore needs no timer, and
-//! nothing that frees space has to wake it. These keys span all topics, and exist only while a subscription forwards:
+//! These keys span all topics, and exist only while a subscription forwards. Level 11 has [other ones](legacy).
 //!
 //! | Key after the empty name | Value | Notes |
 //! |---|---|---|
 //! | `x` | [`Progress`] | |
 //! | `y` subject, name | empty | Each forwarding subscription |
-//! | `z` subject, name | [`Behind`] | Those that may have messages to forward |
-//! | `w` topic | empty | Retention has spared a message of this topic, and must look again |
+//! | `b`, `e`, `a` | | See [`behind`] |
+//! | `q`, `p` | | See [`feed`] |
+//! | `v` queue, topic | empty | Retention has spared a message for that queue, or for the next round if it has no name |
 
-mod batch;
+mod behind;
+mod feed;
+mod legacy;
 mod round;
+mod source;
+mod turn;
 
-use coracle_store::{Cause, ContentType, Key, Revision, Txn, Value, View};
+use coracle_store::{Cause, ContentType, Key, Principal, Revision, Timestamp, Txn, Value, View};
 use minicbor::{Decode, Encode};
 
-use super::log::{self, decoded, global_key, put};
-use super::position::PublishId;
+use super::log::{self, MessageIdentity, decoded, global_key, put};
+use super::position::{MessagePosition, PublishId};
 use super::retention::{TopicTimer, next_entry_time};
-use super::subscription::{self, Subscription, SubscriptionName};
+use super::subscription::{Subscription, SubscriptionName};
 use super::{RESOURCE_TYPE, subject_index};
-use crate::queue::{ForwardTarget, HeldBack};
+use crate::queue::HeldBack;
 use crate::shared::{names, timer};
-pub(crate) use round::{advance, due};
+use behind::{Behind, Replay};
+use feed::Feed;
+pub(crate) use feed::{check_invariants, on_queue_changed};
 
 const PROGRESS: u8 = b'x';
 const FORWARDING: u8 = b'y';
-const BEHIND: u8 = b'z';
-const SPARED: u8 = b'w';
+const SPARED: u8 = b'v';
 
 /// How far all forwarding subscriptions are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -40,25 +46,28 @@ struct Progress {
     /// The subscriptions that the publishes up to this revision match have been marked as behind.
     #[n(0)]
     examined: Revision,
-    /// The messages up to this revision have been forwarded, except into queues that refuse them. Retention spares the
-    /// later ones, so that only such a queue can make a subscription lose messages.
+    /// Only for level 11, where retention spares the messages after this revision.
     #[n(1)]
     horizon: Revision,
 }
 
-/// The state of a subscription that may have messages to forward.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-struct Behind {
-    /// It has forwarded all of its messages up to this revision.
-    #[n(0)]
-    done: Revision,
+/// Returns when the next round has work to do.
+pub(crate) fn due(view: View<'_>) -> Option<Timestamp> {
+    if view.level().merges_forwarding() { round::due(view) } else { legacy::due(view) }
+}
+
+/// Runs one round.
+pub(crate) fn advance(txn: &mut Txn<'_>) {
+    if txn.level().merges_forwarding() { round::advance(txn) } else { legacy::advance(txn) }
 }
 
 /// Returns why a subscription's queue does not take its next message, if that is so.
 #[must_use]
 pub fn held_back(view: View<'_>, name: &SubscriptionName) -> Option<HeldBack> {
-    Behind::read(view, name)?;
-    subscription::read(view, name)?.forward_target()?.room(view).err()
+    if !view.level().merges_forwarding() {
+        return legacy::held_back(view, name);
+    }
+    Feed::read(view, &Behind::read(view, name)?.queue)?.held_back(view)
 }
 
 /// Returns whether any subscription forwards the messages of a topic.
@@ -70,16 +79,32 @@ pub fn is_forwarded(view: View<'_>, topic: &str) -> bool {
 /// Returns whether further rounds may forward messages that were published up to `revision`.
 #[must_use]
 pub fn is_forwarding_pending(view: View<'_>, revision: Revision) -> bool {
-    let next = Progress::read(view).and_then(|progress| publishes_after(view, progress.horizon).next());
-    next.is_some_and(|(id, _)| id.revision <= revision)
+    let Some(progress) = Progress::read(view) else { return false };
+    let done = if view.level().merges_forwarding() { progress.examined } else { progress.horizon };
+    let next = publishes_after(view, done).next();
+    next.is_some_and(|(id, _)| id.revision <= revision) || feed::due(view).is_some_and(|at| at <= view.now())
 }
 
-/// Starts to forward a subscription's messages from its cursor. Call it again when the cursor has been moved.
-pub(super) fn start(txn: &mut Txn<'_>, name: &SubscriptionName) {
+/// Starts to forward a subscription's messages from its cursor. Call it again when its queue or filter has changed, or
+/// when `seeker` has moved the cursor.
+pub(super) fn start(
+    txn: &mut Txn<'_>,
+    name: &SubscriptionName,
+    subscription: &Subscription,
+    seeker: Option<&Principal>,
+) {
     let examined = Progress::read(txn.view()).map_or(txn.view().revision(), |progress| progress.examined);
     Progress { examined, horizon: Revision(0) }.write(txn);
     put_marker(txn, key(FORWARDING, name));
-    Behind { done: Revision(0) }.write(txn, name);
+    if !txn.level().merges_forwarding() {
+        return legacy::start(txn, name);
+    }
+
+    let unfinished = withdraw(txn, name).and_then(|behind| behind.replay);
+    let replay = seeker.map(|seeker| Replay { roles: txn.view().role_names(seeker), upto: txn.revision() });
+    let behind = Behind::new(subscription, MessagePosition::default());
+    Behind { replay: replay.or(unfinished), ..behind }.write(txn, name);
+    Feed::request_turn(txn, subscription.settings.forward_to.as_deref().unwrap_or_default());
 }
 
 /// Stops forwarding a subscription's messages. Does nothing if it does not forward.
@@ -87,51 +112,85 @@ pub(super) fn stop(txn: &mut Txn<'_>, name: &SubscriptionName) {
     if !txn.delete(&key(FORWARDING, name), Cause::Command) {
         return;
     }
-    txn.delete(&key(BEHIND, name), Cause::Command);
 
-    if txn.view().forward_from_prefix(global_key(FORWARDING, &[])).next().is_none() {
+    let is_last = txn.view().forward_from_prefix(global_key(FORWARDING, &[])).next().is_none();
+    if !txn.level().merges_forwarding() {
+        return legacy::stop(txn, name, is_last);
+    }
+
+    withdraw(txn, name);
+    if is_last {
         txn.delete(&global_key(PROGRESS, &[]), Cause::Command);
-        resume_retention(txn);
+        resume_retention(txn, &spared_for(""));
     }
 }
 
-/// Marks a forwarding subscription as behind, unless it already is.
-pub(super) fn wake(txn: &mut Txn<'_>, name: &SubscriptionName) {
-    if let Some(progress) = Progress::read(txn.view())
-        && Behind::read(txn.view(), name).is_none()
-    {
-        Behind { done: progress.examined }.write(txn, name);
+/// Takes a subscription out of its queue's feed, for which it may have been the obstacle.
+fn withdraw(txn: &mut Txn<'_>, name: &SubscriptionName) -> Option<Behind> {
+    let behind = Behind::take(txn, name)?;
+    if behind::first(txn.view(), &behind.queue).is_some() {
+        Feed::request_turn(txn, &behind.queue);
+    } else {
+        Feed::set_wait(txn, &behind.queue, None);
+    }
+
+    resume_retention(txn, &spared_for(&behind.queue));
+    Some(behind)
+}
+
+/// Forwards a message that a receiver got before the subscription started to forward, and has not acknowledged.
+pub(super) fn on_requeued(txn: &mut Txn<'_>, name: &SubscriptionName, subscription: &Subscription) {
+    if txn.level().merges_forwarding() {
+        start(txn, name, subscription, None);
+    } else {
+        legacy::wake(txn, name);
     }
 }
 
-/// Returns whether retention must leave a topic's message of this revision, because it may not have been forwarded yet.
-/// If so, retention runs again once forwarding has made progress.
-pub(super) fn spares(txn: &mut Txn<'_>, topic: &str, published: Revision) -> bool {
-    let is_pending = Progress::read(txn.view()).is_some_and(|progress| published > progress.horizon)
-        && is_forwarded(txn.view(), topic);
-    if is_pending {
-        put_marker(txn, global_key(SPARED, topic.as_bytes()));
+/// Converts the state of a forwarding subscription when the feature level rises from 11.
+pub(super) fn upgrade(txn: &mut Txn<'_>, name: &SubscriptionName, subscription: &Subscription) {
+    if let Some(done) = legacy::take_progress(txn, name) {
+        // A requeued message can be older than that.
+        let passed = if subscription.returned > 0 { Revision(0) } else { done };
+        let behind = Behind::new(subscription, MessagePosition::after(passed));
+        behind.write(txn, name);
+        Feed::request_turn(txn, &behind.queue);
     }
-    is_pending
 }
 
-fn resume_retention(txn: &mut Txn<'_>) {
-    let prefix = global_key(SPARED, &[]);
+/// Returns whether retention must leave a message, because it has yet to be forwarded. If so, retention runs again once
+/// forwarding has made progress.
+pub(super) fn spares(txn: &mut Txn<'_>, topic: &log::TopicHandle<'_>, seq: u64) -> bool {
+    let Some(progress) = Progress::read(txn.view()) else { return false };
+    let Some(record) = topic.message(txn.view(), seq) else { return false };
+    let message = MessageIdentity::of(seq, record);
+    if !txn.level().merges_forwarding() {
+        return legacy::spares(txn, progress, topic.name, message.position.revision);
+    }
+
+    let queue = if message.position.revision > progress.examined {
+        is_forwarded(txn.view(), topic.name).then(Box::default)
+    } else {
+        behind::queue_awaiting(txn, topic.name, &message)
+    };
+    let Some(queue) = queue else { return false };
+
+    put_marker(txn, spared_for(&queue).extended(&[topic.name.as_bytes()]));
+    true
+}
+
+fn spared_for(queue: &str) -> Key {
+    global_key(SPARED, &names::encode(queue))
+}
+
+/// Lets retention look again at the topics whose names follow `prefix` in a key.
+fn resume_retention(txn: &mut Txn<'_>, prefix: &Key) {
     let spared: Vec<Key> =
         txn.view().forward_from_prefix(prefix.clone()).map(|(key, _)| key.clone()).collect();
     for key in spared {
         txn.delete(&key, Cause::Command);
         let topic = String::from_utf8_lossy(&key.as_bytes()[prefix.as_bytes().len()..]);
         timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &TopicTimer::Shrink(topic.into()).encode());
-    }
-}
-
-impl Subscription {
-    fn forward_target(&self) -> Option<ForwardTarget<'_>> {
-        Some(ForwardTarget {
-            queue: self.settings.forward_to.as_deref()?,
-            principal: self.forwarder.as_ref()?,
-        })
     }
 }
 
@@ -144,16 +203,6 @@ impl Progress {
         if Self::read(txn.view()) != Some(self) {
             put(txn, global_key(PROGRESS, &[]), &self);
         }
-    }
-}
-
-impl Behind {
-    fn read(view: View<'_>, name: &SubscriptionName) -> Option<Self> {
-        view.get(&key(BEHIND, name)).map(|record| decoded(&record.value))
-    }
-
-    fn write(self, txn: &mut Txn<'_>, name: &SubscriptionName) {
-        put(txn, key(BEHIND, name), &self);
     }
 }
 

@@ -7,7 +7,7 @@
 use coracle_store::{Cause, Key, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::log::{RemovedMessage, TopicHandle, decoded, global_key, put};
+use super::log::{MessageIdentity, TopicHandle, decoded, global_key, put};
 use super::position::MessagePosition;
 use super::subscription::{Subscription, SubscriptionName};
 use super::{losses, subject, subject_index};
@@ -61,7 +61,7 @@ pub(super) fn deregister(txn: &mut Txn<'_>, name: &SubscriptionName, subscriptio
 }
 
 /// Records a message that retention has removed, for each interest that it matches.
-pub(super) fn record_loss(txn: &mut Txn<'_>, topic: &str, lost: &RemovedMessage) {
+pub(super) fn record_loss(txn: &mut Txn<'_>, topic: &str, lost: &MessageIdentity) {
     for key in matching(txn.view(), &global_key(INTERESTS, &[]), topic, lost) {
         let Some(interest) = read(txn.view(), &key) else { continue };
         let position = interest.position.max(lost.position);
@@ -72,7 +72,7 @@ pub(super) fn record_loss(txn: &mut Txn<'_>, topic: &str, lost: &RemovedMessage)
 }
 
 /// Returns the keys that [`key_in`] has for all subscriptions under `index` that match a message. There may be more.
-pub(super) fn matching(view: View<'_>, index: &Key, topic: &str, message: &RemovedMessage) -> Vec<Key> {
+pub(super) fn matching(view: View<'_>, index: &Key, topic: &str, message: &MessageIdentity) -> Vec<Key> {
     let mut matching = Vec::new();
     for of_subject in subject_index::covering(view, index, topic) {
         if message.dead_letter_of.is_some()

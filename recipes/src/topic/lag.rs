@@ -162,6 +162,9 @@ impl LagCounter {
         let hides_dead_letters = subject::hides_dead_letters(view, &self.subject);
         let mut heads = Vec::new();
         let walked = read::scan(view, &self.subject, from, limits, |_, place, _, head| {
+            if head.has_expired(view.now()) {
+                return None;
+            }
             // Messages published after the starting revision are not counted.
             if place.revision <= self.revision && !(hides_dead_letters && head.dead.is_some()) {
                 let key = head.key.map(Into::into);

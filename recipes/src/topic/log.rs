@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::lost_keys::UnknownKeyLoss;
 use super::position::{MessagePosition, PublishId};
+use super::read::MessageMetadata;
 use super::retention::{self, TopicTimer};
 use super::subscription::SubscriptionName;
 use super::superseded::{self, Superseded};
@@ -117,12 +118,23 @@ struct MessageFootprint<'b> {
     dead: Option<DeadLetterInfo>,
 }
 
-/// What is known about a message after its removal.
-pub(super) struct RemovedMessage {
+/// What decides which subscriptions a message is for.
+pub(super) struct MessageIdentity {
     pub position: MessagePosition,
     pub key: Option<Box<str>>,
-    /// If it was a dead letter, the subscription that failed on it.
+    /// If it is a dead letter, the subscription that failed on it.
     pub dead_letter_of: Option<SubscriptionName>,
+}
+
+impl MessageIdentity {
+    pub fn of(seq: u64, record: &Record) -> Self {
+        let message: MessageMetadata<'_> = decoded(&record.value);
+        Self {
+            position: MessagePosition { revision: record.mod_revision, number: message.number, seq },
+            key: message.key.map(Into::into),
+            dead_letter_of: message.dead.map(|dead| dead.subscription),
+        }
+    }
 }
 
 impl MessageFootprint<'_> {
@@ -238,6 +250,10 @@ impl<'n> TopicHandle<'n> {
         view.get(&self.key(MESSAGE, &seq.to_be_bytes())).map(|record| &**record)
     }
 
+    pub fn oldest_seq(&self, view: View<'_>, log: &TopicState) -> Option<u64> {
+        self.messages_from(view, log.floor + 1).next().map(|(seq, _)| seq)
+    }
+
     pub fn newest<'a>(&self, view: View<'a>) -> Option<(u64, &'a Record)> {
         let newest = view.scan(RESOURCE_TYPE, &self.part(MESSAGE)[1..]).next_back();
         newest.map(|(key, record)| (last_number(key), &**record))
@@ -306,8 +322,8 @@ impl<'n> TopicHandle<'n> {
         }
     }
 
-    /// Removes a message. Returns `None` if it does not exist.
-    pub fn remove(&self, txn: &mut Txn<'_>, log: &mut TopicState, seq: u64) -> Option<RemovedMessage> {
+    /// Deletes a message's keys, for [`super::removal`]. Returns `None` if it does not exist.
+    pub fn take(&self, txn: &mut Txn<'_>, log: &mut TopicState, seq: u64) -> Option<MessageIdentity> {
         let key = self.key(MESSAGE, &seq.to_be_bytes());
         let record = txn.get(&key)?.clone();
         let message: MessageFootprint<'_> = decoded(&record.value);
@@ -331,29 +347,25 @@ impl<'n> TopicHandle<'n> {
             txn.delete(&publish_id.key(), Cause::Command);
         }
 
-        Some(RemovedMessage {
+        Some(MessageIdentity {
             position: MessagePosition { revision: publish_id.revision, number: publish_id.number, seq },
             key: message.key.map(Into::into),
             dead_letter_of: message.dead.map(|dead| dead.subscription),
         })
     }
 
-    /// Removes the oldest message for retention and records the loss. Returns `None` if there is no message.
-    pub fn drop_oldest(&self, txn: &mut Txn<'_>, log: &mut TopicState) -> Option<RemovedMessage> {
-        let (seq, _) = self.messages_from(txn.view(), log.floor + 1).next()?;
-        let lost = self.remove(txn, log, seq)?;
-
+    /// Records that the oldest message is gone, so that readers are told of a gap.
+    pub fn raise_floor(&self, txn: &mut Txn<'_>, log: &mut TopicState, lost: &MessageIdentity) {
         let place = lost.position;
-        interests::record_loss(txn, self.name, &lost);
+        interests::record_loss(txn, self.name, lost);
         if txn.level().numbers_losses() {
             lost_keys::record_loss(txn, self, log, lost.key.as_deref(), place);
-            log.spare(seq);
+            log.spare(place.seq);
             log.floor_number = Some(place.number);
             log.lost = Some(0);
         }
-        log.floor = seq;
+        log.floor = place.seq;
         log.floor_revision = place.revision;
-        Some(lost)
     }
 
     /// Writes the counters. A topic without messages and settings is deleted instead. Its tombstone ensures that no seq

@@ -38,6 +38,11 @@ impl MessagePosition {
         Self { seq, ..Self::default() }
     }
 
+    /// Returns the last position before that of a message.
+    pub(super) fn just_before(self) -> Self {
+        Self { seq: self.seq - 1, ..self }
+    }
+
     /// Returns the number by which a reader of `subject` knows this position: a seq, or for a pattern a revision.
     pub(super) fn number_in(self, subject: &str) -> u64 {
         if subject::is_pattern(subject) { self.revision.0 } else { self.seq }

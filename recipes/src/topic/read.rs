@@ -74,11 +74,11 @@ pub(super) struct MessageMetadata<'b> {
 /// Messages whose TTL has ended are skipped.
 #[must_use]
 pub fn read_after(view: View<'_>, subject: &str, after: MessagePosition, limits: ScanLimits) -> TopicScan {
-    gather(view, subject, after, limits, |_| true, Message::bytes)
+    gather(view, subject, after, limits, |head| !head.has_expired(view.now()), Message::bytes)
 }
 
-/// Like [`read_after`], but only for messages that `wanted` accepts. Only bodies count towards the byte limit. That
-/// must not change, because the replicated state of subscriptions depends on it.
+/// Like [`read_after`], but for [`super::skip::matching`], and only for messages that `wanted` accepts. Only bodies count
+/// towards the byte limit. That must not change, because the replicated state of subscriptions depends on it.
 pub(super) fn matching(
     view: View<'_>,
     subject: &str,
@@ -86,10 +86,23 @@ pub(super) fn matching(
     limits: ScanLimits,
     wanted: impl Fn(&MessageMetadata<'_>) -> bool,
 ) -> TopicScan {
+    let keeps_expired = view.level().counts_all_losses();
+    let wanted =
+        |head: &MessageMetadata<'_>| (keeps_expired || !head.has_expired(view.now())) && wanted(head);
     gather(view, subject, after, limits, wanted, |message| message.body.len())
 }
 
+impl MessageMetadata<'_> {
+    pub fn has_expired(&self, now: Timestamp) -> bool {
+        self.expires.is_some_and(|at| at <= now)
+    }
+}
+
 impl Message {
+    pub(super) fn has_expired(&self, now: Timestamp) -> bool {
+        self.expires.is_some_and(|at| at <= now)
+    }
+
     /// The size of its body and headers, for limiting a read. A header takes memory even if it is empty.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -139,7 +152,7 @@ pub(super) fn scan(
     take: impl FnMut(&Arc<str>, MessagePosition, &Record, &MessageMetadata<'_>) -> Option<usize>,
 ) -> ScanProgress {
     let walked = ScanProgress { upto: after, scanned: 0, end: false };
-    let mut scanner = TopicScanner { now: view.now(), limits, progress: walked, taken: 0, bytes: 0, take };
+    let mut scanner = TopicScanner { limits, progress: walked, taken: 0, bytes: 0, take };
 
     if !subject::is_pattern(subject) {
         let name: Arc<str> = subject.into();
@@ -181,7 +194,6 @@ pub(super) fn scan(
 }
 
 struct TopicScanner<F> {
-    now: Timestamp,
     limits: ScanLimits,
     progress: ScanProgress,
     taken: usize,
@@ -209,9 +221,7 @@ impl<F: FnMut(&Arc<str>, MessagePosition, &Record, &MessageMetadata<'_>) -> Opti
         let position = MessagePosition { revision: record.mod_revision, number: head.number, seq };
         self.progress.scanned += 1;
         self.progress.upto = position;
-        if head.expires.is_none_or(|at| at > self.now)
-            && let Some(bytes) = (self.take)(topic, position, record, &head)
-        {
+        if let Some(bytes) = (self.take)(topic, position, record, &head) {
             self.taken += 1;
             self.bytes += bytes;
         }

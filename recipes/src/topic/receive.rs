@@ -14,7 +14,7 @@ use super::settings::Mode;
 use super::subscription::{MAX_IN_FLIGHT, Subscription, SubscriptionName, pending};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::wakeup::is_cursor_stale;
-use super::{Outcome, Rejection, gaps, interests, losses, skip, suspects};
+use super::{Outcome, Rejection, gaps, interests, losses, skip, suspects, unconsumed};
 use crate::{check_bounds, encode_value};
 
 /// A receive stops after the message that brings the total size of the bodies to this many bytes.
@@ -67,7 +67,10 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
 
     let mut more = false;
     if left.min(room) > 0 {
-        let ahead = next_messages(txn, from, &subscription, left.min(room));
+        let mut ahead = next_messages(txn, from, &subscription, left.min(room));
+        let expired = ahead.found.extract_if(.., |found| found.message.has_expired(txn.now())).count();
+        unconsumed::count_expired(txn, from, expired as u64);
+
         more = !ahead.end && ahead.found.is_empty() && deliveries.is_empty();
         subscription.cursor = ahead.upto;
         for found in ahead.found {
@@ -286,6 +289,7 @@ impl ReceiveContext<'_> {
         found: LocatedMessage,
         deliveries: u64,
     ) -> Result<Delivery, StoreRejection> {
+        unconsumed::mark_received(txn, &found);
         let LocatedMessage { topic, position, content_type, message } = found;
         let topic = Box::from(&*topic);
         let delivered = txn.revision();

@@ -8,10 +8,10 @@ use minicbor::{Decode, Encode};
 
 use super::log::{MESSAGE_OVERHEAD, TopicHandle, TopicState, decoded};
 use super::position::MessagePosition;
+use super::removal::{self, Removal};
 use super::subscription_keys::SubscriptionKeys;
 use super::{
     Message, NewTopicMessage, RESOURCE_TYPE, Rejection, dead_letters, delivery, forwarding, superseded,
-    unconsumed,
 };
 use crate::encoded;
 use crate::shared::timer;
@@ -277,9 +277,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
             }
         }
         TopicTimer::Message(_, seq) => {
-            if let Some(expired) = topic.remove(txn, &mut log, seq) {
-                unconsumed::count_removed(txn, topic.name, &expired);
-            }
+            removal::remove(txn, &topic, &mut log, seq, Removal::Ttl);
         }
         TopicTimer::Sweep(_, place) => sweep(txn, &topic, &mut log, &retention, place.into()),
         TopicTimer::Shrink(_) => shrink(txn, &topic, &mut log, &retention),
@@ -314,18 +312,13 @@ fn trim_oldest(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState)
     if superseded::remove_next(txn, topic, log) {
         return true;
     }
-    if is_oldest_spared(txn, topic, log) {
-        return false;
-    }
 
-    let Some(removed) = topic.drop_oldest(txn, log) else { return false };
-    unconsumed::count_removed(txn, topic.name, &removed);
-    true
+    let Some(oldest) = topic.oldest_seq(txn.view(), log) else { return false };
+    !forwarding::spares(txn, topic, oldest) && removal::remove(txn, topic, log, oldest, Removal::Retention)
 }
 
 fn is_oldest_spared(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &TopicState) -> bool {
-    let oldest = topic.messages_from(txn.view(), log.floor + 1).next().map(|(_, record)| record.mod_revision);
-    oldest.is_some_and(|published| forwarding::spares(txn, topic.name, published))
+    topic.oldest_seq(txn.view(), log).is_some_and(|oldest| forwarding::spares(txn, topic, oldest))
 }
 
 fn shrink(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState, retention: &Retention) {
@@ -339,7 +332,7 @@ fn shrink(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState, rete
     timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &TopicTimer::Shrink(topic.name.into()).encode());
 }
 
-/// Enforces `max_per_key` for one key. Superseded messages are not lost, and cause no gap.
+/// Enforces `max_per_key` for one key. Superseded messages cause no gap.
 fn supersede(
     txn: &mut Txn<'_>,
     topic: &TopicHandle<'_>,

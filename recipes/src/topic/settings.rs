@@ -63,6 +63,14 @@ impl Default for Settings {
     }
 }
 
+impl Settings {
+    /// Returns the topic that gets the dead letters of the subscription `name`.
+    #[must_use]
+    pub fn dead_letter_topic(&self, name: &SubscriptionName) -> String {
+        self.dead_letter.as_deref().map_or_else(|| dead_letter(name), str::to_owned)
+    }
+}
+
 /// A change of settings. The state machine applies it to the stored ones, so it undoes no concurrent change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct SettingsChange {
@@ -116,13 +124,13 @@ impl SettingsChange {
 }
 
 pub(super) fn check_settings(name: &SubscriptionName, settings: &Settings) -> Result<(), StoreRejection> {
-    let Settings { visibility, max_deliveries, dead_letter: dead, filter, .. } = settings;
+    let Settings { visibility, max_deliveries, filter, .. } = settings;
     let visible = usize::try_from(visibility.0).unwrap_or(usize::MAX);
     let ms = |bound: &u64| usize::try_from(*bound).unwrap_or(usize::MAX);
     check_bounds("visibility", visible, ms(VISIBILITY_MS.start()), ms(VISIBILITY_MS.end()))?;
     check_bounds("max_deliveries", ms(max_deliveries), 0, ms(&MAX_DELIVERIES))?;
 
-    let dead = dead.as_deref().map_or_else(|| dead_letter(name), str::to_owned);
+    let dead = settings.dead_letter_topic(name);
     check_bounds("dead_letter", dead.len(), 1, NAME_BYTES)?;
     if !subject::is_topic(&dead) {
         return Err(Rejection::NoSubject(dead.into()).into());

@@ -22,6 +22,8 @@ const MAX_LOOKUPS: usize = 2_048;
 struct TooManyNames;
 
 /// Returns a subscription's messages after a position. `limits.scanned` does not include the skipped ones.
+///
+/// From feature level 12, it includes those whose TTL has ended, which a cursor must not pass without counting them.
 pub(super) fn matching(
     view: View<'_>,
     name: &SubscriptionName,
@@ -79,7 +81,7 @@ impl Search<'_> {
         }
 
         let skipped = match self.next_in_pattern(subject, after)? {
-            Some(next) => Some(MessagePosition { seq: next.seq - 1, ..next }),
+            Some(next) => Some(next.just_before()),
             None => log::publications_back(self.view, None).next().map(|(id, publication)| MessagePosition {
                 revision: id.revision,
                 number: id.number,

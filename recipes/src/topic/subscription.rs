@@ -4,33 +4,26 @@
 //! and then receives again. A publish therefore does no work for subscriptions, and there is no wait queue in which a
 //! dead receiver could keep a position. Each receive is one log entry, so two receivers never get the same delivery.
 
-use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
-use coracle_store::{
-    Cause, Key, Principal, Purpose, Rejection as StoreRejection, Revision, Selection, Timestamp, Txn, View,
-};
+use coracle_store::{Key, Principal, Revision, Selection, Timestamp, View};
 use minicbor::{Decode, Encode};
 
 use super::delivery::DeadLetterInfo;
 use super::log::{self, TopicHandle, decoded};
 use super::position::MessagePosition;
 use super::read::{self, ScanLimits, TopicScan};
-use super::settings::{Mode, Settings, SettingsChange, check_settings};
+use super::settings::{Mode, Settings};
+use super::subject;
 use super::subscription_keys::{SUBSCRIPTION, SubscriptionKeys};
-use super::{Outcome, Rejection, forwarding, interests, lost_keys, subject, unconsumed};
-use crate::losses::{self, Object};
 use crate::shared::names;
-use crate::{check_bounds, queue};
 
 /// The tag of the key that counts the subscriptions of a topic or pattern.
-const COUNT: u8 = b'n';
+pub(super) const COUNT: u8 = b'n';
 /// Maximum number of unsettled deliveries of one subscription.
 pub const MAX_IN_FLIGHT: u64 = 10_000;
 /// Maximum number of subscriptions of one subject.
 pub const MAX_SUBSCRIPTIONS: usize = 1_000;
 /// A message that this many earlier subscriptions have dead-lettered in sequence is no longer delivered.
 const MAX_DEAD_LETTER_HOPS: usize = 16;
-/// Maximum number of publishes that are scanned to find the newest message.
-const MAX_SCANNED: usize = 1_024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Subscription {
@@ -78,9 +71,15 @@ pub struct Subscription {
     /// Set if the subscription counts towards its [interest](super::interests).
     #[n(15)]
     pub(super) has_interest: Option<bool>,
-    /// The principal that set `forward_to`.
+    /// At feature level 11, the principal that set `forward_to`.
     #[n(16)]
     pub(super) forwarder: Option<Principal>,
+    /// From level 12, the roles that it had then. Their limits apply to the forwarding.
+    #[n(17)]
+    pub(super) forwarder_roles: Option<Vec<Box<str>>>,
+    /// Set while the subscription forwards, if whoever chose its dead-letter topic may not write that.
+    #[n(18)]
+    pub(super) is_dead_letter_denied: Option<bool>,
 }
 
 /// Identifies a subscription.
@@ -180,15 +179,6 @@ pub fn count(view: View<'_>, subject: &str) -> u64 {
     if counted > 0 { counted } else { names(view, subject, None, usize::MAX).len() as u64 }
 }
 
-fn recount(txn: &mut Txn<'_>, subject: &str, count: u64) {
-    let key = TopicHandle::new(subject).key(COUNT, &[]);
-    match count {
-        _ if !txn.level().counts_subscriptions() => {}
-        0 => drop(txn.delete(&key, Cause::Command)),
-        _ => log::put_number(txn, key, count),
-    }
-}
-
 /// Selects the keys that a waiting receiver watches in addition to the messages.
 #[must_use]
 pub fn wake_selection(name: &SubscriptionName) -> Selection {
@@ -250,204 +240,5 @@ impl Subscription {
         });
         let filter = self.settings.filter.as_deref();
         !given_up && filter.is_none_or(|filter| key.is_some_and(|key| subject::covers(filter, key)))
-    }
-}
-
-/// Creates a subscription, or changes the settings of an existing one without moving its cursor.
-pub(super) fn subscribe(
-    txn: &mut Txn<'_>,
-    principal: &Principal,
-    name: &SubscriptionName,
-    change: SettingsChange,
-    start: Start,
-) -> Result<Outcome, StoreRejection> {
-    check(name)?;
-    let mut keys = name.keys();
-    let before = keys.load(txn.view());
-    let settings = change.apply_to(before.as_ref().map(|it| it.settings.clone()).unwrap_or_default());
-    check_settings(name, &settings)?;
-
-    let level = txn.level();
-    if settings.filter.is_some() && level.numbers_losses() && !level.records_losses_by_interest() {
-        lost_keys::enable(txn);
-    }
-
-    let mut subscription = match before.clone() {
-        Some(subscription) => subscription,
-        None => create(txn, name, start)?,
-    };
-    if subscription.settings.forward_to != settings.forward_to {
-        redirect(txn, principal, name, &mut subscription, settings.forward_to.as_deref())?;
-    }
-    if before.is_some() {
-        unconsumed::record_tallied(txn, name, &subscription);
-    }
-    if before.is_some() && subscription.settings != settings {
-        prepare_for_settings(txn, name, &mut subscription, &settings);
-    }
-
-    subscription.settings = settings;
-    interests::register(txn, name, &mut subscription);
-    unconsumed::join(txn, name, &subscription);
-    if before.as_ref() != Some(&subscription) {
-        keys.store(txn, &subscription);
-    }
-    if before.is_none() {
-        count_new(txn, &name.subject);
-    }
-    Ok(Outcome::Subscribed { is_new: before.is_none(), subscription })
-}
-
-/// Returns a new subscription with the default settings, if there is space for it.
-fn create(txn: &mut Txn<'_>, name: &SubscriptionName, start: Start) -> Result<Subscription, StoreRejection> {
-    if count(txn.view(), &name.subject) >= MAX_SUBSCRIPTIONS as u64 {
-        return Err(Rejection::TooManySubscriptions(MAX_SUBSCRIPTIONS as u64).into());
-    }
-    txn.check_quota(Purpose::Messaging, KEY_OVERHEAD + 128 + name.subject.len() + name.name.len())?;
-    Ok(new_subscription(txn, name, start))
-}
-
-/// Counts a subscription that has just been stored.
-fn count_new(txn: &mut Txn<'_>, subject: &str) {
-    let stored = log::number(txn.view(), &TopicHandle::new(subject).key(COUNT, &[]));
-    // Without a stored count, the subscriptions are listed, and that includes the new one.
-    let all = if stored > 0 { stored + 1 } else { count(txn.view(), subject) };
-    recount(txn, subject, all);
-}
-
-/// Starts or stops the forwarding of a subscription, or changes its queue.
-fn redirect(
-    txn: &mut Txn<'_>,
-    principal: &Principal,
-    name: &SubscriptionName,
-    subscription: &mut Subscription,
-    queue: Option<&str>,
-) -> Result<(), StoreRejection> {
-    subscription.forwarder = queue.map(|_| principal.clone());
-    let Some(queue) = queue else {
-        forwarding::stop(txn, name);
-        return Ok(());
-    };
-
-    queue::check_forward_target(txn.view(), queue)?;
-    forwarding::start(txn, name);
-    Ok(())
-}
-
-/// Updates what depends on the old settings of a subscription, before they are replaced.
-fn prepare_for_settings(
-    txn: &mut Txn<'_>,
-    name: &SubscriptionName,
-    subscription: &mut Subscription,
-    settings: &Settings,
-) {
-    let is_shared = txn.level().releases_exclusive_consumer() && settings.mode == Mode::Shared;
-    if is_shared || settings.forward_to.is_some() {
-        // There is no exclusive consumer any more. Deleting the key also wakes the other receivers.
-        txn.delete(&name.keys().consumer(), Cause::Command);
-    }
-
-    if txn.level().records_losses_by_interest() && subscription.settings.filter != settings.filter {
-        unconsumed::leave(txn, name, subscription);
-        subscription.settle_losses(txn.view(), name);
-        interests::deregister(txn, name, subscription);
-    }
-}
-
-fn new_subscription(txn: &Txn<'_>, name: &SubscriptionName, start: Start) -> Subscription {
-    let mut subscription = Subscription {
-        settings: Settings::default(),
-        cursor: start_position(txn.view(), name, start),
-        in_flight: 0,
-        returned: 0,
-        delivered: 0,
-        acked: 0,
-        dead: 0,
-        gaps: 0,
-        gap_reported_upto: 0,
-        created: txn.now(),
-        last_loss_seen: None,
-        last_read: None,
-        incarnation: None,
-        missed: None,
-        suspects: None,
-        has_interest: None,
-        forwarder: None,
-    };
-
-    subscription.reset_gap_tracking(txn, name, start);
-    if txn.level().subscription_incarnations() {
-        // A deleted subscription of the same name may still await cleanup, which must not touch this one's keys.
-        subscription.incarnation = Some(txn.revision().0);
-    }
-    subscription
-}
-
-/// Moves the cursor. All unsettled deliveries are discarded, and their receipts become stale.
-pub(super) fn seek(
-    txn: &mut Txn<'_>,
-    name: &SubscriptionName,
-    start: Start,
-) -> Result<Outcome, StoreRejection> {
-    let mut keys = name.keys();
-    let Some(mut subscription) = keys.load(txn.view()) else {
-        return Err(Rejection::NoSubscription.into());
-    };
-
-    unconsumed::leave(txn, name, &subscription);
-    unconsumed::count_all_failed(txn, &keys);
-    if keys.delete_deliveries(txn) {
-        subscription.incarnation = Some(txn.revision().0);
-    }
-    subscription.cursor = start_position(txn.view(), name, start);
-    subscription.reset_gap_tracking(txn, name, start);
-    subscription.in_flight = 0;
-    subscription.returned = 0;
-    subscription.suspects = None;
-    unconsumed::join(txn, name, &subscription);
-    if subscription.settings.forward_to.is_some() {
-        forwarding::start(txn, name);
-    }
-
-    keys.store(txn, &subscription);
-    Ok(Outcome::Subscribed { is_new: false, subscription })
-}
-
-/// Deletes a subscription. Returns whether it existed.
-pub(super) fn unsubscribe(txn: &mut Txn<'_>, name: &SubscriptionName) -> bool {
-    let mut keys = name.keys();
-    let Some(mut subscription) = keys.load(txn.view()) else { return false };
-
-    let others = count(txn.view(), &name.subject) - 1;
-    txn.delete(&keys.record(), Cause::Command);
-    recount(txn, &name.subject, others);
-    keys.delete_deliveries(txn);
-    txn.delete(&keys.consumer(), Cause::Command);
-
-    interests::deregister(txn, name, &mut subscription);
-    unconsumed::leave(txn, name, &subscription);
-    losses::remove(txn, &Object::Subscription(name.clone()));
-    forwarding::stop(txn, name);
-    true
-}
-
-pub(super) fn check(name: &SubscriptionName) -> Result<(), StoreRejection> {
-    check_bounds("subscription", name.name.len(), 1, NAME_BYTES)?;
-    check_bounds("topic", name.subject.len(), 1, NAME_BYTES)?;
-    if !subject::is_subject(&name.subject) {
-        return Err(Rejection::NoSubject(name.subject.clone()).into());
-    }
-    if !subject::is_topic(&name.name) {
-        return Err(Rejection::NoSubject(name.name.clone()).into());
-    }
-    Ok(())
-}
-
-fn start_position(view: View<'_>, name: &SubscriptionName, start: Start) -> MessagePosition {
-    match start {
-        Start::New => read::newest(view, &name.subject),
-        Start::First => read::oldest(view, &name.subject),
-        Start::After(place) => place,
-        Start::Last(known) => read::before_last(view, &name.subject, None, MAX_SCANNED).unwrap_or(known),
     }
 }

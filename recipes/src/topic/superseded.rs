@@ -7,6 +7,7 @@ use coracle_store::{Cause, ContentType, Key, Txn, Value};
 use minicbor::{Decode, Encode};
 
 use super::log::{TopicHandle, TopicState, decoded, last_number};
+use super::removal::{self, Removal};
 use super::{Message, forwarding};
 
 /// The tag of the marks. It is followed by the message's seq.
@@ -28,10 +29,8 @@ pub(super) fn remove_or_mark(
     log: &mut TopicState,
     seq: u64,
 ) -> bool {
-    let Some(record) = topic.message(txn.view(), seq) else { return true };
-    let published = record.mod_revision;
-    if !forwarding::spares(txn, topic.name, published) {
-        topic.remove(txn, log, seq);
+    if !forwarding::spares(txn, topic, seq) {
+        removal::remove(txn, topic, log, seq, Removal::Replacement);
         return true;
     }
 

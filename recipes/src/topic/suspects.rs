@@ -5,7 +5,7 @@ use coracle_store::{Millis, Revision, Txn};
 use super::delivery::delay;
 use super::log::decoded;
 use super::position::MessagePosition;
-use super::subscription::Subscription;
+use super::subscription::{Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use crate::shared::suspects::{MAX_SUSPECTS, is_suspect};
 
@@ -17,7 +17,8 @@ pub(super) fn add(
     position: MessagePosition,
     deliveries: u64,
 ) -> bool {
-    if !is_suspect(txn, deliveries, subscription.settings.max_deliveries) {
+    let is_forwarded = subscription.forwarder_roles.is_some();
+    if is_forwarded || !is_suspect(txn, deliveries, subscription.settings.max_deliveries) {
         return false;
     }
     advance(txn, keys, subscription);
@@ -39,12 +40,30 @@ pub(super) fn advance(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, subscripti
     suspects.drain(..settled);
     let Some(&first) = suspects.first() else { return };
     subscription.suspects = Some(suspects);
-    if settled > 0
-        && let Some(record) = txn.get(&keys.in_flight(first))
+    if settled > 0 {
+        end_wait(txn, keys, subscription, first);
+    }
+}
+
+/// Ends the wait of all suspects, because the subscription starts to forward. Its queue isolates them again if needed.
+pub(super) fn release_all(txn: &mut Txn<'_>, name: &SubscriptionName, subscription: &mut Subscription) {
+    let keys = SubscriptionKeys::new(&name.subject, &name.name, subscription.incarnation);
+    for position in subscription.suspects.take().into_iter().flatten() {
+        end_wait(txn, &keys, subscription, position);
+    }
+}
+
+fn end_wait(
+    txn: &mut Txn<'_>,
+    keys: &SubscriptionKeys<'_>,
+    subscription: &mut Subscription,
+    position: MessagePosition,
+) {
+    if let Some(record) = txn.get(&keys.in_flight(position))
         && let waiting @ InFlight { delivered: Revision(0), until: Some(at), .. } = decoded(&record.value)
     {
-        keys.clear_timer(txn, first, at);
+        keys.clear_timer(txn, position, at);
         subscription.in_flight -= 1;
-        delay(txn, keys, subscription, (first, waiting), Millis(1));
+        delay(txn, keys, subscription, (position, waiting), Millis(1));
     }
 }

@@ -1,7 +1,7 @@
 //! Counts the messages that each subscription loses, for the [record of losses](crate::losses). Requires feature level 11.
 //!
-//! A message is lost if retention or its TTL removes it while it waits for a delivery. If it is in flight, it is lost
-//! when that delivery fails.
+//! A message is lost if it is [removed](super::removal) while it waits for a delivery. If it is in flight, it is lost
+//! when that delivery fails. Only a subscription that does not forward may skip a message that `max_per_key` has replaced.
 //!
 //! A publish to a full topic removes messages, and must not visit every subscription for that. So the subscriptions with
 //! the same subject and filter share a [`Tally`] of removed messages. One that is *losing* remembers the tally's count at
@@ -11,13 +11,16 @@
 //! | Key after the empty name | Value | Notes |
 //! |---|---|---|
 //! | `t` subject, filter, empty name | [`Tally`] | While it has subscriptions |
-//! | `t` subject, filter, name | [`Member`] | A subscription from a lower feature level joins when it is first used |
+//! | `t` subject, filter, name | [`Member`] | |
+//! | `o` … | The same | From feature level 12, for subscriptions that forward |
 
-use coracle_store::{Cause, ContentType, Key, Revision, Timestamp, Txn, View};
+use coracle_store::{Cause, ContentType, Key, Revision, Timestamp, Txn, Value, View};
 use minicbor::{Decode, Encode};
 
-use super::log::{RemovedMessage, decoded, global_key, put};
+use super::log::{MessageIdentity, TopicHandle, decoded, global_key, put};
 use super::position::MessagePosition;
+use super::read::LocatedMessage;
+use super::removal::Removal;
 use super::subscription::{self, Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::{interests, subject};
@@ -26,6 +29,9 @@ use crate::losses::{self, Object};
 use crate::shared::names;
 
 const TALLIES: u8 = b't';
+const FORWARDING_TALLIES: u8 = b'o';
+/// The tag of a topic's dead letters that no subscription has received. It is followed by the seq.
+const UNRECEIVED: u8 = b'e';
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 struct Tally {
@@ -76,23 +82,69 @@ pub fn lost_messages(
         .then(|| LostMessages { count, since: entry.map(|it| it.since) })
 }
 
-/// Counts a message that retention or its TTL has removed, for each subscription that has not settled it.
-pub(super) fn count_removed(txn: &mut Txn<'_>, topic: &str, removed: &RemovedMessage) {
+/// Counts a removed message for each subscription that has not settled it.
+pub(super) fn count_removed(
+    txn: &mut Txn<'_>,
+    topic: &TopicHandle<'_>,
+    removed: &MessageIdentity,
+    reason: Removal,
+) {
+    let indexes: &[u8] = match reason {
+        Removal::Deletion => &[],
+        Removal::Replacement => &[FORWARDING_TALLIES],
+        Removal::Retention | Removal::Ttl => &[TALLIES, FORWARDING_TALLIES],
+    };
+
     let mut is_subscribed = false;
-    for prefix in interests::matching(txn.view(), &global_key(TALLIES, &[]), topic, removed) {
-        let keys = TallyKeys { prefix };
-        let Some(tally) = keys.tally(txn.view()) else { continue };
-        is_subscribed = true;
-        keys.count(txn, tally, removed.position);
+    let mut is_counted = false;
+    for index in indexes {
+        for prefix in interests::matching(txn.view(), &global_key(*index, &[]), topic.name, removed) {
+            let keys = TallyKeys { prefix };
+            let Some(tally) = keys.tally(txn.view()) else { continue };
+            is_subscribed = true;
+            is_counted |= keys.count(txn, tally, removed.position);
+        }
     }
 
+    let Some(origin) = &removed.dead_letter_of else { return };
+    let is_unreceived = txn.delete(&unreceived_key(topic, removed.position.seq), Cause::Command);
+    let is_lost = match reason {
+        Removal::Deletion => false,
+        _ if is_unreceived => !is_counted,
+        Removal::Replacement => false,
+        // Dead letters from below feature level 12 have no mark.
+        Removal::Retention | Removal::Ttl => !is_subscribed,
+    };
+
     // Nothing else shows that a dead letter was never handled, once it is gone.
-    if !is_subscribed
-        && let Some(origin) = &removed.dead_letter_of
-        && subscription::read(txn.view(), origin).is_some()
-    {
+    if is_lost && subscription::read(txn.view(), origin).is_some() {
         losses::add(txn, &Object::Subscription(origin.clone()), 1);
     }
+}
+
+/// Counts messages that a subscription's cursor passes between the end of their TTL and their removal.
+pub(super) fn count_expired(txn: &mut Txn<'_>, name: &SubscriptionName, count: u64) {
+    if count > 0 {
+        losses::add(txn, &Object::Subscription(name.clone()), count);
+    }
+}
+
+/// Records that a new dead letter has not been received.
+pub(super) fn mark_unreceived(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, seq: u64) {
+    if txn.level().counts_all_losses() {
+        txn.put(unreceived_key(topic, seq), Value::from(&[][..]), ContentType::Binary, None);
+    }
+}
+
+/// Records that a subscription has got a message. From then on, that subscription accounts for it.
+pub(super) fn mark_received(txn: &mut Txn<'_>, found: &LocatedMessage) {
+    if found.message.dead.is_some() {
+        txn.delete(&unreceived_key(&TopicHandle::new(&found.topic), found.position.seq), Cause::Command);
+    }
+}
+
+fn unreceived_key(topic: &TopicHandle<'_>, seq: u64) -> Key {
+    topic.key(UNRECEIVED, &seq.to_be_bytes())
 }
 
 /// Starts to count a subscription's losses, unless that is already being done.
@@ -103,7 +155,7 @@ pub(super) fn join(txn: &mut Txn<'_>, name: &SubscriptionName, subscription: &Su
     }
 }
 
-/// Undoes [`join`]. Call it before the filter changes or the cursor moves back.
+/// Undoes [`join`]. Call it before the filter changes, forwarding starts or stops, or the cursor moves back.
 pub(super) fn leave(txn: &mut Txn<'_>, name: &SubscriptionName, subscription: &Subscription) {
     record_tallied(txn, name, subscription);
 
@@ -187,7 +239,7 @@ fn before_next_unsettled(
 
     let in_flight = next(keys.all_in_flight(), keys.in_flight(position));
     let first = in_flight.into_iter().chain(next(keys.all_returned(), keys.returned(position))).min()?;
-    Some(MessagePosition { seq: first.seq - 1, ..first })
+    Some(first.just_before())
 }
 
 /// Reads and writes the keys of one tally.
@@ -198,20 +250,24 @@ struct TallyKeys {
 
 impl TallyKeys {
     fn of(name: &SubscriptionName, subscription: &Subscription) -> Self {
-        Self { prefix: interests::key_in(&global_key(TALLIES, &[]), name, subscription) }
+        let index = if subscription.forwarder_roles.is_some() { FORWARDING_TALLIES } else { TALLIES };
+        Self { prefix: interests::key_in(&global_key(index, &[]), name, subscription) }
     }
 
-    fn count(&self, txn: &mut Txn<'_>, mut tally: Tally, position: MessagePosition) {
+    /// Returns whether some subscription had not reached the message.
+    fn count(&self, txn: &mut Txn<'_>, mut tally: Tally, position: MessagePosition) -> bool {
+        // Both indexes have prefixes of this length.
         let subject = interests::subject_of(&global_key(TALLIES, &[]), &self.prefix);
         let order = comparable(&subject, position);
         if order <= tally.reviewed || order > tally.settled {
             tally = self.review(txn, &subject, tally.removed, position);
         } else if !tally.has_losing {
-            return;
+            return false;
         }
 
         tally.removed += 1;
         put(txn, self.key(""), &tally);
+        tally.has_losing
     }
 
     /// Marks exactly those subscriptions as losing that have not reached the removed message at `position`.

@@ -1,5 +1,6 @@
 //! Tests of behavior that several recipes share.
 
+mod allowance;
 mod bulk_operations;
 mod claim_races;
 mod crashing_jobs;

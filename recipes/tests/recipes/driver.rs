@@ -13,6 +13,7 @@ use coracle_store::{
 pub struct Driver {
     pub store: Store,
     pub now: Timestamp,
+    pub principal: Principal,
     other: Store,
     entries: u64,
 }
@@ -36,11 +37,11 @@ impl Driver {
 
     pub fn at(level: FeatureLevel) -> Self {
         let new = || Store::new(Box::new(Recipes), level);
-        Self { store: new(), now: Timestamp(1), other: new(), entries: 0 }
+        Self { store: new(), now: Timestamp(1), principal: Principal("ann".into()), other: new(), entries: 0 }
     }
 
     pub fn action(&mut self, action: Action) -> Result<StoreOutcome, StoreRejection> {
-        let principal = Principal("ann".into());
+        let principal = self.principal.clone();
         let idempotency = None;
         let guards = Vec::new();
         self.command(&Command { principal, idempotency, guards, action }).result
@@ -139,7 +140,7 @@ impl Driver {
     }
 
     pub fn from_rows(rows: &[Row], now: Timestamp) -> Self {
-        Self { store: loaded(rows), now, other: loaded(rows), entries: 0 }
+        Self { store: loaded(rows), now, principal: Principal("ann".into()), other: loaded(rows), entries: 0 }
     }
 }
 

@@ -110,6 +110,15 @@ impl ApiError {
         self
     }
 
+    /// If the quota has rejected a message, names its queue or topic with the `size` of that backlog in bytes.
+    #[must_use]
+    pub(crate) fn with_backlog(mut self, kind: &str, name: &str, size: impl FnOnce() -> u64) -> Self {
+        if self.code == ErrorCode::QuotaExceeded {
+            self.0.detail = format!("{} {kind}={name} {kind}_bytes={}", self.detail, size());
+        }
+        self
+    }
+
     /// Marks an error that occurred after an entry was proposed: the request may have been applied, or may still be.
     #[must_use]
     pub fn with_unknown_effect(mut self) -> Self {

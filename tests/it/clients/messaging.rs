@@ -70,6 +70,14 @@ async fn a_subscription_forwards_until_it_is_told_to_stop() {
         &[
             (r#"quiet queue config q '{"max_length":1}'"#, ""),
             (&format!("{set} --forward-to q | grep ^forward | xargs"), "forward to q\n"),
+            (
+                &format!("{set} --max-deliveries 9 2>&1 | grep -c 'warning.*configure the queue.*queue=q'"),
+                "1\n",
+            ),
+            (
+                "printf '[subscriptions.a.b]\\nforward_to=\"q\"\\nmax_deliveries=9' >file; c apply -f file --dry-run 2>&1 | grep -c 'warning.*queue=q'",
+                "1\n",
+            ),
             (&format!("quiet topic pub o.a 1 --about k; quiet topic pub o.b 2; {held_back}"), ""),
             (&format!("{set} --reset | grep ^held | xargs"), "held back queue_full\n"),
             ("c queue peek q -o table | grep -c 'TOPIC  *VALUE\\|o.a  *1'", "2\n"),

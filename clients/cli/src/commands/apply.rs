@@ -111,7 +111,8 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
             run_step(entry, &mut step, &args).await?
         };
 
-        if let Some(warning) = step.warning_if_unchanged.as_ref().filter(|_| outcome == Outcome::Unchanged) {
+        let if_unchanged = step.warning_if_unchanged.as_ref().filter(|_| outcome == Outcome::Unchanged);
+        if let Some(warning) = step.warning.as_ref().or(if_unchanged) {
             report!("coracle: warning: {}", entry.locate(warning));
         }
         if is_text {

@@ -1,4 +1,4 @@
-//! Reports problems of deliveries and streams that no call returns as an error.
+//! Reports problems of deliveries, streams and subscriptions that no call returns as an error.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,8 +27,8 @@ impl fmt::Debug for Warnings {
 }
 
 impl Coracle {
-    /// Returns a handle that passes warnings about its deliveries and streams to `callback`, instead of logging them. An
-    /// example is a message that arrives after its visibility timeout.
+    /// Returns a handle that passes warnings about its deliveries, streams and subscriptions to `callback`, instead of
+    /// logging them. An example is a message that arrives after its visibility timeout.
     #[must_use]
     pub fn with_warnings(&self, callback: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { warnings: Warnings(Some(Arc::new(callback))), ..self.clone() }

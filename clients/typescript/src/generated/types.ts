@@ -2361,6 +2361,8 @@ export interface QueueMessage {
   seq?: number;
   /** The topic to which the message was published, if a subscription has forwarded it. */
   topic?: string;
+  /** The origin of that topic's message. Only present if it is a dead letter from a subscription. */
+  topic_dead?: TopicDeadLetter;
   /** Why the message has not been delivered. Only present when a waiting message is read. */
   waiting_for?: Open<QueueWaitingFor>;
 }

@@ -230,6 +230,16 @@ impl Policy {
         names.filter_map(|name| Some((&**name, *self.write_rates.get(name)?)))
     }
 
+    /// Returns a role's write rate, if it has one in force.
+    pub(super) fn write_rate_of(&self, role: &str) -> Option<u64> {
+        self.write_rates.get(role).copied().filter(|_| self.is_auth_enabled)
+    }
+
+    pub(super) fn is_role_full(&self, role: &str) -> bool {
+        let max = self.roles.get(role).and_then(|role| role.limits.bytes);
+        self.is_auth_enabled && max.is_some_and(|max| self.usage.used_bytes(role).unwrap_or(0) >= max)
+    }
+
     /// Builds the index from existing keys.
     pub(crate) fn build(keys: &KeyMap) -> Self {
         let mut policy = Self::default();

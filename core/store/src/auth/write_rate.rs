@@ -16,11 +16,15 @@ use crate::etcd::EtcdCommand;
 use crate::ids::{Millis, Timestamp};
 use crate::program::Program;
 use crate::store::State;
+use crate::txn::Txn;
+use crate::view::View;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 const NANOS_PER_SECOND: u64 = 1_000 * NANOS_PER_MILLI;
 /// How far a role may be ahead of its rate before its writes are rejected, in nanoseconds.
 const BURST: u64 = NANOS_PER_SECOND;
+/// The same for what the cluster writes on its behalf. It is larger, so that accepted messages go before new ones.
+const AUTOMATIC_BURST: u64 = 2 * BURST;
 /// Exempt commands put a role at most this far ahead, so that a large deletion does not block its writes for hours.
 const MAX_EXEMPT_DEBT: u64 = 10 * NANOS_PER_SECOND;
 
@@ -129,14 +133,48 @@ impl State {
         }
 
         for (role, rate) in policy.write_rates(principal) {
-            let cost = (u128::from(bytes) * u128::from(NANOS_PER_SECOND)).div_ceil(rate.max(1).into());
             let before = rates.ahead(role, rate, now);
-            let after = before.saturating_add(cost.try_into().unwrap_or(u64::MAX));
+            let after = before.saturating_add(cost(bytes, rate));
             let ahead = if is_limited { after } else { after.min(MAX_EXEMPT_DEBT).max(before) };
             rates.set(role, WriteDebt { rate, paid_until: now.saturating_add(ahead) }, now);
         }
         Ok(())
     }
+}
+
+impl View<'_> {
+    /// Returns the names of a principal's roles, so that their limits can outlast it.
+    #[must_use]
+    pub fn role_names(self, principal: &Principal) -> Vec<Box<str>> {
+        self.state.policy.roles_of(principal).map(|(name, _)| name.into()).collect()
+    }
+
+    /// Returns when the cluster may next write on behalf of a role, or `None` while the role is at its byte limit.
+    #[must_use]
+    pub fn role_may_write_at(self, role: &str) -> Option<Timestamp> {
+        let State { policy, write_rates, now, .. } = self.state;
+        let ahead = policy.write_rate_of(role).map_or(0, |rate| write_rates.ahead(role, rate, nanos(*now)));
+        let wait = Millis(ahead.saturating_sub(AUTOMATIC_BURST).div_ceil(NANOS_PER_MILLI));
+        (!policy.is_role_full(role)).then(|| now.after(wait))
+    }
+}
+
+impl Txn<'_> {
+    /// Charges bytes of history to the write rates of roles. Only an entry that cannot be rejected may call this.
+    pub fn charge_roles<'r>(&mut self, roles: impl Iterator<Item = &'r str>, bytes: u64) {
+        let now = nanos(self.now());
+        for role in roles {
+            let Some(rate) = self.state.policy.write_rate_of(role) else { continue };
+            let ahead = self.state.write_rates.ahead(role, rate, now).saturating_add(cost(bytes, rate));
+            self.state.write_rates.set(role, WriteDebt { rate, paid_until: now.saturating_add(ahead) }, now);
+        }
+    }
+}
+
+/// Returns the nanoseconds that writing `bytes` takes at a rate.
+fn cost(bytes: u64, rate: u64) -> u64 {
+    let cost = (u128::from(bytes) * u128::from(NANOS_PER_SECOND)).div_ceil(rate.max(1).into());
+    cost.try_into().unwrap_or(u64::MAX)
 }
 
 /// A client can always free resources, and keep the sessions and leases that it needs for that.

@@ -1,62 +1,55 @@
 //! Decides when a round of forwarding is due, and runs it within the budget of one entry.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coracle_store::{Millis, Revision, Timestamp, Txn, View};
 
-use super::{
-    BEHIND, Behind, FORWARDING, Progress, batch, held_back, name_of, publishes_after, resume_retention, wake,
-};
-use crate::queue::HeldBack;
+use super::behind::Behind;
+use super::feed::{self, Feed};
+use super::{FORWARDING, Progress, name_of, publishes_after, resume_retention, spared_for, turn};
 use crate::shared::timer::ENTRY_COST_BUDGET;
-use crate::topic::log::{decoded, global_key};
+use crate::topic::log::global_key;
+use crate::topic::position::MessagePosition;
 use crate::topic::subject_index;
-use crate::topic::subscription::SubscriptionName;
+use crate::topic::subscription::{self, SubscriptionName};
 
 /// A publish waits this long for a round, so that a stream of publishes does not cause one round each.
-const BATCH_DELAY: Millis = Millis(10);
+pub(super) const BATCH_DELAY: Millis = Millis(10);
 /// A round examines this many publishes, and the rest of the last one's revision.
 const MAX_EXAMINED: usize = 8_192;
 /// Scanning this many messages costs a round as much as writing one key.
-const SCANNED_PER_COST: usize = 8;
+pub(super) const SCANNED_PER_COST: usize = 8;
 
-/// A subscription that is behind.
-struct Lagging {
-    name: SubscriptionName,
-    done: Revision,
-    /// When it last had a turn, or fell behind.
-    since: Revision,
-    held_back: Option<HeldBack>,
-}
+/// The subscriptions that have fallen behind in this round, by queue. Most catch up before they would be stored.
+type Woken = BTreeMap<Box<str>, Vec<(SubscriptionName, Behind)>>;
 
-/// Returns when the next round has work to do.
-pub(crate) fn due(view: View<'_>) -> Option<Timestamp> {
+pub(super) fn due(view: View<'_>) -> Option<Timestamp> {
     let progress = Progress::read(view)?;
-    let lagging = lagging(view);
-    if lagging.iter().any(|it| it.held_back.is_none()) || horizon(progress, &lagging) != progress.horizon {
-        return Some(view.now());
-    }
-
-    let (_, publication) = publishes_after(view, progress.examined).next()?;
-    Some(publication.time.after(BATCH_DELAY))
+    let next = publishes_after(view, progress.examined).next();
+    next.map(|(_, publication)| publication.time.after(BATCH_DELAY)).into_iter().chain(feed::due(view)).min()
 }
 
-/// Runs one round.
-pub(crate) fn advance(txn: &mut Txn<'_>) {
-    let Some(mut progress) = Progress::read(txn.view()) else { return };
-    progress.examined = examine_publishes(txn, progress.examined);
-    take_turns(txn);
+pub(super) fn advance(txn: &mut Txn<'_>) {
+    let Some(progress) = Progress::read(txn.view()) else { return };
+    let (examined, matching) = examine_publishes(txn.view(), progress.examined);
+    let mut woken = wake(txn.view(), matching, progress.examined);
+    take_turns(txn, &mut woken, examined);
 
-    let horizon = horizon(progress, &lagging(txn.view()));
-    if horizon > progress.horizon {
-        resume_retention(txn);
+    for (queue, subscriptions) in woken {
+        for (name, behind) in subscriptions {
+            behind.write(txn, &name);
+        }
+        if Feed::read(txn.view(), &queue).is_none() {
+            Feed::request_turn(txn, &queue);
+        }
     }
-    Progress { horizon, ..progress }.write(txn);
+
+    Progress { examined, ..progress }.write(txn);
+    resume_retention(txn, &spared_for(""));
 }
 
-/// Wakes the subscriptions that the next publishes match. Returns the last revision that it has examined.
-fn examine_publishes(txn: &mut Txn<'_>, mut examined: Revision) -> Revision {
-    let view = txn.view();
+/// Returns the last revision of the next publishes, and the subscriptions that they match.
+pub(super) fn examine_publishes(view: View<'_>, mut examined: Revision) -> (Revision, Vec<SubscriptionName>) {
     let index = global_key(FORWARDING, &[]);
     let mut topics = BTreeSet::new();
     let mut subjects = BTreeSet::new();
@@ -80,45 +73,38 @@ fn examine_publishes(txn: &mut Txn<'_>, mut examined: Revision) -> Revision {
         }
     }
 
-    for name in &matching {
-        wake(txn, name);
-    }
-    examined
+    (examined, matching)
 }
 
-/// Lets the subscriptions that are behind move one batch each in turn, those that have waited longest first.
-fn take_turns(txn: &mut Txn<'_>) {
-    let mut lagging = lagging(txn.view());
-    lagging.retain(|it| it.held_back.is_none());
-    lagging.sort_by_key(|it| it.since);
-    let mut turns: VecDeque<_> = lagging.into_iter().map(|it| it.name).collect();
+/// Selects the subscriptions that were not behind, and so have forwarded everything up to the revision `done`.
+fn wake(view: View<'_>, names: Vec<SubscriptionName>, done: Revision) -> Woken {
+    let mut woken = Woken::new();
+    for name in names.into_iter().filter(|name| !Behind::exists(view, name)) {
+        let subscription = subscription::read(view, &name).expect("the index matches the subscriptions");
+        let behind = Behind::new(&subscription, MessagePosition::after(done));
+        woken.entry(behind.queue.clone()).or_default().push((name, behind));
+    }
+    woken
+}
+
+/// Lets the feeds move one batch each in turn, those that have waited longest first.
+fn take_turns(txn: &mut Txn<'_>, woken: &mut Woken, examined: Revision) {
+    let mut turns = VecDeque::from(feed::ready(txn.view()));
+    turns.extend(woken.keys().filter(|queue| Feed::read(txn.view(), queue).is_none()).cloned());
 
     let end = txn.cost() + ENTRY_COST_BUDGET;
     let mut scanned = 0;
     while txn.cost() + scanned / SCANNED_PER_COST < end
-        && let Some(name) = turns.pop_front()
+        && let Some(queue) = turns.pop_front()
     {
-        let Some(turn) = batch::forward(txn, &name) else { continue };
-        scanned += turn.scanned;
-        if turn.has_more {
-            turns.push_back(name);
+        // An earlier turn may have taken the space or the rate that this feed waits for.
+        if Feed::read(txn.view(), &queue).is_some_and(|feed| !feed.wait.is_over(txn.view())) {
+            continue;
+        }
+
+        scanned += turn::take(txn, &queue, woken.remove(&queue).unwrap_or_default(), examined);
+        if Feed::read(txn.view(), &queue).is_some() {
+            turns.push_back(queue);
         }
     }
-}
-
-fn lagging(view: View<'_>) -> Vec<Lagging> {
-    let records = view.forward_from_prefix(global_key(BEHIND, &[]));
-    let lagging = records.filter_map(|(key, record)| {
-        let name = name_of(key)?;
-        let Behind { done, .. } = decoded(&record.value);
-        Some(Lagging { done, since: record.mod_revision, held_back: held_back(view, &name), name })
-    });
-    lagging.collect()
-}
-
-/// Computes [`Progress::horizon`]. A subscriber's own limits must not suspend the retention of other people's topics.
-/// A full quota does suspend it, so that publishes are rejected instead of displacing messages.
-fn horizon(progress: Progress, lagging: &[Lagging]) -> Revision {
-    let awaited = lagging.iter().filter(|it| matches!(it.held_back, None | Some(HeldBack::Quota)));
-    awaited.map(|it| it.done).fold(progress.examined, Revision::min)
 }

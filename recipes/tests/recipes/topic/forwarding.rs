@@ -1,5 +1,10 @@
 //! Tests that a forwarding subscription puts each matching message into its queue once and in order.
 
+mod held_back;
+mod merging;
+mod roles;
+mod switching;
+
 use std::ops::Range;
 
 use coracle_recipes::queue::{self, Config, Delivery, HeldBack, Kind, QueueReceiveOptions, TopicSource};
@@ -8,7 +13,7 @@ use coracle_recipes::topic::{
     Start, Subscription, SubscriptionName,
 };
 use coracle_recipes::{Outcome, Rejection as AnyRejection};
-use coracle_store::{Action, Attach, ContentType, Millis, Settings as StoreSettings};
+use coracle_store::{Action, Attach, Command, ContentType, Millis, Principal, Settings as StoreSettings};
 
 use crate::driver::{Driver, DriverError, message};
 
@@ -21,7 +26,22 @@ fn declare(driver: &mut Driver, subject: &str, change: SettingsChange) {
 }
 
 fn forward(driver: &mut Driver, subject: &str, queue: &str) {
-    declare(driver, subject, SettingsChange { forward_to: Some(queue.into()), ..SettingsChange::default() });
+    forward_as(driver, &name(subject), queue);
+}
+
+fn forward_as(driver: &mut Driver, name: &SubscriptionName, queue: &str) {
+    let change = SettingsChange { forward_to: Some(queue.into()), ..SettingsChange::default() };
+    driver.run(&Operation::Declare { name: name.clone(), change, start: Start::New }.into()).unwrap();
+}
+
+fn lost(driver: &Driver, subject: &str) -> u64 {
+    let lost = topic::lost_messages(driver.store.view(), &name(subject), &subscription(driver, subject));
+    lost.map_or(0, |lost| lost.count)
+}
+
+fn set_quota(driver: &mut Driver, quota_bytes: u64) {
+    let settings = StoreSettings { quota_bytes, ..driver.store.settings().clone() };
+    driver.action(Action::Configure(settings)).unwrap();
 }
 
 fn subscription(driver: &Driver, subject: &str) -> Subscription {
@@ -66,10 +86,8 @@ fn retained(driver: &Driver, topic: &str) -> u64 {
     topic::read(driver.store.view(), topic).and_then(|it| it.log).map_or(0, |log| log.count)
 }
 
-/// Consumes a queue until nothing more arrives.
-fn drain_deliveries(driver: &mut Driver, queue: &str) -> Vec<Delivery> {
-    let terms =
-        QueueReceiveOptions { max: 100, visibility: None, bound: false, at_most_once: true, node: None };
+fn receive(driver: &mut Driver, queue: &str, max: u32) -> Vec<Delivery> {
+    let terms = QueueReceiveOptions { max, visibility: None, bound: false, at_most_once: true, node: None };
     let receive = queue::Receive {
         queue: queue.into(),
         terms,
@@ -78,20 +96,29 @@ fn drain_deliveries(driver: &mut Driver, queue: &str) -> Vec<Delivery> {
         acks: Vec::new(),
         owner: None,
     };
+    let outcome = driver.run(&queue::Operation::Receive(receive).into()).unwrap();
+    let Outcome::Queue(queue::Outcome::Delivered(delivered)) = outcome else { panic!("{outcome:?}") };
+    delivered.messages
+}
+
+/// Consumes a queue until nothing more arrives.
+fn drain_deliveries(driver: &mut Driver, queue: &str) -> Vec<Delivery> {
     let mut all = Vec::new();
     loop {
         driver.wait(20);
-        let outcome = driver.run(&queue::Operation::Receive(receive.clone()).into()).unwrap();
-        let Outcome::Queue(queue::Outcome::Delivered(delivered)) = outcome else { panic!("{outcome:?}") };
-        if delivered.messages.is_empty() {
+        let messages = receive(driver, queue, 100);
+        if messages.is_empty() {
             return all;
         }
-        all.extend(delivered.messages);
+        all.extend(messages);
     }
 }
 
+fn number(delivery: &Delivery) -> u32 {
+    str::from_utf8(&delivery.value).unwrap().trim().parse().unwrap()
+}
+
 fn drain(driver: &mut Driver, queue: &str) -> Vec<u32> {
-    let number = |delivery: &Delivery| str::from_utf8(&delivery.value).unwrap().trim().parse().unwrap();
     drain_deliveries(driver, queue).iter().map(number).collect()
 }
 
@@ -119,7 +146,7 @@ fn a_message_keeps_its_topic_headers_and_ttl_and_its_key_becomes_the_group() {
     driver.wait(1_000);
     assert_eq!(queue::read(driver.store.view(), "q").unwrap().dropped, 1);
     let [delivery] = &drain_deliveries(&mut driver, "q")[..] else { panic!("not one message") };
-    assert_eq!(delivery.source, Some(TopicSource { topic: "orders.paid".into(), seq: 2 }));
+    assert_eq!(delivery.source, Some(TopicSource { topic: "orders.paid".into(), seq: 2, dead: None }));
     assert_eq!(delivery.group.as_deref(), Some("eu.a"));
     assert_eq!(&*delivery.headers[0].value, "mine");
 }
@@ -130,9 +157,7 @@ fn a_publish_changes_the_same_keys_whether_or_not_it_is_forwarded() {
         let mut driver = Driver::new();
         for number in 0..forwarders {
             let name = SubscriptionName { subject: "t".into(), name: format!("s{number}").into() };
-            let change =
-                SettingsChange { forward_to: Some(format!("q{number}").into()), ..SettingsChange::default() };
-            driver.run(&Operation::Declare { name, change, start: Start::New }.into()).unwrap();
+            forward_as(&mut driver, &name, &format!("q{number}"));
         }
         driver.wait(20);
 
@@ -222,8 +247,7 @@ fn messages_that_retention_removes_behind_a_full_queue_count_as_a_gap() {
     assert!(subscription(&driver, "t").has_unreported_gap(driver.store.view(), &name("t")));
     assert_eq!(drain(&mut driver, "q"), [0, 4, 5]);
     assert_eq!(subscription(&driver, "t").gaps, 1);
-    let lost = topic::lost_messages(driver.store.view(), &name("t"), &subscription(&driver, "t"));
-    assert_eq!(lost.unwrap().count, 3);
+    assert_eq!(lost(&driver, "t"), 3);
 
     driver.run(&Operation::Seek(name("t"), Start::First).into()).unwrap();
     assert_eq!(drain(&mut driver, "q"), [4, 5]);
@@ -233,8 +257,7 @@ fn messages_that_retention_removes_behind_a_full_queue_count_as_a_gap() {
 #[test]
 fn a_full_quota_rejects_publishes_and_loses_none_that_were_accepted() {
     let mut driver = Driver::new();
-    let settings = StoreSettings { quota_bytes: 2_000_000, ..driver.store.settings().clone() };
-    driver.action(Action::Configure(settings)).unwrap();
+    set_quota(&mut driver, 2_000_000);
     retain(&mut driver, "t", Retention { max_messages: Some(2), ..Retention::default() });
     forward(&mut driver, "t", "q");
 
@@ -252,9 +275,9 @@ fn a_full_quota_rejects_publishes_and_loses_none_that_were_accepted() {
 #[test]
 fn with_a_full_quota_neither_an_unread_queue_nor_a_delayed_message_starves_the_workers() {
     let mut driver = Driver::new();
-    let settings = StoreSettings { quota_bytes: 2_000_000, ..driver.store.settings().clone() };
-    driver.action(Action::Configure(settings)).unwrap();
+    set_quota(&mut driver, 2_000_000);
     forward(&mut driver, "t.*", "unread");
+    forward(&mut driver, "*.a", "also-unread");
     forward(&mut driver, "t.a", "q");
     let messages = vec![queue::Message { delay: Millis(3_600_000), ..message() }];
     let later =

@@ -281,6 +281,52 @@ fn a_dead_letter_that_expires_is_lost_by_its_subscription_or_else_by_its_reader(
 }
 
 #[test]
+fn a_subscription_that_starts_after_a_dead_letter_does_not_hide_its_loss() {
+    let mut driver = Driver::new();
+    let failing = name("t", "s");
+    retain(&mut driver, "t.dead", 10, 5_000);
+    subscribe(&mut driver, &failing, None);
+    publish(&mut driver, "t", "k", None);
+
+    let receipts = vec![receive(&mut driver, &failing, 1, false).deliveries[0].receipt];
+    let how = Settle::Nack(Nack { fatal: true, ..Nack::default() });
+    driver.run(&Operation::Settle { name: failing.clone(), receipts, how }.into()).unwrap();
+    subscribe(&mut driver, &name("t.dead", "late"), None);
+
+    driver.wait(6_000);
+    assert_eq!(lost(&driver, &failing), Some(1));
+}
+
+#[test]
+fn a_receive_counts_the_expired_messages_that_it_passes_before_their_timers() {
+    for subject in ["t", "*"] {
+        let mut driver = Driver::new();
+        let name = name(subject, "s");
+        subscribe(&mut driver, &name, Some("k"));
+        for (key, ttl) in [("k", 500), ("other", 500), ("k", 500), ("k", 9_000)] {
+            publish(&mut driver, "t", key, Some(Millis(ttl)));
+        }
+
+        driver.now.0 += 500;
+        assert_eq!(receive(&mut driver, &name, 10, true).deliveries.len(), 1);
+        driver.wait(10_000);
+        assert_eq!(lost(&driver, &name), Some(2));
+    }
+}
+
+#[test]
+fn an_unused_subscription_from_a_lower_feature_level_counts_its_losses() {
+    let mut driver = Driver::at(FeatureLevel::SESSION_COUNTDOWN);
+    let name = name("t", "s");
+    subscribe(&mut driver, &name, None);
+    driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
+
+    publish(&mut driver, "t", "k", Some(Millis(500)));
+    driver.wait(500);
+    assert_eq!(lost(&driver, &name), Some(1));
+}
+
+#[test]
 fn deleting_a_topic_is_no_loss() {
     let mut driver = Driver::new();
     let name = name("t.*", "s");

@@ -90,7 +90,11 @@ pub async fn send(app: &App, caller: Caller, request: Send) -> Result<AppReply<V
     if request.replaces.is_some() {
         app.require_rule(FeatureLevel::replaces_messages, caller.deadline).await?;
     }
-    app.run_recipe(caller, Operation::Send(request)).await?.and_then(|outcome| match outcome {
+
+    let name = request.queue.clone();
+    let size = || app.node.read(|store| queue::size_with_dead_letters(store.view(), &name));
+    let sent = app.run_recipe(caller, Operation::Send(request)).await;
+    sent.map_err(|error| error.with_backlog("queue", &name, size))?.and_then(|outcome| match outcome {
         Outcome::Sent(sent) => Ok(sent),
         other => Err(ApiError::unexpected_outcome(&other)),
     })

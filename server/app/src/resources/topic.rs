@@ -67,7 +67,10 @@ pub async fn publish(
     caller: Caller,
     publish: Publish,
 ) -> Result<AppReply<PublishedRange>, ApiError> {
-    app.run_recipe(caller, Operation::Publish(publish)).await?.and_then(|outcome| match outcome {
+    let name = publish.topic.clone();
+    let size = || app.node.read(|store| Some(topic::read(store.view(), &name)?.log?.bytes)).unwrap_or(0);
+    let published = app.run_recipe(caller, Operation::Publish(publish)).await;
+    published.map_err(|error| error.with_backlog("topic", &name, size))?.and_then(|outcome| match outcome {
         Outcome::Published { first, last } => Ok(PublishedRange { first, last }),
         other => Err(ApiError::unexpected_outcome(&other)),
     })

@@ -122,6 +122,13 @@ pub fn subscription(
     Ok(config)
 }
 
+/// Returns the warning with which a server accepts a subscription, if some of its settings have no effect.
+#[must_use]
+pub fn subscription_warning(wanted: api::SubscriptionSpec) -> Option<String> {
+    let change = topics::subscriptions::settings_change(wanted).ok()?;
+    topics::subscriptions::unused_settings_warning(&change.apply_to(recipes::topic::Settings::default()))
+}
+
 /// A timing that the `stored` schedule has stays valid, whatever its next times are.
 pub fn schedule(
     name: &str,

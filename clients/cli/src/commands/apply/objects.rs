@@ -90,7 +90,9 @@ pub async fn topic<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
 pub async fn subscription<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {
     let mut wanted: SubscriptionSpec = entry.parse()?;
     let topic = entry.topic.as_deref().unwrap_or_default();
-    let subscription = client.topic(topic).subscription(&entry.name);
+    // The plan has the server's warning, so that a dry run shows it too.
+    let subscription = client.with_warnings(|_| {}).topic(topic).subscription(&entry.name);
+    let warning = effective::subscription_warning(wanted.clone());
     let mut after = effective::subscription(topic, &entry.name, wanted.clone()).map_err(Usage)?;
 
     if let Some(queue) = &after.forward_to
@@ -108,7 +110,10 @@ pub async fn subscription<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[
     let is_forwarding = before.as_ref().is_some_and(|it| it.forward_to.is_some());
     wanted.forward_to = after.forward_to.clone().or(is_forwarding.then(String::new));
 
-    Step::new(before, after, async move { subscription.set_config(&wanted).await.map(|_| true) })
+    let mut step =
+        Step::new(before, after, async move { subscription.set_config(&wanted).await.map(|_| true) })?;
+    step.warning = warning;
+    Ok(step)
 }
 
 fn subscription_settings(stored: SubscriptionInfo) -> SubscriptionSpec {

@@ -19,6 +19,7 @@ pub struct Step<'a> {
     pub after: Value,
     /// Only the cluster can compare a secret, so the request is sent even if the settings are equal.
     pub has_secret: bool,
+    pub warning: Option<String>,
     pub warning_if_unchanged: Option<String>,
     /// Returns whether the object has changed.
     write: LocalBoxFuture<'a, Result<bool, Error>>,
@@ -42,12 +43,26 @@ impl<'a> Step<'a> {
     ) -> Planned<'a> {
         let before = serde_json::to_value(before)?;
         let after = serde_json::to_value(after)?;
-        Ok(Self { before, after, has_secret: false, warning_if_unchanged: None, write: Box::pin(write) })
+        Ok(Self {
+            before,
+            after,
+            has_secret: false,
+            warning: None,
+            warning_if_unchanged: None,
+            write: Box::pin(write),
+        })
     }
 
     pub fn skipped() -> Self {
         let write = Box::pin(std::future::ready(Ok(false)));
-        Self { before: Value::Null, after: Value::Null, has_secret: false, warning_if_unchanged: None, write }
+        Self {
+            before: Value::Null,
+            after: Value::Null,
+            has_secret: false,
+            warning: None,
+            warning_if_unchanged: None,
+            write,
+        }
     }
 
     pub fn with_secret(self, has_secret: bool) -> Self {

@@ -1119,6 +1119,7 @@ class QueueMessage(Model):
     dedup_id: str | None
     seq: int | None
     topic: str | None
+    topic_dead: TopicDeadLetter | None
     waiting_for: str | None
 
 

@@ -28,6 +28,7 @@ pub struct Job {
     message: Message,
     topic: Option<String>,
     seq: Option<u64>,
+    topic_dead: Option<Box<coracle_api::DeadLetter>>,
     /// The revision of the response that delivered it.
     revision: u64,
     lost: watch::Receiver<Option<LossReason>>,
@@ -41,7 +42,7 @@ pub struct Job {
 impl Job {
     pub(super) fn new(
         queue: Queue,
-        MessageInfo { message, topic, seq, .. }: MessageInfo,
+        MessageInfo { message, topic, seq, topic_dead, .. }: MessageInfo,
         revision: u64,
         requested: Option<Duration>,
         since: BootInstant,
@@ -88,6 +89,7 @@ impl Job {
             message,
             topic,
             seq,
+            topic_dead: topic_dead.map(Box::new),
             revision,
             lost,
             until,
@@ -116,6 +118,12 @@ impl Job {
     #[must_use]
     pub fn seq(&self) -> Option<u64> {
         self.seq
+    }
+
+    /// Returns where the [topic](Self::topic)'s message came from, and why, if it is a subscription's dead letter.
+    #[must_use]
+    pub fn topic_dead(&self) -> Option<&coracle_api::DeadLetter> {
+        self.topic_dead.as_deref()
     }
 
     /// Returns the message's payload. That of a batch has only its counts, and the values are in [`Message::items`].

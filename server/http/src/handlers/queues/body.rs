@@ -16,6 +16,7 @@ use coracle_recipes::queue::{
 use coracle_store::{ContentType, Revision, SessionId, Timestamp, Value};
 
 use super::{config, flow, receipt};
+use crate::handlers::topics;
 use crate::response::json;
 use crate::response::wire as ids;
 
@@ -44,6 +45,7 @@ fn with_source(message: wire::Message, source: Option<&TopicSource>) -> wire::Me
     let mut message = wire::MessageInfo::from(message);
     message.topic = source.map(|source| source.topic.to_string());
     message.seq = source.map(|source| source.seq);
+    message.topic_dead = source.and_then(|source| source.dead.as_deref()).map(topics::body::dead_letter);
     message
 }
 

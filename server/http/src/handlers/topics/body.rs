@@ -66,14 +66,18 @@ pub fn message(found: &LocatedMessage) -> api::TopicMessage {
         value: api::Value::new(message.body.to_vec(), json::content_type(content_type)),
         headers: message.headers.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         expires: message.expires.map(instant),
-        dead: message.dead.as_ref().map(|dead| api::DeadLetter {
-            topic: dead.topic.to_string(),
-            seq: dead.seq,
-            subject: dead.subscription.subject.to_string(),
-            subscription: dead.subscription.name.to_string(),
-            deliveries: dead.deliveries,
-            reason: dead.reason.to_string(),
-        }),
+        dead: message.dead.as_ref().map(dead_letter),
+    }
+}
+
+pub fn dead_letter(dead: &topic::DeadLetterInfo) -> api::DeadLetter {
+    api::DeadLetter {
+        topic: dead.topic.to_string(),
+        seq: dead.seq,
+        subject: dead.subscription.subject.to_string(),
+        subscription: dead.subscription.name.to_string(),
+        deliveries: dead.deliveries,
+        reason: dead.reason.to_string(),
     }
 }
 
@@ -106,7 +110,7 @@ pub fn raw_message(revision: Revision, found: &LocatedMessage) -> UntypedReply {
 
 pub fn subscription(read: &app::SubscriptionSnapshot) -> api::SubscriptionInfo {
     let app::SubscriptionSnapshot { name, subscription: it, lag, status } = read;
-    let Settings { mode, visibility, max_deliveries, dead_letter, filter, forward_to } = &it.settings;
+    let Settings { mode, visibility, max_deliveries, filter, forward_to, .. } = &it.settings;
 
     let mut body = api::SubscriptionInfo::default();
     body.name = name.name.to_string();
@@ -115,7 +119,7 @@ pub fn subscription(read: &app::SubscriptionSnapshot) -> api::SubscriptionInfo {
     body.filter = filter.as_deref().map(str::to_owned);
     body.visibility = wire::span(*visibility);
     body.max_deliveries = *max_deliveries;
-    body.dead_letter = dead_letter.as_deref().map_or_else(|| topic::dead_letter(name), str::to_owned);
+    body.dead_letter = it.settings.dead_letter_topic(name);
     body.forward_to = forward_to.as_deref().map(str::to_owned);
 
     body.after = app::position(&name.subject, it.cursor);

@@ -124,11 +124,13 @@ async fn subscribe(
 }
 
 /// Warns about the settings for receivers, if a forwarding subscription has any.
-fn unused_settings_warning(settings: &Settings) -> Option<&'static str> {
+pub fn unused_settings_warning(settings: &Settings) -> Option<String> {
+    let queue = settings.forward_to.as_ref()?;
     let for_receivers = Settings { filter: None, forward_to: None, ..settings.clone() };
-    (settings.forward_to.is_some() && for_receivers != Settings::default()).then_some(
-        "mode, visibility, max_deliveries and dead_letter have no effect with forward_to; configure the queue instead",
-    )
+    (for_receivers != Settings::default()).then(|| {
+        let ignored = "mode, visibility, max_deliveries and dead_letter have no effect with forward_to";
+        format!("{ignored}; configure the queue instead queue={}", queue.escape_default())
+    })
 }
 
 /// Validates the settings in `config`. The change keeps the omitted ones.

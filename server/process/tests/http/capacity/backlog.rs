@@ -44,6 +44,21 @@ async fn receive(server: &TestServer) -> Value {
 }
 
 #[tokio::test]
+async fn a_backlog_stops_only_itself_and_its_rejection_names_it() {
+    for (path, named) in [
+        ("/v1/queues/jobs/messages", "queue=jobs queue_bytes="),
+        ("/v1/topics/jobs/messages", "topic=jobs topic_bytes="),
+    ] {
+        let (server, _) = start_full(path).await;
+        server.expect(201, "POST", "/v1/queues/other/messages", "a").await;
+        server.expect(201, "POST", "/v1/topics/other/messages", "a").await;
+
+        let rejection = server.expect(507, "POST", path, "a").await.text();
+        assert!(rejection.contains(named), "{rejection}");
+    }
+}
+
+#[tokio::test]
 async fn coordination_and_remedies_work_and_the_summary_names_the_backlog() {
     for (object, limit) in
         [("/v1/queues/jobs", r#"{"max_length":500}"#), ("/v1/topics/jobs", r#"{"max_messages":500}"#)]
@@ -76,9 +91,7 @@ async fn coordination_and_remedies_work_and_the_summary_names_the_backlog() {
             client.get(&format!("/v2/keys/a?wait=true&waitIndex={index}")).await.json()["node"]["value"],
             "1"
         );
-        for path in ["/v1/queues/other/messages", "/v1/topics/other/messages", "/v1/schedules/a/trigger"] {
-            assert_eq!(client.post(path, b"").await.code(), "quota_exceeded", "{path}");
-        }
+        assert_eq!(client.post(&format!("{object}/messages"), b"").await.code(), "quota_exceeded");
         assert!(!server.expect(200, "POST", "/v3/maintenance/alarm", "{}").await.text().contains("NOSPACE"));
         set_quota(&server, 3 * QUOTA / 2).await;
         let items = client.get("/v1/summary").await.json()["attention"].take();

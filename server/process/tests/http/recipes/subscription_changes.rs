@@ -149,6 +149,23 @@ async fn a_full_queue_shows_in_the_subscription_and_its_losses_need_attention() 
 }
 
 #[tokio::test]
+async fn a_forwarded_dead_letter_shows_its_origin_and_reason() {
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", SUBSCRIPTION, r#"{"max_deliveries":1}"#).await;
+    server.expect(201, "PUT", "/v1/topics/orders.dead/subscriptions/s", r#"{"forward_to":"q"}"#).await;
+    publish(&server, "a").await;
+
+    let receipt = receive_once(&server, "").await["items"][0]["receipt"].take();
+    let nack = format!("{SUBSCRIPTION}/nack?receipt={}&reason=broken", receipt.as_str().unwrap());
+    server.expect(200, "POST", &nack, "").await;
+
+    let received = server.expect(200, "POST", "/v1/queues/q/receive?wait=1m", "").await.json();
+    let origin = json!({"topic": "orders", "seq": 1, "subject": "orders", "subscription": "billing", "deliveries": 1, "reason": "broken"});
+    assert_eq!(received["items"][0]["topic_dead"], origin);
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn forwarding_needs_the_permission_to_send_only_when_it_is_changed() {
     let (server, admin) = start_with_auth().await;
     let own = ["read topics/orders", "write,configure subscriptions/orders/billing"];

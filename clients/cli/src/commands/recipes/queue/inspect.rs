@@ -121,6 +121,7 @@ fn message_row(found: &MessageInfo, optional: &[&OptionalColumn], value_bytes: u
     let message = &found.message;
     let dead = found.message.dead.as_ref();
     let text = |text: Option<&String>| text.map(|text| readable(text.as_bytes())).unwrap_or_default();
+    let reason = dead.map(|dead| &dead.reason).or(found.topic_dead.as_ref().map(|dead| &dead.reason));
     let mut row = vec![
         message.id.clone(),
         message.state.map(|state| format!("{state:?}").to_lowercase()).unwrap_or_default(),
@@ -128,7 +129,7 @@ fn message_row(found: &MessageInfo, optional: &[&OptionalColumn], value_bytes: u
         message.sent.to_string(),
         text(message.group.as_ref().or(dead.and_then(|dead| dead.group.as_ref()))),
         text(found.owner.as_ref()),
-        text(message.reason.as_ref().or(dead.map(|dead| &dead.reason))),
+        text(message.reason.as_ref().or(reason)),
     ];
     row.extend(optional.iter().map(|column| (column.cell)(found).unwrap_or_default()));
     row.push(readable(&message.value.bytes[..message.value.bytes.len().min(value_bytes)]));

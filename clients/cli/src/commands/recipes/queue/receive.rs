@@ -116,5 +116,6 @@ fn with_topic(job: &Job) -> MessageInfo {
     let mut info = MessageInfo::from(job.message().clone());
     info.topic = job.topic().map(str::to_owned);
     info.seq = job.seq();
+    info.topic_dead = job.topic_dead().cloned();
     info
 }

@@ -3471,6 +3471,7 @@ public final class Model {
             DEDUP_ID.set(decoded, in.optional("dedup_id", Fields.STRING));
             SEQ.set(decoded, in.optional("seq", Fields.LONG));
             TOPIC.set(decoded, in.optional("topic", Fields.STRING));
+            TOPIC_DEAD.set(decoded, in.optional("topic_dead", Fields.struct(TopicDeadLetter::fromJson)));
             WAITING_FOR.set(decoded, in.optional("waiting_for", Fields.STRING));
             return decoded;
         }
@@ -3499,6 +3500,14 @@ public final class Model {
          */
         public @Nullable String topic() { return TOPIC.get(this); }
 
+        private static final AddedField<@Nullable TopicDeadLetter> TOPIC_DEAD = new AddedField<>(null);
+
+        /**
+         * The origin of that topic's message. Only present if it is a dead letter from a subscription.
+         * It is not a component of this record.
+         */
+        public @Nullable TopicDeadLetter topicDead() { return TOPIC_DEAD.get(this); }
+
         private static final AddedField<@Nullable String> WAITING_FOR = new AddedField<>(null);
 
         /**
@@ -3518,7 +3527,7 @@ public final class Model {
                     "session", session(), "since", since(), "size", size(), "state", state(),
                     "truncated", truncated(), "until", until(), "valid_for", validFor(), "value", value(),
                     "value_size", valueSize(), "dedup_id", dedupId(), "seq", seq(), "topic", topic(),
-                    "waiting_for", waitingFor());
+                    "topic_dead", topicDead(), "waiting_for", waitingFor());
         }
 
         @Override public String toString() {
@@ -3529,7 +3538,8 @@ public final class Model {
                     "receipt=" + receipt(), "role=" + role(), "session=" + session(), "since=" + since(),
                     "size=" + size(), "state=" + state(), "truncated=" + truncated(), "until=" + until(),
                     "validFor=" + validFor(), "value=" + value(), "valueSize=" + valueSize(),
-                    "dedupId=" + dedupId(), "seq=" + seq(), "topic=" + topic(), "waitingFor=" + waitingFor()) + "]";
+                    "dedupId=" + dedupId(), "seq=" + seq(), "topic=" + topic(), "topicDead=" + topicDead(),
+                    "waitingFor=" + waitingFor()) + "]";
         }
     }
 

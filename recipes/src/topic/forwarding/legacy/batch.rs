@@ -2,8 +2,9 @@
 
 use coracle_store::{Cause, Revision, Txn};
 
-use super::{BEHIND, Behind, key};
+use super::{BEHIND, Behind};
 use crate::queue::ForwardTarget;
+use crate::topic::forwarding::key;
 use crate::topic::position::MessagePosition;
 use crate::topic::read::{self, ScanLimits};
 use crate::topic::subscription::{Subscription, SubscriptionName};

@@ -1,0 +1,127 @@
+//! Stores the subscriptions that may have messages to forward, in the orders that a turn and retention need.
+//!
+//! | Key after the empty name | Value | Notes |
+//! |---|---|---|
+//! | `b` subject, name | [`Behind`] | |
+//! | `e` queue, position, subject, name | The name | The subscriptions of a queue, earliest first |
+//! | `a` subject, filter, position, name | The position and the queue | Those that retention waits for, earliest first |
+
+use coracle_store::{Cause, Key, Revision, Txn, View};
+use minicbor::{Decode, Encode};
+
+use super::feed::Feed;
+use super::key;
+use crate::shared::names;
+use crate::topic::interests;
+use crate::topic::log::{MessageIdentity, decoded, global_key, put};
+use crate::topic::position::MessagePosition;
+use crate::topic::subscription::{Subscription, SubscriptionName};
+
+const BY_NAME: u8 = b'b';
+const BY_QUEUE: u8 = b'e';
+const AWAITED: u8 = b'a';
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Behind {
+    /// The subscription has nothing to forward up to this position.
+    #[n(0)]
+    pub passed: MessagePosition,
+    #[n(1)]
+    pub queue: Box<str>,
+    /// Empty for none.
+    #[n(2)]
+    pub filter: Box<str>,
+    #[n(3)]
+    pub replay: Option<Replay>,
+}
+
+/// The messages that a seek has asked for, which also count against the limits of whoever asked.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Replay {
+    #[n(0)]
+    pub roles: Vec<Box<str>>,
+    #[n(1)]
+    pub upto: Revision,
+}
+
+impl Behind {
+    pub fn new(subscription: &Subscription, passed: MessagePosition) -> Self {
+        let queue = subscription.settings.forward_to.clone().unwrap_or_default();
+        let filter = subscription.settings.filter.clone().unwrap_or_default();
+        Self { passed, queue, filter, replay: None }
+    }
+
+    pub fn exists(view: View<'_>, name: &SubscriptionName) -> bool {
+        view.get(&key(BY_NAME, name)).is_some()
+    }
+
+    pub fn read(view: View<'_>, name: &SubscriptionName) -> Option<Self> {
+        view.get(&key(BY_NAME, name)).map(|record| decoded(&record.value))
+    }
+
+    /// The subscription must not be stored as behind yet.
+    pub fn write(&self, txn: &mut Txn<'_>, name: &SubscriptionName) {
+        put(txn, key(BY_NAME, name), self);
+        put(txn, self.key_by_queue(name), name);
+        put(txn, self.awaited_key(name), &(self.passed, &self.queue));
+    }
+
+    pub fn take(txn: &mut Txn<'_>, name: &SubscriptionName) -> Option<Self> {
+        let behind: Self = decoded(&txn.take(&key(BY_NAME, name), Cause::Command)?.value);
+        txn.delete(&behind.key_by_queue(name), Cause::Command);
+        txn.delete(&behind.awaited_key(name), Cause::Command);
+        Some(behind)
+    }
+
+    fn key_by_queue(&self, name: &SubscriptionName) -> Key {
+        let subject = names::encode(&name.subject);
+        of_queue(&self.queue).extended(&[&self.passed.bytes(), &subject, name.name.as_bytes()])
+    }
+
+    fn awaited_key(&self, name: &SubscriptionName) -> Key {
+        let interest = [names::encode(&name.subject), names::encode(&self.filter)].concat();
+        global_key(AWAITED, &interest).extended(&[&self.passed.bytes(), name.name.as_bytes()])
+    }
+}
+
+/// Returns the subscription of a queue that is furthest behind, and the position that it has passed.
+pub(super) fn first(view: View<'_>, queue: &str) -> Option<(SubscriptionName, MessagePosition)> {
+    let (_, record) = view.forward_from_prefix(of_queue(queue)).next()?;
+    let name = decoded(&record.value);
+    let passed = Behind::read(view, &name)?.passed;
+    Some((name, passed))
+}
+
+/// Returns the queue of each subscription that is behind.
+pub(super) fn queues(view: View<'_>) -> impl Iterator<Item = Box<str>> {
+    let all = view.forward_from_prefix(global_key(BY_NAME, &[]));
+    all.map(|(_, record)| decoded::<Behind>(&record.value).queue)
+}
+
+/// Returns a queue for which retention must leave a message.
+///
+/// A subscriber's own limits must not suspend the retention of other people's topics. So one that they hold back loses
+/// the message, and is not looked at again before its next turn.
+pub(super) fn queue_awaiting(txn: &mut Txn<'_>, topic: &str, message: &MessageIdentity) -> Option<Box<str>> {
+    for interest in interests::matching(txn.view(), &global_key(AWAITED, &[]), topic, message) {
+        while let Some((key, passed, queue)) = first_awaited(txn.view(), &interest)
+            && passed < message.position
+        {
+            if !Feed::read(txn.view(), &queue).is_some_and(|feed| feed.is_at_own_limit()) {
+                return Some(queue);
+            }
+            txn.delete(&key, Cause::Command);
+        }
+    }
+    None
+}
+
+fn first_awaited(view: View<'_>, interest: &Key) -> Option<(Key, MessagePosition, Box<str>)> {
+    let (key, record) = view.forward_from_prefix(interest.clone()).next()?;
+    let (passed, queue) = decoded(&record.value);
+    Some((key.clone(), passed, queue))
+}
+
+fn of_queue(queue: &str) -> Key {
+    global_key(BY_QUEUE, &names::encode(queue))
+}

@@ -1,0 +1,175 @@
+//! Stores what each feed waits for. A *feed* is the subscriptions of one queue that are behind.
+//!
+//! The feeds that wait for the same thing are adjacent, so one check covers them all. A queue tells its own feed when it
+//! may have room again.
+//!
+//! | Key after the empty name | Value | Notes |
+//! |---|---|---|
+//! | `q` queue | [`Feed`] | |
+//! | `p` wait, revision, queue | [`Feed`] | Those that have waited longest come first |
+
+use std::collections::BTreeSet;
+use std::iter;
+
+use coracle_store::invariants::check_equal;
+use coracle_store::{Cause, Key, Revision, Timestamp, Txn, View};
+use minicbor::{Decode, Encode};
+
+use super::behind;
+use crate::encoded;
+use crate::invariants::Checked;
+use crate::queue::{self, HeldBack, Obstacle, Occupancy};
+use crate::topic::log::{decoded, global_key, put};
+
+const BY_QUEUE: u8 = b'q';
+const BY_WAIT: u8 = b'p';
+/// More feeds than can have a turn in one entry.
+const MAX_LISTED: usize = 512;
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Feed {
+    #[n(0)]
+    pub queue: Box<str>,
+    #[n(1)]
+    pub wait: Wait,
+    #[n(2)]
+    since: Revision,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Wait {
+    /// Only for a round with time to spare.
+    #[n(0)]
+    Turn,
+    /// For the queue to get shorter, or to be reconfigured.
+    #[n(1)]
+    Queue,
+    /// For the quota to have space for such a queue.
+    #[n(2)]
+    Quota(#[n(0)] Occupancy),
+    /// For a role to be within its limits again.
+    #[n(3)]
+    Role(#[n(0)] Box<str>),
+}
+
+impl From<Obstacle> for Wait {
+    fn from(obstacle: Obstacle) -> Self {
+        match obstacle {
+            Obstacle::Full | Obstacle::WrongKind => Self::Queue,
+            Obstacle::Quota(occupancy) => Self::Quota(occupancy),
+        }
+    }
+}
+
+impl Wait {
+    pub fn is_over(&self, view: View<'_>) -> bool {
+        self.end(view).is_some_and(|at| at <= view.now())
+    }
+
+    /// Returns when the wait ends if nothing else changes.
+    fn end(&self, view: View<'_>) -> Option<Timestamp> {
+        match self {
+            Self::Turn => Some(view.now()),
+            Self::Queue => None,
+            Self::Quota(occupancy) => occupancy.has_space(view).then(|| view.now()),
+            Self::Role(role) => view.role_may_write_at(role),
+        }
+    }
+
+    fn prefix(&self) -> Key {
+        global_key(BY_WAIT, &encoded(self))
+    }
+}
+
+impl Feed {
+    /// Returns `None` if no subscription of the queue is behind.
+    pub fn read(view: View<'_>, queue: &str) -> Option<Self> {
+        view.get(&global_key(BY_QUEUE, queue.as_bytes())).map(|record| decoded(&record.value))
+    }
+
+    /// Puts a feed behind the others with that wait, or deletes it.
+    pub fn set_wait(txn: &mut Txn<'_>, queue: &str, wait: Option<Wait>) {
+        let key = global_key(BY_QUEUE, queue.as_bytes());
+        if let Some(record) = txn.take(&key, Cause::Command) {
+            txn.delete(&decoded::<Self>(&record.value).key_by_wait(), Cause::Command);
+        }
+
+        if let Some(wait) = wait {
+            let feed = Self { queue: queue.into(), wait, since: txn.revision() };
+            put(txn, key, &feed);
+            put(txn, feed.key_by_wait(), &feed);
+        }
+    }
+
+    /// Gives a feed a turn, in which it finds out what it has to wait for.
+    pub fn request_turn(txn: &mut Txn<'_>, queue: &str) {
+        if Self::read(txn.view(), queue).is_none_or(|feed| feed.wait != Wait::Turn) {
+            Self::set_wait(txn, queue, Some(Wait::Turn));
+        }
+    }
+
+    pub fn held_back(&self, view: View<'_>) -> Option<HeldBack> {
+        match self.wait {
+            Wait::Role(_) => Some(HeldBack::RoleLimit),
+            Wait::Turn | Wait::Queue | Wait::Quota(_) => queue::obstacle(view, &self.queue).map(Into::into),
+        }
+    }
+
+    /// Whether a setting of the queue or of a role holds the feed back, as opposed to the cluster's quota.
+    pub fn is_at_own_limit(&self) -> bool {
+        matches!(self.wait, Wait::Queue | Wait::Role(_))
+    }
+
+    fn key_by_wait(&self) -> Key {
+        self.wait.prefix().extended(&[&self.since.0.to_be_bytes(), self.queue.as_bytes()])
+    }
+}
+
+/// Tells a queue's feed, if it has one, that the queue may take a message that it has refused.
+pub(crate) fn on_queue_changed(txn: &mut Txn<'_>, queue: &str) {
+    if Feed::read(txn.view(), queue).is_some_and(|feed| matches!(feed.wait, Wait::Queue | Wait::Quota(_))) {
+        Feed::set_wait(txn, queue, Some(Wait::Turn));
+    }
+}
+
+/// Returns when the wait of some feed ends.
+pub(super) fn due(view: View<'_>) -> Option<Timestamp> {
+    waits(view).filter_map(|wait| wait.end(view)).min()
+}
+
+/// Lists the queues whose feeds can have a turn, those that have waited longest first.
+pub(super) fn ready(view: View<'_>) -> Vec<Box<str>> {
+    let of = |wait: Wait| view.forward_from_prefix(wait.prefix()).take(MAX_LISTED);
+    let records = waits(view).filter(|wait| wait.is_over(view)).flat_map(of);
+
+    let mut feeds: Vec<Feed> = records.map(|(_, record)| decoded(&record.value)).collect();
+    feeds.sort_by_key(|feed| feed.since);
+    feeds.into_iter().map(|feed| feed.queue).collect()
+}
+
+/// Returns each thing that some feed waits for.
+fn waits(view: View<'_>) -> impl Iterator<Item = Wait> {
+    let all = global_key(BY_WAIT, &[]);
+    let first_from = move |start: &Key| {
+        let (key, record) = view.seek(start).next()?;
+        key.as_bytes().starts_with(all.as_bytes()).then(|| decoded::<Feed>(&record.value).wait)
+    };
+
+    let first = first_from(&global_key(BY_WAIT, &[]));
+    iter::successors(first, move |wait| first_from(&Key::after_prefix(wait.prefix().as_bytes())?))
+}
+
+/// Checks that each subscription that is behind has a feed, and that no feed waits for a queue that has room.
+pub(crate) fn check_invariants(view: View<'_>) -> Checked {
+    let records = view.forward_from_prefix(global_key(BY_WAIT, &[]));
+    let feeds: Vec<Feed> = records.map(|(_, record)| decoded(&record.value)).collect();
+    let queues: BTreeSet<_> = feeds.iter().map(|feed| feed.queue.clone()).collect();
+    check_equal("the queues with a feed", &queues, &behind::queues(view).collect())?;
+
+    let is_stuck = |feed: &&Feed| {
+        matches!(feed.wait, Wait::Queue | Wait::Quota(_))
+            && !feed.wait.is_over(view)
+            && queue::obstacle(view, &feed.queue).is_none()
+    };
+    check_equal("the feed that waits in vain", &feeds.iter().find(is_stuck), &None)
+}

@@ -1,0 +1,37 @@
+//! Removes a message from its topic, whatever the reason, and accounts for it.
+
+use coracle_store::Txn;
+
+use super::log::{TopicHandle, TopicState};
+use super::unconsumed;
+
+/// Why a message leaves its topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removal {
+    /// It is the oldest, and exceeds `max_age`, `max_bytes` or `max_messages`.
+    Retention,
+    /// It is the oldest of a topic that is being deleted. That cancels it, as a purge would, so it is no loss.
+    Deletion,
+    Ttl,
+    /// `max_per_key` has replaced it.
+    Replacement,
+}
+
+/// Removes a message. Returns whether it existed.
+pub(super) fn remove(
+    txn: &mut Txn<'_>,
+    topic: &TopicHandle<'_>,
+    log: &mut TopicState,
+    seq: u64,
+    reason: Removal,
+) -> bool {
+    let Some(message) = topic.take(txn, log, seq) else { return false };
+    if matches!(reason, Removal::Retention | Removal::Deletion) {
+        topic.raise_floor(txn, log, &message);
+    }
+
+    if txn.level().counts_all_losses() || matches!(reason, Removal::Retention | Removal::Ttl) {
+        unconsumed::count_removed(txn, topic, &message, reason);
+    }
+    true
+}

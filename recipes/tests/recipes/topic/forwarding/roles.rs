@@ -1,0 +1,169 @@
+//! Tests that forwarding escapes no limit or permission of the team that sets it up.
+
+use coracle_store::auth::{
+    AccessToken, AuthChange, AuthKeyKind, NameSet, Role, RoleLimits, Rule, Verb, Verbs,
+};
+use coracle_store::command::Precondition;
+use coracle_store::{FeatureLevel, Key, Rejection as StoreRejection, ResourceType};
+
+use super::*;
+
+/// The driver's own principal is an administrator. The team may use the names that start with `a.`.
+fn cluster(level: FeatureLevel, limits: RoleLimits) -> Driver {
+    let mut driver = Driver::at(level);
+    let verbs = [Verb::Read, Verb::Write, Verb::Configure, Verb::Purge]
+        .into_iter()
+        .fold(Verbs::default(), Verbs::with);
+    let own = Rule { verbs, names: NameSet::Prefix(Key::new(ResourceType::ANY, b"a.")) };
+    let roles = [
+        ("admin", Role { rules: vec![Rule::admin()], ..Role::default() }),
+        ("team", Role { rules: vec![own], limits }),
+    ];
+
+    for (digest, (name, role)) in (1..).zip(roles) {
+        let token = AccessToken::new([digest; 32].into(), None, vec![name.into()]);
+        let changes = vec![
+            AuthChange::Role { name: name.into(), role, precondition: Precondition::None },
+            AuthChange::Token { name: name.into(), token, ttl: None, precondition: Precondition::None },
+        ];
+        driver.action(Action::Auth(changes)).unwrap();
+    }
+
+    driver.principal = Principal::token("admin");
+    driver.action(Action::Auth(vec![AuthChange::SetEnabled { is_enabled: true }])).unwrap();
+    driver
+}
+
+fn as_team<T>(driver: &mut Driver, act: impl FnOnce(&mut Driver) -> T) -> T {
+    let own = std::mem::replace(&mut driver.principal, Principal::token("team"));
+    let result = act(driver);
+    driver.principal = own;
+    result
+}
+
+fn delete_team_token(driver: &mut Driver) {
+    driver.action(Action::Auth(vec![AuthChange::Remove(AuthKeyKind::Token, "team".into())])).unwrap();
+}
+
+/// Publishes 50 messages of 2 kB.
+fn publish_backlog(driver: &mut Driver) {
+    let large =
+        |number: u32| NewTopicMessage { body: format!("{number:2000}").into_bytes().into(), ..draft(0) };
+    try_publish(driver, "a.t", (0..50).map(large).collect()).unwrap();
+}
+
+#[test]
+fn a_byte_limit_outlasts_the_token_that_set_up_the_forwarding() {
+    for level in [FeatureLevel::FORWARDING, FeatureLevel::NEWEST] {
+        let mut driver = cluster(level, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
+        as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
+        driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
+        delete_team_token(&mut driver);
+
+        publish_backlog(&mut driver);
+        driver.wait(20);
+        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
+        assert!((1..20).contains(&subscription(&driver, "a.t").acked));
+        assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_write_rate_paces_the_forwarding_that_a_team_sets_up_or_replays() {
+    for is_replay in [false, true] {
+        let mut driver =
+            cluster(FeatureLevel::NEWEST, RoleLimits { write_rate: Some(10_000), ..RoleLimits::default() });
+        if is_replay {
+            publish_backlog(&mut driver);
+            forward(&mut driver, "a.t", "a.q");
+            as_team(&mut driver, |driver| driver.run(&Operation::Seek(name("a.t"), Start::First).into()))
+                .unwrap();
+        } else {
+            as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
+            delete_team_token(&mut driver);
+            publish_backlog(&mut driver);
+        }
+
+        let before = driver.store.history().bytes;
+        for _ in 0..80 {
+            driver.wait(50);
+        }
+        // Four seconds, a burst of two, and one message.
+        let written = driver.store.history().bytes - before;
+        assert!((40_000..70_000).contains(&written), "{written}");
+        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
+        assert!(subscription(&driver, "a.t").acked > 12, "the rate is spent on messages");
+
+        for _ in 0..30 {
+            driver.wait(1_000);
+        }
+        assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_write_rate_also_paces_subscriptions_that_match_nothing() {
+    let mut driver =
+        cluster(FeatureLevel::NEWEST, RoleLimits { write_rate: Some(1_000), ..RoleLimits::default() });
+    for number in 0..20 {
+        let name = SubscriptionName { subject: "a.t".into(), name: format!("s{number}").into() };
+        let forward_to = Some(format!("a.q{number}").into());
+        let change = SettingsChange { filter: Some("rare".into()), forward_to, ..SettingsChange::default() };
+        let declare = Operation::Declare { name, change, start: Start::New }.into();
+        as_team(&mut driver, |driver| driver.run(&declare)).unwrap();
+        driver.wait(5_000);
+    }
+
+    let before = driver.store.history().bytes;
+    for number in 0..100 {
+        publish(&mut driver, "a.t", number..number + 1);
+        driver.wait(50);
+    }
+    // The publishes themselves take about 80 kB. Moving every cursor each time would add 500 kB.
+    let written = driver.store.history().bytes - before;
+    assert!(written < 200_000, "{written}");
+}
+
+#[test]
+fn a_team_cannot_choose_a_dead_letter_topic_that_it_may_not_write() {
+    let mut driver = cluster(FeatureLevel::NEWEST, RoleLimits::default());
+    let change = SettingsChange {
+        forward_to: Some("a.q".into()),
+        dead_letter: Some("b.orders".into()),
+        ..SettingsChange::default()
+    };
+    let declare = Operation::Declare { name: name("a.t"), change, start: Start::New }.into();
+
+    let denied = as_team(&mut driver, |driver| driver.run(&declare));
+    assert!(matches!(denied, Err(DriverError::Store(StoreRejection::Denied(_)))), "{denied:?}");
+
+    driver.run(&declare).unwrap();
+    as_team(&mut driver, |driver| forward(driver, "a.t", "a.other"));
+    forward(&mut driver, "a.t", "");
+    assert_eq!(subscription(&driver, "a.t").settings.dead_letter.as_deref(), Some("b.orders"));
+}
+
+#[test]
+fn stopping_the_forwarding_puts_no_unchecked_dead_letter_topic_into_effect() {
+    for (level, subject, own, dead_letter, expected) in [
+        (FeatureLevel::FORWARDING, "a.t", "s", Some("b.orders"), "a.t.dead"),
+        (FeatureLevel::FORWARDING, "a.t", "s", Some("a.failed"), "a.failed"),
+        (FeatureLevel::NEWEST, "a.*", "b.orders", None, "a.subscriptions.b.orders.dead"),
+        (FeatureLevel::NEWEST, "a.*", "a.mail", None, "a.mail.dead"),
+    ] {
+        let mut driver = cluster(level, RoleLimits::default());
+        let name = SubscriptionName { subject: subject.into(), name: own.into() };
+        let dead_letter = dead_letter.map(Into::into);
+        let change =
+            SettingsChange { forward_to: Some("a.q".into()), dead_letter, ..SettingsChange::default() };
+        let declare = Operation::Declare { name: name.clone(), change, start: Start::New }.into();
+        as_team(&mut driver, |driver| driver.run(&declare)).unwrap();
+
+        driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
+        as_team(&mut driver, |driver| driver.run(&declare)).unwrap();
+
+        forward_as(&mut driver, &name, "");
+        let settings = topic::subscription(driver.store.view(), &name).unwrap().settings;
+        assert_eq!(settings.dead_letter_topic(&name), expected);
+    }
+}
