@@ -49,6 +49,9 @@ enum Command {
 struct MatrixOptions {
     /// Run only the cells whose description contains all of these phrases
     phrases: Vec<String>,
+    /// Run the cells that have two disturbances. There are so many that this needs --sample or phrases
+    #[arg(long)]
+    pairs: bool,
     /// Run only this many random cells
     #[arg(long)]
     sample: Option<usize>,
@@ -59,7 +62,7 @@ struct MatrixOptions {
     #[arg(long)]
     trace: bool,
     /// Instead, check that the matrix detects the faults of earlier releases
-    #[arg(long, conflicts_with_all = ["phrases", "sample", "seed", "trace"])]
+    #[arg(long, conflicts_with_all = ["phrases", "pairs", "sample", "seed", "trace"])]
     old_faults: bool,
 }
 
@@ -178,7 +181,8 @@ fn check_mutations(runs: u64) -> bool {
 
 fn run_matrix(options: &MatrixOptions) -> bool {
     let began = Instant::now();
-    let mut matrix = Matrix::matching(&options.phrases);
+    let select = if options.pairs { Matrix::matching_pairs } else { Matrix::matching };
+    let mut matrix = select(&options.phrases);
     let applicable = matrix.cells.len();
     matrix.sample(options.sample.unwrap_or(usize::MAX), options.seed);
 

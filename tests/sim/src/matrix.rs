@@ -1,4 +1,4 @@
-//! The message matrix crosses every step of every subject's script with every disturbance.
+//! The message matrix crosses every step of every subject's script with every disturbance, and samples pairs of those.
 //!
 //! Each cell is one short simulation. Its clients report what they see to one `ledger`, which checks that an accepted
 //! message is handled in full, dead-lettered, canceled, or reported as lost, and that nothing else happens to it.
@@ -23,6 +23,7 @@ use coracle_store::{FeatureLevel, InjectedBug};
 use disturbances::{Disturbance, Timing};
 pub use old_faults::{OLD_FAULTS, OldFault};
 use scene::Scene;
+use steps::StepKind;
 use subjects::Subject;
 
 use crate::plan::Plan;
@@ -31,13 +32,15 @@ use crate::run::{self, RunResult};
 use crate::search::on_threads;
 use crate::verdict::Violation;
 
-/// One disturbance at one step of a subject's script.
+/// One disturbance at one step of a subject's script, and perhaps another one there or later.
 #[derive(Clone, Copy)]
 pub struct MatrixCell {
     subject: &'static Subject,
     step: usize,
     disturbance: &'static Disturbance,
     timing: Timing,
+    /// A second event, which comes before the step with this index.
+    second: Option<(usize, &'static Disturbance)>,
 }
 
 /// The code that a cell runs on.
@@ -60,13 +63,22 @@ impl Matrix {
     /// Generates the cells whose description contains all of these phrases.
     #[must_use]
     pub fn matching(phrases: &[impl AsRef<str>]) -> Self {
+        Self::select(subjects::ALL.iter().flat_map(MatrixCell::all_of), phrases)
+    }
+
+    /// Like [`Self::matching`], for the cells with two disturbances.
+    #[must_use]
+    pub fn matching_pairs(phrases: &[impl AsRef<str>]) -> Self {
+        let cells = subjects::ALL.iter().flat_map(MatrixCell::all_of).flat_map(MatrixCell::pairs);
+        Self::select(cells, phrases)
+    }
+
+    fn select(cells: impl Iterator<Item = MatrixCell>, phrases: &[impl AsRef<str>]) -> Self {
         let mut matrix = Self::default();
-        for cell in subjects::ALL.iter().flat_map(MatrixCell::all_of) {
-            let description = cell.to_string();
-            if !phrases.iter().all(|phrase| description.contains(phrase.as_ref())) {
-                continue;
-            }
-            match cell.disturbance.obstacle(cell.subject, &cell.subject.steps[cell.step]) {
+        for cell in
+            cells.filter(|cell| phrases.iter().all(|phrase| cell.to_string().contains(phrase.as_ref())))
+        {
+            match cell.obstacle() {
                 Some(reason) => *matrix.inapplicable.entry(reason).or_default() += 1,
                 None => matrix.cells.push(cell),
             }
@@ -78,7 +90,7 @@ impl Matrix {
     pub fn sample(&mut self, count: usize, seed: u64) {
         let rng = SeededRng::new(seed);
         while self.cells.len() > count {
-            self.cells.remove(rng.draw(0..self.cells.len()));
+            self.cells.swap_remove(rng.draw(0..self.cells.len()));
         }
     }
 
@@ -108,16 +120,46 @@ impl MatrixCell {
     fn all_of(subject: &'static Subject) -> impl Iterator<Item = Self> {
         (0..subject.steps.len()).flat_map(move |step| {
             disturbances::ALL.iter().flat_map(move |disturbance| {
-                disturbance.timings.iter().map(move |&timing| Self { subject, step, disturbance, timing })
+                disturbance.timings.iter().map(move |&timing| Self {
+                    subject,
+                    step,
+                    disturbance,
+                    timing,
+                    second: None,
+                })
             })
         })
+    }
+
+    fn pairs(self) -> impl Iterator<Item = Self> {
+        (self.step..self.subject.steps.len()).flat_map(move |step| {
+            let events = disturbances::ALL.iter().filter(|disturbance| disturbance.can_be_second);
+            events.map(move |disturbance| Self { second: Some((step, disturbance)), ..self })
+        })
+    }
+
+    /// Returns why the cell cannot run, if it cannot.
+    fn obstacle(self) -> Option<&'static str> {
+        let Self { subject, step, disturbance, timing, second } = self;
+        if subject.steps[step].kind == StepKind::Operates && timing != Timing::Before {
+            return Some("the step is an operator's, whose requests are not disturbed");
+        }
+        if second.is_some_and(|(_, it)| it.members.zip(disturbance.members).is_some_and(|(a, b)| a != b)) {
+            return Some("they need clusters of different sizes");
+        }
+
+        let of =
+            |(step, disturbance): (usize, &Disturbance)| disturbance.obstacle(subject, &subject.steps[step]);
+        of((step, disturbance)).or_else(|| of(second?))
     }
 
     /// Runs the cell on this thread. The seed and the cell's description determine the timing.
     #[must_use]
     pub fn simulate(self, seed: u64, build: Build, is_traced: bool) -> RunResult {
         let rng = SeededRng::new(seed).derive(&self.to_string());
-        let mut plan = Plan::quiet(rng.any(), self.disturbance.members);
+        let members = self.disturbance.members.or_else(|| self.second?.1.members);
+        let mut plan = Plan::quiet(rng.any(), members.unwrap_or(1));
+        plan.build = self.disturbance.first_build;
         match build {
             Build::Current => {}
             Build::Older(level) => plan.build = level,
@@ -134,8 +176,9 @@ impl MatrixCell {
 
 impl fmt::Display for MatrixCell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { subject, step, disturbance, timing } = self;
+        let Self { subject, step, disturbance, timing, second } = self;
         let step_name = subject.steps[*step].name;
-        write!(f, "{} / step {} {step_name} / {} / {timing:?}", subject.name, step + 1, disturbance.name)
+        write!(f, "{} / step {} {step_name} / {} / {timing:?}", subject.name, step + 1, disturbance.name)?;
+        second.map_or(Ok(()), |(step, it)| write!(f, " / then {} before step {}", it.name, step + 1))
     }
 }

@@ -54,6 +54,12 @@ fn matrix_accounts_for_every_message() {
 }
 
 #[test]
+fn matrix_accounts_for_every_message_in_pairs_of_disturbances() {
+    let (code, output) = sim("matrix --pairs --sample 2000");
+    assert_eq!(code, Some(0), "`cargo sim matrix --pairs --trace CELL` prints a trace:\n{output}");
+}
+
+#[test]
 fn matrix_detects_old_faults() {
     let (code, output) = sim("matrix --old-faults");
     assert_eq!(code, Some(0), "{output}");

@@ -1,4 +1,4 @@
-//! The ledger of the matrix. It knows only what clients see: responses, listings, `dropped` and gaps.
+//! The ledger of the matrix. It knows only what clients see: responses, listings, `dropped`, `lost` and gaps.
 //!
 //! Each message has a unique label in its value. Each consumer, which is a queue or a plain subscription, has a [`Book`]
 //! with an account for every message that was sent to it. The first violation ends the cell.
@@ -42,6 +42,12 @@ pub enum Rule {
     StrictLeave,
     /// A waiting receiver keeps its position, and gets a message that is available.
     Waiting,
+    /// Retention waits only for messages that have yet to be forwarded.
+    Retention,
+    /// Forwarding stays within the byte limit of the role that set it up.
+    Limit,
+    /// Another object's backlog causes no rejection.
+    Isolation,
     /// The script and the disturbance did what the cell says.
     Script,
 }
@@ -60,6 +66,9 @@ impl Rule {
             Self::Deadline => "deadline",
             Self::StrictLeave => "strict leave",
             Self::Waiting => "waiting",
+            Self::Retention => "retention",
+            Self::Limit => "limit",
+            Self::Isolation => "isolation",
             Self::Script => "script",
         }
     }

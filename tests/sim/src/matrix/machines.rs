@@ -1,4 +1,4 @@
-//! The disturbances that act on machines: a restart, a failover and a restore.
+//! The disturbances that act on machines: a restart, a failover, an upgrade and a restore.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 use coracle_raft::restore::{RestoreOptions, RestoreSource, restore_cluster};
 use coracle_raft::runtime::files::sim::DataLoss;
 use coracle_recipes::Recipes;
-use coracle_store::Store;
+use coracle_store::{FeatureLevel, Store};
 
 use super::ledger::Rule;
 use super::scene::Scene;
@@ -16,14 +16,19 @@ use crate::verdict::Verdict;
 use crate::world::Process;
 use crate::{ledger, trace};
 
-const RESTORED: &str = "/restored";
+/// A cell has at most two restores.
+const RESTORED: [&str; 2] = ["/restored", "/restored-again"];
 
 /// Waits until all members serve at the feature level of their build.
 pub async fn start(cluster: &Cluster) -> Verdict {
     cluster.recovers().await?;
-    let is_raised = |it: &Rc<Machine>| it.inspect(|node| node.read(Store::level)) == Some(cluster.plan.build);
-    until(|| cluster.machines().iter().all(is_raised)).await;
+    await_level(cluster, cluster.plan.build).await;
     Ok(())
+}
+
+async fn await_level(cluster: &Cluster, level: FeatureLevel) {
+    let is_raised = |it: &Rc<Machine>| it.inspect(|node| node.read(Store::level)) == Some(level);
+    until(|| cluster.machines().iter().all(is_raised)).await;
 }
 
 pub fn check_invariants(cluster: &Cluster) -> Verdict {
@@ -40,6 +45,15 @@ pub async fn restart(scene: &Scene) {
         machine.allow_start();
     }
     recover(scene).await;
+}
+
+/// Restarts all machines with the newest build, and waits until the feature level has risen.
+pub async fn upgrade(scene: &Scene) {
+    for machine in scene.cluster.machines() {
+        machine.host.build.set(FeatureLevel::NEWEST);
+    }
+    restart(scene).await;
+    await_level(&scene.cluster, FeatureLevel::NEWEST).await;
 }
 
 /// Kills the leader, and restarts it once another member leads.
@@ -60,12 +74,13 @@ pub async fn restore(scene: &Scene) {
     machine.hold_down();
     cluster.world.ledger.borrow_mut().abandon();
 
+    let from = machine.directory.get();
+    let to = RESTORED[usize::from(from != DATA)];
     let process = Process::new(cluster.world.clone(), machine.host.clone(), SeededRng::new(0));
-    let restored = process.run(async {
-        let source = RestoreSource::Directory(Path::new(DATA));
+    let restored = process.run(async move {
+        let source = RestoreSource::Directory(Path::new(from));
         let options = RestoreOptions::default();
-        let report =
-            restore_cluster(source, Path::new(RESTORED), options, || Box::new(Recipes), &mut ()).await;
+        let report = restore_cluster(source, Path::new(to), options, || Box::new(Recipes), &mut ()).await;
         report.map(drop).map_err(|error| error.to_string())
     });
     let restored = restored.await;
@@ -73,7 +88,7 @@ pub async fn restore(scene: &Scene) {
     process.kill();
     machine.disk().restart(DataLoss::Nothing);
 
-    machine.directory.set(RESTORED);
+    machine.directory.set(to);
     machine.allow_start();
     recover(scene).await;
     Rule::Script.require(epoch() > old_epoch, || "the restored cluster has no new epoch".into());

@@ -15,6 +15,7 @@ pub struct OldFault {
 }
 
 const LEVEL_10: Build = Build::Older(FeatureLevel::SESSION_COUNTDOWN);
+const LEVEL_11: Build = Build::Older(FeatureLevel::FORWARDING);
 const TRUNCATED: Build = Build::WithBug(InjectedBug::GenerationTruncated);
 
 pub static OLD_FAULTS: &[OldFault] = &[
@@ -71,6 +72,60 @@ pub static OLD_FAULTS: &[OldFault] = &[
         build: LEVEL_10,
         cell: &["pattern beside another group", "step 3 ", "no event / LostResponse"],
         rule: Rule::Once,
+    },
+    OldFault {
+        name: "two subscriptions of a queue forward a message twice",
+        build: LEVEL_11,
+        cell: &["overlapping forwarding", "step 1 ", "no event / LostResponse"],
+        rule: Rule::Once,
+    },
+    OldFault {
+        name: "two subscriptions of a queue reorder a key",
+        build: LEVEL_11,
+        cell: &["two topics", "step 1 ", "no event / LostResponse"],
+        rule: Rule::Order,
+    },
+    OldFault {
+        name: "a receive passes an overdue message without counting it",
+        build: LEVEL_11,
+        cell: &["plain subscription", "step 2 ", "overdue message / Before"],
+        rule: Rule::Accounted,
+    },
+    OldFault {
+        name: "a later subscription hides the loss of a dead letter",
+        build: LEVEL_11,
+        cell: &["unread dead letters", "step 1 ", "no event / LostResponse"],
+        rule: Rule::Accounted,
+    },
+    OldFault {
+        name: "a replaced message that waits for a full queue is not counted",
+        build: LEVEL_11,
+        cell: &["forwarding of a table", "step 1 ", "no event / LostResponse"],
+        rule: Rule::Accounted,
+    },
+    OldFault {
+        name: "a seek at a full quota stops the retention of another topic",
+        build: LEVEL_11,
+        cell: &["with a replay", "step 3 ", "full quota / Before"],
+        rule: Rule::Retention,
+    },
+    OldFault {
+        name: "revoking a token lifts the byte limit of its role",
+        build: LEVEL_11,
+        cell: &["with a role", "step 1 ", "no event / LostResponse"],
+        rule: Rule::Limit,
+    },
+    OldFault {
+        name: "switching to forwarding strands isolated messages",
+        build: LEVEL_11,
+        cell: &["forwarding that starts", "step 1 ", "no event / LostResponse"],
+        rule: Rule::Accounted,
+    },
+    OldFault {
+        name: "one backlog stops all other queues",
+        build: LEVEL_11,
+        cell: &["queue with groups", "step 1 ", "full quota / Before"],
+        rule: Rule::Isolation,
     },
     OldFault {
         name: "a batch ends at 1 MiB",

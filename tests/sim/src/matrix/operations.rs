@@ -5,6 +5,8 @@ pub mod consume;
 pub mod keys;
 pub mod publish;
 pub mod queue;
+pub mod retention;
+pub mod roles;
 pub mod send;
 pub mod subscription;
 pub mod waiting;

@@ -4,25 +4,25 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coracle_api::ErrorCode;
-use coracle_app::cluster;
 use coracle_app::resources::topic::TopicStart;
 use coracle_app::resources::{barrier, queue, topic};
+use coracle_app::{Caller, cluster};
 use coracle_raft::node::PartialSettings;
 use coracle_recipes::barrier::{Config as BarrierConfig, Create, Kind};
-use coracle_recipes::queue::barrier::{ControlAction, DeliveryMode};
+use coracle_recipes::queue::barrier::ControlAction;
 use coracle_recipes::queue::{Config, FlowChange, Send};
 use coracle_recipes::topic::{Retention, SettingsChange};
 use coracle_store::command::Settings;
-use coracle_store::{Attach, Millis, View};
+use coracle_store::{Attach, View};
 use tokio::time::sleep;
 
 use super::ledger::{Part, Rule};
-use super::operations::{publish, queue as queues, send, subscription as subscriptions};
+use super::operations::{queue as queues, roles, send, subscription as subscriptions};
 use super::scene::Scene;
-use super::subjects::{BARRIER, QUEUE, Subscription, TOPICS, VISIBILITY};
+use super::subjects::{BARRIER, QUEUE, TOPICS, VISIBILITY};
 
-/// Forwarding has caught up after this time, unless it is held back.
-const FORWARDING: Duration = Duration::from_millis(200);
+/// After this time, the timers that were due have fired, and forwarding has caught up unless it is held back.
+pub const TIMERS: Duration = Duration::from_millis(200);
 const SMALL_QUOTA: u64 = 1 << 20;
 
 /// Creates the subject's resources.
@@ -35,7 +35,7 @@ pub async fn create(scene: &Scene) {
     }
 }
 
-async fn configure_queue(scene: &Scene, config: Config) {
+pub async fn configure_queue(scene: &Scene, config: Config) {
     let dedup_while_waiting = scene.subject.dedups_while_waiting.then_some(true);
     let request = async move |app, caller| {
         let flow = FlowChange { dedup_while_waiting, ..FlowChange::default() };
@@ -46,30 +46,44 @@ async fn configure_queue(scene: &Scene, config: Config) {
     }
 }
 
-async fn configure_topics(scene: &Scene, retention: Retention) {
+pub async fn configure_topics(scene: &Scene, retention: Retention) {
     for name in TOPICS.into_iter().filter(|_| !scene.subject.subscriptions.is_empty()) {
-        let retention = retention.clone();
-        let request =
-            async move |app, caller| topic::configure(&app, caller, name, retention.clone()).await.map(drop);
-        scene.must(format!("configure {name}"), request).await;
+        configure_topic(scene, name, retention.clone()).await;
     }
 }
 
+pub async fn configure_topic(scene: &Scene, name: &'static str, retention: Retention) {
+    let request =
+        async move |app, caller| topic::configure(&app, caller, name, retention.clone()).await.map(drop);
+    scene.must(format!("configure {name}"), request).await;
+}
+
 async fn subscribe(scene: &Scene) {
+    let team = if scene.subject.has_role { Some(roles::create_team(scene).await) } else { None };
     for subscription in scene.subject.subscriptions {
         let change = SettingsChange {
             visibility: Some(VISIBILITY),
+            // A message is isolated once it has timed out twice.
+            max_deliveries: scene.subject.switches.then_some(3),
             filter: subscription.has_filter.then(|| "mine.*".into()),
-            forward_to: scene.subject.forwards().then(|| QUEUE.into()),
+            forward_to: Some(if scene.is_forwarding.get() { QUEUE } else { "" }.into()),
             ..SettingsChange::default()
         };
-        let request = async move |app, caller| {
+
+        let team = team.clone();
+        let request = async move |app, caller: Caller| {
+            let caller = Caller { principal: team.clone().unwrap_or(caller.principal.clone()), ..caller };
             topic::subscribe(&app, caller, subscription.full_name(), change.clone(), TopicStart::First)
                 .await
                 .map(drop)
         };
         scene.must(format!("subscribe {}", subscription.name), request).await;
     }
+}
+
+pub async fn set_forwarding(scene: &Scene, is_forwarding: bool) {
+    scene.is_forwarding.set(is_forwarding);
+    subscribe(scene).await;
 }
 
 async fn create_barrier(scene: &Scene) {
@@ -99,8 +113,8 @@ pub async fn redrive(scene: &Scene) {
 /// Moves the first subscription back to the oldest retained message.
 pub async fn seek(scene: &Scene) {
     let subscription = &scene.subject.subscriptions[0];
-    let forwards = scene.subject.forwards();
-    sleep(FORWARDING).await;
+    let is_copied = scene.subject.forwards() && !scene.subject.switches;
+    sleep(TIMERS).await;
 
     let cursor = subscriptions::status(scene, subscription).await.cursor;
     let list = move |view: View<'_>| {
@@ -112,7 +126,7 @@ pub async fn seek(scene: &Scene) {
         passed.iter().map(|it| Part::of(&it.message.body).label).collect::<Vec<_>>()
     };
     for label in scene.read("list the messages before the cursor", list).await {
-        scene.ledger().book(scene.subject.consumer_of(subscription)).repeat(label, forwards);
+        scene.ledger().book(scene.subject.consumer_of(subscription)).repeat(label, is_copied);
     }
 
     let request = async |app, caller| {
@@ -122,10 +136,8 @@ pub async fn seek(scene: &Scene) {
 }
 
 pub async fn recreate_queue(scene: &Scene) {
-    // The deletion resets `dropped`, which counts a superseded broadcast only once its items are gone.
-    if scene.subject.delivery() == Some(DeliveryMode::Broadcast) {
-        sleep(Duration::from_millis(200)).await;
-    }
+    // The deletion resets `dropped`, so no timer may raise that between the read and the deletion.
+    sleep(TIMERS).await;
     queues::record_dropped(scene).await;
     queues::expect_removal(scene).await;
     let request = async |app, caller| Ok(queue::delete(&app, caller, QUEUE).await?.outcome);
@@ -137,20 +149,40 @@ pub async fn recreate_queue(scene: &Scene) {
 /// Deletes the first topic, and with it the subscriptions to it. Those to a pattern stay, and must report their loss.
 pub async fn recreate_topic(scene: &Scene) {
     let subject = scene.subject;
+    if scene.has_second_event() {
+        // The deletion resets `lost`, so no timer may raise that between the read and the deletion.
+        sleep(TIMERS).await;
+    }
+
     let list = |view: View<'_>| {
         let retained = subscriptions::retained(view, TOPICS[0]);
         retained.iter().map(|it| Part::of(&it.message.body).label).collect::<BTreeSet<_>>()
     };
     let deleted = scene.read("list the messages", list).await;
+    for subscription in subject.subscriptions.iter().filter(|it| it.subject == TOPICS[0]) {
+        subscriptions::record_lost(scene, subscription).await;
+    }
+
+    let mut is_held_back = subject.can_lose_forwarded();
+    for subscription in subject.subscriptions {
+        is_held_back |= subscriptions::status(scene, subscription).await.waits_for_quota;
+    }
     scene
         .must("delete the topic", async |app, caller| topic::delete(&app, &caller, TOPICS[0]).await.map(drop))
         .await;
 
-    // A deletion waits for forwarding, unless that is held back.
-    let loses =
-        |it: &&Subscription| !it.is_pattern() && (!subject.forwards() || subject.max_length.is_some());
-    for subscription in subject.subscriptions.iter().filter(loses) {
-        scene.ledger().book(subject.consumer_of(subscription)).excuse(|label| deleted.contains(&label));
+    for subscription in subject.subscriptions {
+        let mut ledger = scene.ledger();
+        let book = ledger.book(subject.consumer_of(subscription));
+        // A deletion waits for forwarding, unless that is held back.
+        if !subject.forwards() && subscription.is_pattern() {
+            book.allow_gap(|label| deleted.contains(&label));
+        } else if !scene.is_forwarding.get() {
+            // That includes a delivery whose message retention has already removed.
+            book.excuse(|_| true);
+        } else if is_held_back {
+            book.excuse(|label| deleted.contains(&label));
+        }
     }
     configure_topics(scene, subject.retention()).await;
     subscribe(scene).await;
@@ -163,33 +195,6 @@ pub async fn recreate_barrier(scene: &Scene) {
         })
         .await;
     create_barrier(scene).await;
-}
-
-/// Displaces all messages of the first topic by one new message.
-pub async fn displace(scene: &Scene) {
-    configure_topics(scene, Retention { max_messages: Some(1), ..Retention::default() }).await;
-    publish::publish_batch(scene, TOPICS[0], vec![("other.bob".into(), 0)]).await;
-    sleep(FORWARDING).await;
-
-    let retained =
-        scene.read("count the messages", |view| subscriptions::retained(view, TOPICS[0]).len()).await;
-    Rule::Script.require(retained == 1, || format!("the topic still has {retained} messages"));
-    configure_topics(scene, scene.subject.retention()).await;
-}
-
-/// Lets all messages and keys expire.
-pub async fn expire(scene: &Scene) {
-    let lifetime = Millis(1000);
-    queues::expect_removal(scene).await;
-    configure_queue(scene, Config { retention: lifetime, ..scene.subject.queue_config() }).await;
-    configure_topics(scene, Retention { max_age: Some(lifetime), ..scene.subject.retention() }).await;
-    sleep(Duration::from_millis(2500)).await;
-
-    let retained =
-        scene.read("count the messages", |view| subscriptions::retained(view, TOPICS[0]).len()).await;
-    Rule::Script.require(retained == 0, || format!("the topic still has {retained} messages"));
-    configure_queue(scene, scene.subject.queue_config()).await;
-    configure_topics(scene, scene.subject.retention()).await;
 }
 
 /// Fills the quota with the backlog of another queue, until [`lift_quota`].

@@ -8,14 +8,15 @@ use std::time::Duration;
 use coracle_api::ErrorCode;
 use coracle_app::{ApiError, App, Caller};
 use coracle_raft::Node;
-use coracle_store::{IdempotencyKey, View};
+use coracle_store::{IdempotencyKey, Principal, View};
 use futures::future::join;
 use tokio::time::{sleep, timeout};
 
 use super::MatrixCell;
-use super::disturbances::Timing;
+use super::disturbances::{Disturbance, Timing};
 use super::ledger::{MessageLedger, Rule};
 use super::operations::consume::{self, Job};
+use super::operations::roles;
 use super::operator;
 use super::steps::{Step, StepKind};
 use super::subjects::Subject;
@@ -37,6 +38,8 @@ pub struct Scene {
     pub held: RefCell<Vec<Job>>,
     /// The generation that the producers of the current round name.
     pub round: Cell<u64>,
+    /// Whether the subscriptions forward at the moment.
+    pub is_forwarding: Cell<bool>,
     cell: MatrixCell,
     client: Client,
     ledger: RefCell<MessageLedger>,
@@ -45,6 +48,7 @@ pub struct Scene {
     /// Whether the next [`Self::request`] is to be disturbed.
     is_armed: Cell<bool>,
     is_disturbed: Cell<bool>,
+    has_had_bulk: Cell<bool>,
 }
 
 impl Scene {
@@ -55,11 +59,13 @@ impl Scene {
             subject: cell.subject,
             held: RefCell::default(),
             round: Cell::new(0),
+            is_forwarding: Cell::new(cell.subject.forwards() && !cell.subject.switches),
             cell,
             ledger: RefCell::default(),
             bulk: RefCell::default(),
             is_armed: Cell::new(false),
             is_disturbed: Cell::new(false),
+            has_had_bulk: Cell::new(false),
         }
     }
 
@@ -68,8 +74,14 @@ impl Scene {
             operator::create(self).await;
             for (index, step) in self.subject.steps.iter().enumerate() {
                 trace::record("STEP", "", step.name);
-                if index == self.cell.step { self.disturb(step).await? } else { (step.run)(self).await }
+                if index == self.cell.step {
+                    self.disturb(step).await?;
+                } else {
+                    self.run_second_event(index).await;
+                    (step.run)(self).await;
+                }
             }
+            roles::check_limit(self).await;
 
             trace::record("STEP", "", "drain");
             operator::lift_quota(self).await;
@@ -83,17 +95,20 @@ impl Scene {
 
     async fn disturb(&self, step: &Step) -> Verdict {
         self.is_disturbed.set(true);
+        let is_event_first = self.cell.timing == Timing::Before && step.kind != StepKind::Waits;
+        if is_event_first {
+            self.run_event(self.cell.disturbance).await;
+        }
+        self.run_second_event(self.cell.step).await;
+
         match self.cell.timing {
-            Timing::Before if step.kind == StepKind::Waits => {
+            Timing::Before if is_event_first => (step.run)(self).await,
+            Timing::Before => {
                 let event = async {
                     sleep(Duration::from_millis(300)).await;
-                    self.run_event().await;
+                    self.run_event(self.cell.disturbance).await;
                 };
                 join((step.run)(self), event).await;
-            }
-            Timing::Before => {
-                self.run_event().await;
-                (step.run)(self).await;
             }
             Timing::Twin => _ = join((step.run)(self), (step.run)(self)).await,
             Timing::LostResponse | Timing::Disconnect | Timing::HedgedRequest => {
@@ -108,9 +123,18 @@ impl Scene {
         Ok(())
     }
 
-    async fn run_event(&self) {
-        trace::record("FAULT", "", self.cell.disturbance.name);
-        (self.cell.disturbance.event)(self).await;
+    async fn run_event(&self, disturbance: &Disturbance) {
+        trace::record("FAULT", "", disturbance.name);
+        (disturbance.event)(self).await;
+    }
+
+    async fn run_second_event(&self, before_step: usize) {
+        if let Some((_, disturbance)) = self.cell.second.filter(|(step, _)| *step == before_step) {
+            // The additional messages are for the step.
+            let bulk = self.bulk.take();
+            self.run_event(disturbance).await;
+            self.bulk.replace(bulk);
+        }
     }
 
     pub fn ledger(&self) -> RefMut<'_, MessageLedger> {
@@ -125,6 +149,12 @@ impl Scene {
     /// Makes the next step send `count` more messages of `size` bytes.
     pub fn add_bulk(&self, count: usize, size: usize) {
         self.bulk.replace(vec![size; count]);
+        self.has_had_bulk.set(true);
+    }
+
+    /// Whether the cell has two disturbances.
+    pub fn has_second_event(&self) -> bool {
+        self.cell.second.is_some()
     }
 
     pub fn take_bulk(&self) -> Vec<usize> {
@@ -150,7 +180,7 @@ impl Scene {
                     _ = send() => {}
                 }
                 trace::record("FAULT", "", "the response is lost");
-                self.run_event().await;
+                self.run_event(self.cell.disturbance).await;
                 send().await
             }
             None => send().await,
@@ -158,6 +188,8 @@ impl Scene {
 
         if let Err(error) = &result {
             Rule::Script.require(self.is_disturbed(), || format!("{what} failed undisturbed: {error:?}"));
+            let is_own_backlog = *error != Some(ErrorCode::QuotaExceeded) || self.has_had_bulk.get();
+            Rule::Isolation.require(is_own_backlog, || format!("the quota rejected {what}"));
         }
         result.ok()
     }
@@ -216,8 +248,10 @@ impl Scene {
         for _ in 0..MAX_ATTEMPTS {
             let idempotency = Some(key.clone());
             let request = request.clone();
-            let keyed =
-                async move |app, caller| Box::pin(request(app, Caller { idempotency, ..caller })).await;
+            let principal = Principal::token(roles::ADMIN);
+            let keyed = async move |app, caller| {
+                Box::pin(request(app, Caller { principal, idempotency, ..caller })).await
+            };
             let call: Call<T> = Box::pin(self.client.call("", what, CALL_TIMEOUT, keyed)).await;
 
             let is_retryable = call.is_retryable();

@@ -4,7 +4,8 @@ use futures::future::LocalBoxFuture;
 
 use super::operations::consume::{self, Settlement};
 use super::operations::send::{self, Draft};
-use super::operations::{barrier, keys, publish, queue, waiting};
+use super::operations::{barrier, keys, publish, queue, retention, roles, waiting};
+use super::operator;
 use super::scene::Scene;
 use super::subjects::TOPICS;
 
@@ -24,6 +25,8 @@ pub enum StepKind {
     Sends,
     /// It waits for messages, so an event happens during the step instead of before it.
     Waits,
+    /// It changes settings, and only an event before it applies.
+    Operates,
     Other,
 }
 
@@ -49,7 +52,17 @@ steps! {
     PUBLISH: "publish", Sends, |scene| publish::publish(scene, TOPICS[0], "mine");
     PUBLISH_OTHER_TOPIC: "publish to another topic", Sends, |scene| publish::publish(scene, TOPICS[1], "mine");
     PUBLISH_OTHER_KEYS: "publish other keys", Sends, |scene| publish::publish(scene, TOPICS[0], "other");
+    PUBLISH_ALTERNATELY: "publish to both topics", Other, |scene| publish::alternate(scene);
 
+    SEEK: "rewind", Operates, |scene| operator::seek(scene);
+    START_FORWARDING: "start forwarding", Operates, |scene| operator::set_forwarding(scene, true);
+    STOP_FORWARDING: "stop forwarding", Operates, |scene| operator::set_forwarding(scene, false);
+    REVOKE_TOKEN: "revoke the token", Operates, |scene| roles::revoke_token(scene);
+    EXPIRE_OTHER_TOPIC: "expire the other topic", Operates, |scene| retention::expire_topic(scene, TOPICS[1]);
+    EXPIRE_DEAD_LETTERS: "expire the dead letters", Operates, |scene| retention::expire_dead_letters(scene);
+
+    RECEIVE_WITH_ACKS: "receive with acks", Other, |scene| consume::receive_with_acks(scene);
+    TIME_OUT: "time out", Operates, |scene| consume::time_out(scene);
     RECEIVE: "receive", Other, |scene| consume::receive_next(scene);
     ACK: "ack", Other, |scene| consume::settle_held(scene, Settlement::Ack);
     RETRY: "nack", Other, |scene| consume::settle_held(scene, Settlement::Retry);

@@ -7,12 +7,8 @@ use coracle_recipes::queue::{Backoff, Config, Kind};
 use coracle_recipes::topic::{Retention, SubscriptionName};
 use coracle_store::Millis;
 
-use super::steps::{
-    ABANDON_POSITION, ACK, CANCEL, CLOSE_ROUND, ENTER_FIRST, ENTER_SECOND, FAIL, FAIL_IN_OTHER_GROUP,
-    LEAVE_FAILED, LEAVE_STRICTLY, OPEN_ROUND, POSTPONE, PUBLISH, PUBLISH_OTHER_KEYS, PUBLISH_OTHER_TOPIC,
-    PUT_KEYS, RECEIVE, REDRIVE, RENEW_KEYS, RENEW_OVERDUE_KEYS, REPLACE, RESEND_ITEM, RETRY, SEND,
-    SEND_GROUP, SEND_URGENT, SEND_WITH_ID, Step, WAIT_FOR_PUBLISH, WAIT_IN_VAIN,
-};
+#[allow(clippy::wildcard_imports, reason = "the scripts use every step")]
+use super::steps::*;
 
 pub const QUEUE: &str = "jobs";
 pub const BARRIER: &str = "phase";
@@ -21,6 +17,7 @@ pub const TOPICS: [&str; 2] = ["orders.paid", "orders.sent"];
 pub const VISIBILITY: Millis = Millis(10_000);
 
 /// The resources under test, and what a client does with them.
+#[allow(clippy::struct_excessive_bools, reason = "each is an independent column of the table")]
 pub struct Subject {
     pub name: &'static str,
     pub queue: Option<QueueKind>,
@@ -30,6 +27,12 @@ pub struct Subject {
     pub subscriptions: &'static [Subscription],
     /// The retention of each topic.
     pub max_messages: Option<u64>,
+    pub max_per_key: Option<u64>,
+    /// The subscriptions start without forwarding, and the script changes that. Its messages have no keys.
+    pub switches: bool,
+    /// The subscriptions are created by a team with a byte limit.
+    pub has_role: bool,
+    pub fails_at_level_11: bool,
     pub acks_on_delivery: bool,
     pub has_double_barrier: bool,
     pub steps: &'static [Step],
@@ -57,6 +60,10 @@ const NOTHING: Subject = Subject {
     dedups_while_waiting: false,
     subscriptions: &[],
     max_messages: None,
+    max_per_key: None,
+    switches: false,
+    has_role: false,
+    fails_at_level_11: false,
     acks_on_delivery: false,
     has_double_barrier: false,
     steps: &[],
@@ -74,6 +81,7 @@ const FORWARDING: Subject = Subject {
 };
 
 const BILLING: Subscription = Subscription { name: "billing", subject: TOPICS[0], has_filter: false };
+const SHIPPING: Subscription = Subscription { name: "shipping", subject: TOPICS[1], has_filter: false };
 const AUDIT: Subscription = Subscription { name: "audit", subject: "orders.>", has_filter: false };
 
 /// Two rounds with the same item IDs. The first fails, and is redriven while the second is filling.
@@ -102,6 +110,11 @@ pub static ALL: &[Subject] = &[
         ..FIFO
     },
     Subject { name: "at-most-once queue", acks_on_delivery: true, steps: &[SEND, RECEIVE], ..FIFO },
+    Subject {
+        name: "queue with acks in receives",
+        steps: &[SEND, RECEIVE, SEND, RECEIVE_WITH_ACKS, ACK],
+        ..FIFO
+    },
     Subject { name: "queue with kept position", steps: &[ABANDON_POSITION, ACK], ..FIFO },
     Subject {
         name: "priority queue",
@@ -146,6 +159,17 @@ pub static ALL: &[Subject] = &[
         steps: &[PUBLISH, RECEIVE, ACK, WAIT_IN_VAIN, WAIT_FOR_PUBLISH, ACK],
         ..PLAIN
     },
+    Subject {
+        name: "subscription with acks in receives",
+        steps: &[PUBLISH, RECEIVE, PUBLISH, RECEIVE_WITH_ACKS, ACK],
+        ..PLAIN
+    },
+    Subject {
+        name: "subscription with unread dead letters",
+        fails_at_level_11: true,
+        steps: &[PUBLISH, RECEIVE, FAIL, EXPIRE_DEAD_LETTERS],
+        ..PLAIN
+    },
     Subject { name: "forwarding of a topic", ..FORWARDING },
     Subject {
         name: "forwarding of a filtered pattern",
@@ -166,6 +190,55 @@ pub static ALL: &[Subject] = &[
         ..FORWARDING
     },
     Subject {
+        name: "forwarding of two topics",
+        subscriptions: &[BILLING, SHIPPING],
+        fails_at_level_11: true,
+        steps: &[PUBLISH_ALTERNATELY, RECEIVE, ACK],
+        ..FORWARDING
+    },
+    Subject {
+        name: "forwarding with a replay",
+        subscriptions: &[BILLING, SHIPPING],
+        steps: &[PUBLISH, PUBLISH_OTHER_TOPIC, SEEK, EXPIRE_OTHER_TOPIC, RECEIVE, ACK],
+        fails_at_level_11: true,
+        ..FORWARDING
+    },
+    Subject {
+        name: "overlapping forwarding into a short queue",
+        subscriptions: &[BILLING, AUDIT],
+        max_length: Some(4),
+        fails_at_level_11: true,
+        steps: &[PUBLISH, PUBLISH_OTHER_TOPIC, PUBLISH_OTHER_KEYS, RECEIVE, ACK],
+        ..FORWARDING
+    },
+    Subject {
+        name: "forwarding of a table",
+        max_length: Some(2),
+        max_per_key: Some(1),
+        fails_at_level_11: true,
+        steps: &[PUBLISH, PUBLISH, RECEIVE, PUBLISH, ACK],
+        ..FORWARDING
+    },
+    Subject {
+        name: "forwarding with a role",
+        has_role: true,
+        fails_at_level_11: true,
+        steps: &[PUBLISH, REVOKE_TOKEN, PUBLISH, PUBLISH, PUBLISH, RECEIVE],
+        ..FORWARDING
+    },
+    Subject {
+        name: "forwarding that starts",
+        switches: true,
+        steps: &[PUBLISH, RECEIVE, TIME_OUT, RECEIVE, TIME_OUT, START_FORWARDING, RECEIVE, ACK],
+        ..FORWARDING
+    },
+    Subject {
+        name: "forwarding that stops",
+        switches: true,
+        steps: &[START_FORWARDING, PUBLISH, RECEIVE, ACK, STOP_FORWARDING, PUBLISH, RECEIVE, ACK],
+        ..FORWARDING
+    },
+    Subject {
         name: "double barrier",
         has_double_barrier: true,
         steps: &[ENTER_FIRST, ENTER_SECOND, LEAVE_FAILED, LEAVE_STRICTLY],
@@ -182,6 +255,11 @@ impl Subject {
 
     pub fn forwards(&self) -> bool {
         self.queue.is_some() && !self.subscriptions.is_empty()
+    }
+
+    /// Whether its own limits can hold forwarding back, so that retention does not wait for it.
+    pub fn can_lose_forwarded(&self) -> bool {
+        self.max_length.is_some() || self.has_role || self.switches
     }
 
     /// The name under which the ledger knows the consumer of a subscription's messages.
@@ -212,7 +290,7 @@ impl Subject {
     }
 
     pub fn retention(&self) -> Retention {
-        Retention { max_messages: self.max_messages, ..Retention::default() }
+        Retention { max_messages: self.max_messages, max_per_key: self.max_per_key, ..Retention::default() }
     }
 }
 

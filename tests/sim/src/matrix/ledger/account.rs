@@ -51,6 +51,8 @@ pub(super) struct Account {
     pub handled: u64,
     pub dead: u64,
     pub is_delivered: bool,
+    /// Whether a gap is enough of a report, because `lost` does not count how the message may end.
+    pub may_end_in_gap: bool,
     /// The ID with which a forwarded message was first seen.
     pub arrival: Option<MessageId>,
 }
@@ -65,6 +67,7 @@ impl Account {
             handled: 0,
             dead: 0,
             is_delivered: false,
+            may_end_in_gap: false,
             arrival: None,
         }
     }

@@ -16,6 +16,8 @@ pub struct Book {
     pub(super) removed: u64,
     /// How many of those may be messages that represent batches.
     pub(super) removed_batches: u64,
+    /// The `lost` of the subscriptions, by group. Different groups can count the same message.
+    pub(super) lost: BTreeMap<&'static str, u64>,
     pub(super) gaps: Vec<Gap>,
     cancellations: Vec<Cancellation>,
 }
@@ -132,6 +134,17 @@ impl Book {
 
     pub fn record_removed(&mut self, count: u64) {
         self.removed += count;
+    }
+
+    pub fn record_lost(&mut self, group: &'static str, count: u64) {
+        *self.lost.entry(group).or_default() += count;
+    }
+
+    /// Lets a gap stand in for the count of these messages.
+    pub fn allow_gap(&mut self, is_allowed: impl Fn(Label) -> bool) {
+        for (_, account) in self.accounts.iter_mut().filter(|(label, _)| is_allowed(**label)) {
+            account.may_end_in_gap = true;
+        }
     }
 
     /// Allows the counts of removed messages to include this many that represent batches.

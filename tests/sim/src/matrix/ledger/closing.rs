@@ -28,16 +28,19 @@ impl Book {
 
     /// Checks that the messages that did not end are those that were reported.
     fn check_balance(&self, consumer: &str) {
-        let is_in_gap = |account: &Account| self.gaps.iter().any(|gap| gap.covers(account));
+        let is_in_gap =
+            |account: &Account| account.may_end_in_gap && self.gaps.iter().any(|gap| gap.covers(account));
         let unreported = self.accounts.iter().filter(|(_, it)| it.ended() < it.owed && !is_in_gap(it));
         let at_least: u64 = unreported.clone().map(|(_, it)| it.owed - it.ended()).sum();
         let at_most: u64 = self.accounts.values().map(|it| it.allowed.saturating_sub(it.ended())).sum();
 
-        let removed = self.removed;
+        let removed = self.removed + self.lost.values().sum::<u64>();
         Rule::Accounted.require(at_least <= removed, || {
             let first: Vec<_> = unreported.take(3).collect();
             format!("{consumer}: {at_least} messages are missing, and {removed} were reported: {first:?}")
         });
+
+        let removed = self.removed + self.lost.values().max().unwrap_or(&0);
         Rule::TrueLoss.require(removed <= at_most + self.removed_batches, || {
             format!("{consumer}: {removed} messages were reported as removed, but only {at_most} are missing")
         });

@@ -42,6 +42,16 @@ pub enum Settlement {
     Fail,
 }
 
+impl Receipt {
+    pub fn of_queue(self) -> Option<queue::Receipt> {
+        if let Self::Queue(receipt) = self { Some(receipt) } else { None }
+    }
+
+    pub fn of_topic(self) -> Option<topic::Receipt> {
+        if let Self::Topic(receipt) = self { Some(receipt) } else { None }
+    }
+}
+
 impl Settlement {
     pub fn as_nack(self) -> Option<queue::Nack> {
         (self != Self::Ack).then(|| queue::Nack {
@@ -63,24 +73,24 @@ pub enum Consumer {
 impl Consumer {
     /// The consumers of a cell. The script uses the first.
     pub fn all(scene: &Scene) -> Vec<Self> {
-        match scene.subject.queue {
-            Some(_) => vec![Self::Queue],
-            None => scene.subject.subscriptions.iter().map(Self::Subscription).collect(),
-        }
+        let plain = scene.subject.subscriptions.iter().filter(|_| !scene.is_forwarding.get());
+        plain.map(Self::Subscription).chain(scene.subject.queue.map(|_| Self::Queue)).collect()
     }
 
-    fn name(self) -> &'static str {
+    fn name(self, scene: &Scene) -> &'static str {
         match self {
             Self::Queue => QUEUE,
-            Self::Subscription(subscription) => subscription.name,
+            Self::Subscription(subscription) => scene.subject.consumer_of(subscription),
         }
     }
 
     /// Receives once. Returns `None` if the response had neither a message nor a gap.
-    async fn receive(self, scene: &Scene, wait: Duration) -> Option<Vec<Job>> {
+    async fn receive(self, scene: &Scene, wait: Duration, acks: &[Job]) -> Option<Vec<Job>> {
         let mut jobs = match self {
-            Self::Queue => queues::receive(scene, wait).await?,
-            Self::Subscription(subscription) => subscriptions::receive(scene, subscription, wait).await?,
+            Self::Queue => queues::receive(scene, wait, acks).await?,
+            Self::Subscription(subscription) => {
+                subscriptions::receive(scene, subscription, wait, acks).await?
+            }
         };
         self.record(scene, &jobs);
         jobs.retain(|job| job.receipt.is_some());
@@ -89,7 +99,7 @@ impl Consumer {
 
     pub fn record(self, scene: &Scene, jobs: &[Job]) {
         let mut ledger = scene.ledger();
-        let book = ledger.book(self.name());
+        let book = ledger.book(self.name(scene));
         for Job { receipt, parts, size } in jobs {
             Rule::Whole.require(parts.len() as u64 == *size, || {
                 format!("a batch has {} of {size} items", parts.len())
@@ -113,11 +123,16 @@ impl Consumer {
                 }
             };
 
-            let settled =
-                jobs.iter().zip(were_current.unwrap_or_default()).filter(|(_, was_current)| *was_current);
-            for part in settled.flat_map(|(job, _)| &job.parts).filter(|_| how == Settlement::Ack) {
-                scene.ledger().book(self.name()).record_handled(part.label);
+            if how == Settlement::Ack {
+                self.record_acks(scene, jobs, were_current.unwrap_or_default());
             }
+        }
+    }
+
+    pub fn record_acks(self, scene: &Scene, jobs: &[Job], were_current: Vec<bool>) {
+        let acknowledged = jobs.iter().zip(were_current).filter(|(_, was_current)| *was_current);
+        for part in acknowledged.flat_map(|(job, _)| &job.parts) {
+            scene.ledger().book(self.name(scene)).record_handled(part.label);
         }
     }
 
@@ -125,9 +140,9 @@ impl Consumer {
     async fn drain(self, scene: &Scene) {
         let mut idle_rounds = 0;
         while idle_rounds < PATIENCE * 10 {
-            if let Some(jobs) = self.receive(scene, Duration::ZERO).await {
+            if let Some(jobs) = self.receive(scene, Duration::ZERO, &[]).await {
                 self.settle(scene, &jobs, Settlement::Ack).await;
-                let is_settled = |part: &Part| !scene.ledger().book(self.name()).is_open(part.label);
+                let is_settled = |part: &Part| !scene.ledger().book(self.name(scene)).is_open(part.label);
                 let are_settled = jobs.iter().flat_map(|job| &job.parts).all(is_settled);
                 Rule::Accounted.require(are_settled, || format!("a new receipt is not accepted: {jobs:?}"));
                 idle_rounds = 0;
@@ -150,7 +165,23 @@ impl Consumer {
 
 /// Receives for the script, and keeps the deliveries. Returns whether there was a message or a gap.
 pub async fn receive_within(scene: &Scene, wait: Duration) -> bool {
-    let Some(jobs) = Consumer::all(scene)[0].receive(scene, wait).await else { return false };
+    receive_and_hold(scene, wait, &[]).await
+}
+
+pub async fn receive_with_acks(scene: &Scene) {
+    let page = scene.held.borrow().len().min(PAGE);
+    let acks: Vec<Job> = scene.held.borrow_mut().drain(..page).collect();
+    receive_and_hold(scene, Duration::from_secs(1), &acks).await;
+}
+
+/// Forgets the deliveries, and waits until their visibility timeout has ended.
+pub async fn time_out(scene: &Scene) {
+    scene.held.take();
+    sleep(Duration::from_millis(VISIBILITY.0 + 200)).await;
+}
+
+async fn receive_and_hold(scene: &Scene, wait: Duration, acks: &[Job]) -> bool {
+    let Some(jobs) = Consumer::all(scene)[0].receive(scene, wait, acks).await else { return false };
     let mut held = scene.held.borrow_mut();
     for job in jobs {
         // Twins of a producer read the same receipt.
@@ -175,7 +206,7 @@ pub async fn settle_held(scene: &Scene, how: Settlement) {
 /// Lets the second subscription dead-letter its messages.
 pub async fn fail_in_other_group(scene: &Scene) {
     let other = Consumer::all(scene)[1];
-    let jobs = other.receive(scene, Duration::ZERO).await.unwrap_or_default();
+    let jobs = other.receive(scene, Duration::ZERO, &[]).await.unwrap_or_default();
     other.settle(scene, &jobs, Settlement::Fail).await;
 }
 
@@ -196,11 +227,17 @@ pub async fn drain(scene: &Scene) {
                 queues::record_dead_letters(scene).await;
                 queues::record_dropped(scene).await;
                 queues::record_broadcast_left(scene).await;
-                subscriptions::record_unforwarded(scene).await;
             }
+            // The queue lists the dead letters of a subscription that has forwarded into it.
+            Consumer::Subscription(_) if scene.subject.switches => {}
             Consumer::Subscription(subscription) => {
-                subscriptions::record_dead_letters(scene, subscription).await;
+                let listed = subscriptions::dead_letters(scene, subscription).await;
+                scene.ledger().book(subscription.name).record_dead_letters(&listed);
             }
         }
+    }
+
+    for subscription in scene.subject.subscriptions {
+        subscriptions::record_lost(scene, subscription).await;
     }
 }

@@ -12,11 +12,11 @@ use coracle_app::{ApiError, App, Caller};
 use coracle_recipes::queue::barrier::{Control, ControlAction, DeliveryMode};
 use coracle_recipes::queue::{
     self, BarrierMessageRole, Delivery, MessageDetails, MessageHandle, MessageId, MessageQuery,
-    QueueReceiveOptions, Receipts,
+    MessageStatus, QueueReceiveOptions, Receipts,
 };
 use coracle_store::{Attach, View};
 
-use super::consume::{Job, PAGE, Receipt, Settlement};
+use super::consume::{Consumer, Job, PAGE, Receipt, Settlement};
 use super::send::DEDUP_ID;
 use super::subscription;
 use crate::client::awaited;
@@ -26,8 +26,8 @@ use crate::matrix::subjects::QUEUE;
 
 const DEAD_LETTERS: &str = "jobs.dead";
 
-/// Receives once. Returns `None` if there is nothing new.
-pub async fn receive(scene: &Scene, wait: Duration) -> Option<Vec<Job>> {
+/// Acknowledges `acks`, and receives once. Returns `None` if there is nothing new.
+pub async fn receive(scene: &Scene, wait: Duration, acks: &[Job]) -> Option<Vec<Job>> {
     let at_most_once = scene.subject.acks_on_delivery;
     let jobs = match scene.subject.delivery() {
         Some(DeliveryMode::Own) => {
@@ -45,22 +45,28 @@ pub async fn receive(scene: &Scene, wait: Duration) -> Option<Vec<Job>> {
         Some(DeliveryMode::Work | DeliveryMode::Batch) | None => {
             let options =
                 WaitOptions { attach: Attach::None, private: None, wait: Some(wait.into()), keep: false };
-            let request =
-                async move |app, caller| receive_with(&app, caller, options.clone(), at_most_once).await;
-            scene.request("receive", request).await?
+            let receipts: Vec<_> = acks.iter().filter_map(|job| job.receipt?.of_queue()).collect();
+            let request = async move |app, caller| {
+                receive_with(&app, caller, options.clone(), at_most_once, receipts.clone()).await
+            };
+            let (jobs, were_current) = scene.request("receive", request).await?;
+            Consumer::Queue.record_acks(scene, acks, were_current);
+            jobs
         }
     };
     (!jobs.is_empty()).then_some(jobs)
 }
 
+/// Also returns which of `acks` were current.
 pub async fn receive_with(
     app: &App,
     caller: Caller,
     options: WaitOptions,
     at_most_once: bool,
-) -> Result<Vec<Job>, ApiError> {
+    acks: Vec<queue::Receipt>,
+) -> Result<(Vec<Job>, Vec<bool>), ApiError> {
     let terms = QueueReceiveOptions { max: 100, visibility: None, bound: false, at_most_once, node: None };
-    let request = ReceiveRequest { queue: QUEUE.into(), terms, acks: Vec::new(), owner: None };
+    let request = ReceiveRequest { queue: QUEUE.into(), terms, acks, owner: None };
     let QueueReceived { delivered, batches, .. } =
         awaited(app::receive(app, caller, options, request).await?).await?.outcome;
 
@@ -79,7 +85,7 @@ pub async fn receive_with(
         let part = Part { generation, group: message.group, arrival, ..Part::of(&message.value) };
         Job { receipt, parts: vec![part], size: 1 }
     };
-    Ok(delivered.messages.into_iter().map(job).collect())
+    Ok((delivered.messages.into_iter().map(job).collect(), delivered.acked))
 }
 
 fn item(handle: &MessageHandle, generation: u64) -> Part {
@@ -121,9 +127,8 @@ pub async fn settle(
     receipts: impl Iterator<Item = Receipt>,
     how: Settlement,
 ) -> Option<Vec<bool>> {
-    let receipts =
-        receipts.filter_map(|it| if let Receipt::Queue(receipt) = it { Some(receipt) } else { None });
-    let receipts = Receipts { queue: QUEUE.into(), receipts: receipts.collect(), all: false };
+    let receipts = receipts.filter_map(Receipt::of_queue).collect();
+    let receipts = Receipts { queue: QUEUE.into(), receipts, all: false };
     let request = async move |app, caller| {
         let done = match how.as_nack() {
             None => app::ack(&app, caller, receipts.clone()).await?,
@@ -169,11 +174,11 @@ pub async fn control(scene: &Scene, act: ControlAction) {
 
 /// Releases the items that are still filling a generation. Returns whether no message is left to receive.
 pub async fn flush(scene: &Scene) -> bool {
-    // The subscription is read first, so that a message that is forwarded between the two reads is not missed.
-    let is_forwarded = match scene.subject.subscriptions.first() {
-        Some(forwarding) => subscription::is_empty(scene, forwarding).await,
-        None => true,
-    };
+    // The subscriptions are read first, so that a message that is forwarded between the reads is not missed.
+    let mut is_forwarded = true;
+    for forwarding in scene.subject.subscriptions {
+        is_forwarded &= subscription::is_empty(scene, forwarding).await;
+    }
     let filling =
         scene.read("read the generation", |view| queue::progress(view, QUEUE).map(|it| it.filling.live));
     if filling.await.is_some_and(|items| items > 0) {
@@ -189,7 +194,10 @@ pub async fn flush(scene: &Scene) -> bool {
 }
 
 pub async fn record_dead_letters(scene: &Scene) {
-    let listed = scene.read("list the dead letters", |view| parts(view, DEAD_LETTERS)).await;
+    let mut listed = scene.read("list the dead letters", |view| parts(view, DEAD_LETTERS)).await;
+    for switched in scene.subject.subscriptions.iter().filter(|_| scene.subject.switches) {
+        listed.extend(subscription::dead_letters(scene, switched).await);
+    }
     scene.ledger().book(QUEUE).record_dead_letters(&listed);
 }
 
@@ -202,9 +210,15 @@ pub async fn record_dropped(scene: &Scene) {
 
 /// Prepares the ledger for a removal of everything in the queue, whose count includes the messages that represent batches.
 pub async fn expect_removal(scene: &Scene) {
-    let count_batches = |view: View<'_>| {
-        let infos = list(view, QUEUE, usize::MAX).into_iter().filter_map(|it| it.generation_info);
-        infos.filter(|info| info.role == BarrierMessageRole::Batch).count() as u64
+    let is_batched = scene.subject.delivery() == Some(DeliveryMode::Batch);
+    let count_batches = move |view: View<'_>| {
+        let messages = list(view, QUEUE, usize::MAX);
+        let infos = messages.iter().filter_map(|it| it.generation_info.as_ref());
+        let released = infos.filter(|info| info.role == BarrierMessageRole::Batch).count();
+
+        // Removing a batch releases the next generation, if that has both of its items.
+        let held = messages.iter().filter(|it| is_batched && it.status == MessageStatus::Held).count();
+        (released + held / 2) as u64
     };
     let batches = scene.read("count the batches", count_batches).await;
     scene.ledger().book(QUEUE).allow_removed_batches(batches);

@@ -61,10 +61,9 @@ pub async fn send(scene: &Scene, draft: Draft) {
     send_bulk(scene, None).await;
 }
 
-/// Sends one message with default options.
-pub async fn send_one(scene: &Scene) {
+pub async fn send_one(scene: &Scene, ttl: Option<Millis>) {
     let (label, value) = scene.ledger().new_message(0);
-    send_batch(scene, vec![(label, message(value))], None, false).await;
+    send_batch(scene, vec![(label, Message { ttl, ..message(value) })], None, false).await;
 }
 
 /// Reads the number of the generation that is filling, and sends its first item.
@@ -93,7 +92,7 @@ async fn send_bulk(scene: &Scene, generation: Option<u64>) {
             (label, Message { item: generation.map(|_| label.to_string().into()), ..message(value) })
         };
         let is_accepted = send_batch(scene, sizes.iter().map(new).collect(), generation, false).await;
-        Rule::Script.require(is_accepted, || "the bulk was rejected".into());
+        Rule::Script.require(is_accepted || scene.has_second_event(), || "the bulk was rejected".into());
     }
 }
 

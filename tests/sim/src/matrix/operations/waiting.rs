@@ -47,7 +47,7 @@ pub async fn abandon_position(scene: &Scene) {
     let keep = async move |app, caller| {
         let wait = Some(Duration::from_millis(100).into());
         let options = WaitOptions { attach: Attach::Session(session), private: None, wait, keep: true };
-        queues::receive_with(&app, caller, options, false).await
+        Ok(queues::receive_with(&app, caller, options, false, Vec::new()).await?.0)
     };
     let jobs = scene.request("receive and keep the position", keep).await.unwrap_or_default();
     Consumer::Queue.record(scene, &jobs);
@@ -58,7 +58,7 @@ pub async fn abandon_position(scene: &Scene) {
     let send = async {
         sleep(Duration::from_millis(500)).await;
         let before = scene.read("list the receivers", tickets).await;
-        send::send_one(scene).await;
+        send::send_one(scene, None).await;
         sleep(Duration::from_secs(2)).await;
 
         let after = scene.read("list the receivers", tickets).await;
