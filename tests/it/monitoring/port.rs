@@ -81,7 +81,7 @@ async fn metrics_port_responds_when_other_ports_are_saturated() {
             silent.push(TcpStream::connect(&address).await.expect("a connection"));
         }
     }
-    let refused = node.http().get("/livez").send().await;
+    let refused = node.http().get("/v1/cluster").send().await;
     assert!(
         !refused.is_ok_and(|reply| reply.status == 200),
         "the client port is not at its connection limit"
