@@ -19,6 +19,8 @@ STREAM_ONLY = {"watch=true", "hold=true", "format=prometheus"}
 SKIPPED = {"openapi", "kv.put_exact", "kv.append_exact"}
 # Servers before 0.1.5 lack these, so the calls for batches use `batch=true`.
 SKIPPED |= {"queues.send_batch", "topics.publish_batch"}
+# The libraries combine concurrent sends by themselves.
+SKIPPED |= {"queues.send_combined", "topics.publish_combined"}
 
 # The result without any flag, for operations whose flags select another kind of response.
 RESULTS = {

@@ -55,6 +55,9 @@ pub use problem::{InvalidField, PROBLEM_JSON, Problem};
 pub use recipes::barrier::{
     Barrier, BarrierConfig, BarrierKind, Entered, Entering, Gate, Leaving, NewBarrier, Party,
 };
+pub use recipes::combined::{
+    CombinedResult, CombinedResults, CombinedSend, CombinedSends, MAX_COMBINED_SENDS,
+};
 pub use recipes::counter::{Counted, Counter};
 pub use recipes::delivery::{Overflow, ReceiptResult, ReceiptResults, Receipts};
 pub use recipes::election::{Candidate, Elected, Election, Leader, Resigned};

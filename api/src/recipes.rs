@@ -1,6 +1,7 @@
 //! Request and response bodies for the recipes, except queues, which are in [`crate::queue`].
 
 pub(crate) mod barrier;
+pub(crate) mod combined;
 pub(crate) mod counter;
 pub(crate) mod delivery;
 pub(crate) mod election;

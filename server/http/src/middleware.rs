@@ -8,6 +8,7 @@ mod endpoint;
 pub mod event_source;
 mod forwarded;
 pub mod origin;
+pub mod part;
 pub mod prepare;
 pub mod report;
 mod request_log;

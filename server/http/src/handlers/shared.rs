@@ -1,6 +1,7 @@
 //! Handler logic that several resource types share: claims, hold streams, pagination, filters, object reads and watches.
 
 pub mod claims;
+pub mod combined;
 pub mod filter;
 pub mod holds;
 pub mod list;

@@ -166,9 +166,13 @@ impl Context {
     /// Starts an audit entry on a route that is not audited as a whole, unless `detail` is empty.
     pub fn start_audit(&self, audit: Audit, detail: impl FnOnce() -> String) -> Option<Box<PendingAudit>> {
         let detail = audit.applies(&self.state).then(detail).filter(|it| !it.is_empty())?;
+        Some(PendingAudit::start(&self.guarded_request(), detail))
+    }
+
+    pub(super) fn guarded_request(&self) -> GuardedRequest<HttpEndpoint> {
         let endpoint = HttpEndpoint { route: self.endpoint, target: self.uri.path_and_query().cloned() };
         let request = GuardedRequest::new(self.state.app.clone(), self.client.identity.clone(), endpoint);
-        Some(PendingAudit::start(&GuardedRequest { auth: self.auth.clone(), ..request }, detail))
+        GuardedRequest { auth: self.auth.clone(), ..request }
     }
 
     /// Requires a permission that only the handler can determine.

@@ -1,6 +1,7 @@
 //! Tests of waits, queues, topics, subscriptions and services.
 
 mod cancellation;
+mod combined;
 mod deliveries;
 mod fan_in;
 mod idle_receivers;

@@ -17,6 +17,7 @@ use super::bounds::{check_size, checked_duration};
 use super::{duration_from, receipt};
 use crate::handlers::keys::escape_key;
 use crate::handlers::prelude::*;
+use crate::handlers::shared::combined;
 use crate::handlers::shared::holds::{self, PreparedHold};
 use crate::handlers::shared::messages::{Batch, META, Messages, is_single};
 use crate::request::headers::header_text;
@@ -47,6 +48,9 @@ pub fn routes() -> Routes {
             .example_body(r#"{"items":[{"value":"hello","dedup_id":"order-7"}]}"#)
             .statuses(&[201])
             .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound]),
+        combined::endpoint("/v1/queues/{name}/combined")
+            .operation_id("queues.send_combined")
+            .summary("Send several messages independently."),
     ]
 }
 

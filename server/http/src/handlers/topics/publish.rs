@@ -9,6 +9,7 @@ use http::HeaderMap;
 
 use crate::handlers::prelude::*;
 use crate::handlers::queues::bounds::check_size;
+use crate::handlers::shared::combined;
 use crate::handlers::shared::messages::{Batch, META, Messages, is_single};
 use crate::request::body;
 use crate::request::headers::header_text;
@@ -32,6 +33,10 @@ pub fn routes() -> Routes {
             .example_body(r#"{"items":[{"value":"first"}]}"#)
             .statuses(&[201])
             .problems(&[ErrorCode::TopicFull, ErrorCode::SeqMismatch]),
+        combined::endpoint("/v1/topics/{topic}/combined")
+            .operation_id("topics.publish_combined")
+            .summary("Publish several messages independently.")
+            .path_param(&super::TOPIC),
     ]
 }
 

@@ -26,7 +26,7 @@ const CONFIGURE: &str = "barriers.put latches.put locks.put semaphores.put queue
     queues.flow schedules.pause schedules.resume";
 /// Operations for which `write` is enough where it does not imply `read`.
 const BLIND: &str = "kv.put kv.put_exact kv.append kv.append_exact kv.delete queues.messages.create queues.send_batch \
-    topics.messages.create topics.publish_batch";
+    queues.send_combined topics.messages.create topics.publish_batch topics.publish_combined";
 
 fn is_in(list: &str, id: &str) -> bool {
     list.split_whitespace().any(|it| it == id)

@@ -20,12 +20,12 @@ const ORDINARY: &str = "barriers.await barriers.close barriers.enter barriers.le
     fences.check groups.members.delete groups.members.put kv.append_exact kv.put_exact kv.delete \
     kv.append kv.put latches.await latches.count_down locks.create locks.acquire locks.release \
     locks.renew locks.transfer queues.ack queues.messages.cancel queues.messages.create queues.nack \
-    queues.receive queues.renew queues.send_batch queues.transfer rates.take \
+    queues.receive queues.renew queues.send_batch queues.send_combined queues.transfer rates.take \
     semaphores.acquire semaphores.release semaphores.renew \
     semaphores.transfer services.instances.create services.instances.delete services.instances.put \
     services.instances.drain services.instances.renew services.instances.report sessions.create \
     sessions.delete sessions.hold sessions.renew topics.messages.create topics.publish_batch topics.subscriptions.ack \
-    topics.subscriptions.nack topics.subscriptions.receive topics.subscriptions.renew txn";
+    topics.publish_combined topics.subscriptions.nack topics.subscriptions.receive topics.subscriptions.renew txn";
 
 /// The same for etcd's methods, with its reads.
 const ORDINARY_ETCD: &str = "Range Put Txn DeleteRange RangeStream Watch LeaseGrant LeaseRevoke LeaseKeepAlive \
