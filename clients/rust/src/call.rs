@@ -36,21 +36,12 @@ pub(crate) struct ApiCall {
     pub(crate) is_repeatable: bool,
     /// Whether the response has no size limit, so that it may take any time for as long as it keeps arriving.
     pub(crate) has_large_response: bool,
-    pub(crate) fallback: Fallback,
+    /// Whether the caller repeats a failed write in another form, and so with another idempotency key. The call is then
+    /// retried only after an attempt with an unknown effect, and its effect stays unknown, because that attempt can still
+    /// succeed after its retry was rejected.
+    pub(crate) has_fallback: bool,
     /// A flag in the query that a cleanup omits if the server does not know it.
     pub(crate) optional_flag: Option<&'static str>,
-}
-
-/// When the caller repeats a failed write in another form, and so with another idempotency key.
-///
-/// With a fallback, the effect stays unknown after any attempt with an unknown effect. That attempt can still succeed
-/// after its retry was rejected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fallback {
-    None,
-    AfterRetries,
-    /// The call is retried only after an attempt with an unknown effect.
-    Immediate,
 }
 
 /// Omits the headers and body, which may contain secrets.
@@ -70,7 +61,7 @@ impl ApiCall {
             wait: Duration::ZERO,
             is_repeatable: false,
             has_large_response: false,
-            fallback: Fallback::None,
+            has_fallback: false,
             optional_flag: None,
         }
     }
@@ -90,10 +81,6 @@ impl ApiCall {
 
     pub(crate) fn large_response(self) -> Self {
         Self { has_large_response: true, ..self }
-    }
-
-    pub(crate) fn with_fallback(self, fallback: Fallback) -> Self {
-        Self { fallback, ..self }
     }
 
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
@@ -215,6 +202,15 @@ impl ApiCall {
     /// Returns the path without the query.
     pub(crate) fn path_without_query(&self) -> &str {
         self.path.split('?').next().unwrap_or_default()
+    }
+
+    pub(crate) fn has_wait(&self) -> bool {
+        // User data cannot match here, because `=` is percent-encoded in names and values.
+        self.path.contains("wait=")
+    }
+
+    pub(crate) fn body_bytes(&self) -> usize {
+        self.body.as_ref().map_or(0, Bytes::len)
     }
 
     pub(crate) fn is_read(&self) -> bool {

@@ -20,15 +20,15 @@ use self::close::Lifecycle;
 use crate::call::{ApiCall, MAX_DURATION};
 use crate::claim_target::ClaimTarget;
 use crate::cleanup::{PendingCleanups, ShutdownCleanup};
+use crate::combiner::Combiner;
 use crate::keepalive::LossChannels;
 use crate::recipes::lock::LOCKS;
 use crate::recipes::semaphore::SEMAPHORES;
-use crate::send_lanes::SendLanes;
 use crate::transport::{CredentialSource, Credentials, SharedTransport, Transport};
 use crate::{
     Acquire, All, Auth, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv,
-    Latch, Locks, OpenSession, Publish, Queue, Semaphores, SendMessage, Service, Services, Sessions,
-    TlsOptions, Topic, TxnBuilder, WatchBuilder,
+    Latch, Locks, OpenSession, Queue, Semaphores, Service, Services, Sessions, TlsOptions, Topic, TxnBuilder,
+    WatchBuilder,
 };
 
 /// A client of one cluster. Cloning is cheap, and all clones share connections and the current endpoint.
@@ -40,8 +40,7 @@ pub struct Coracle {
     pub(crate) shutdown_cleanup: Arc<ShutdownCleanup>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) loss_channels: Arc<LossChannels>,
-    pub(crate) sends: Arc<SendLanes<SendMessage>>,
-    pub(crate) publishes: Arc<SendLanes<Publish>>,
+    pub(crate) combiner: Arc<Combiner>,
     pub(crate) warnings: warnings::Warnings,
     deadline: Duration,
     trace: Option<TraceParent>,
@@ -49,6 +48,7 @@ pub struct Coracle {
 
 /// Configures a [`Coracle`] client. Create it with [`Coracle::builder`].
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct Builder {
     endpoints: Vec<String>,
     tls: TlsOptions,
@@ -61,6 +61,7 @@ pub struct Builder {
     on_token_expiry: Option<fn(coracle_api::Instant)>,
     show_only: bool,
     stale: bool,
+    combines_sends: bool,
 }
 
 impl Coracle {
@@ -93,6 +94,7 @@ impl Coracle {
             on_token_expiry: None,
             show_only: false,
             stale: false,
+            combines_sends: true,
         }
     }
 
@@ -125,8 +127,7 @@ impl Coracle {
             shutdown_cleanup: Arc::default(),
             lifecycle: Arc::default(),
             loss_channels: Arc::default(),
-            sends: Arc::default(),
-            publishes: Arc::default(),
+            combiner: Arc::default(),
             warnings: self.warnings.clone(),
             ..*self
         })
@@ -360,10 +361,6 @@ impl Coracle {
             None => ApiCall::get(path).flag("recursive", true).flag("quorum", true),
         };
         Ok(self.send(call).await?.body)
-    }
-
-    pub(crate) fn is_traced(&self) -> bool {
-        self.trace.is_some()
     }
 
     pub(crate) fn traced(&self, call: ApiCall) -> ApiCall {

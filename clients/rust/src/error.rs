@@ -163,26 +163,6 @@ impl Error {
         }
     }
 
-    /// Copies the error of a shared request for one of its callers. `Clone` would become part of the public API.
-    pub(crate) fn duplicate(&self) -> Self {
-        match self {
-            Error::Problem(problem) => Error::Problem(problem.clone()),
-            Error::Unreachable { detail, effect } => {
-                Error::Unreachable { detail: detail.clone(), effect: *effect }
-            }
-            Error::Protocol(detail) => Error::Protocol(detail.clone()),
-            Error::Invalid(detail) => Error::Invalid(detail.clone()),
-            Error::Tls(detail) => Error::Tls(detail.clone()),
-            Error::SessionLost(reason) => Error::SessionLost(*reason),
-            Error::ClaimLost { name, reason } => Error::ClaimLost { name: name.clone(), reason: *reason },
-            Error::NotAcquired { name, position } => {
-                Error::NotAcquired { name: name.clone(), position: *position }
-            }
-            Error::Shown(command) => Error::Shown(command.clone()),
-            Error::Closed { effect } => Error::Closed { effect: *effect },
-        }
-    }
-
     /// Returns whether the call may have been applied.
     #[must_use]
     pub fn effect(&self) -> Effect {

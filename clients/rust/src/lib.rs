@@ -35,6 +35,7 @@ mod cleanup;
 mod client;
 mod clock;
 mod cluster;
+mod combiner;
 #[doc(hidden)]
 mod compat;
 #[doc(hidden)]
@@ -48,7 +49,6 @@ mod kv;
 mod list_query;
 mod recipes;
 mod resumable_stream;
-mod send_lanes;
 mod session;
 mod session_name;
 mod session_status;
@@ -102,6 +102,9 @@ pub use recipes::topic::{
     Consume, Delivery, MessageUpdate, Messages, Publish, Subscribe, Subscription, Topic,
 };
 pub use recipes::worker::Worker;
+/// For the CLI, which supervises a process for each job. Not part of the stable API.
+#[doc(hidden)]
+pub use recipes::worker::{FedJob, JobFeed};
 pub use session::{OpenSession, Sessions};
 pub use session_name::default_session_name;
 pub use session_status::SessionState;

@@ -3,6 +3,7 @@
 mod affinity;
 mod attempt_deadline;
 mod balancer;
+mod combined;
 mod credentials;
 mod dns;
 mod failure;
@@ -29,6 +30,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::affinity::ClusterAffinity;
 use self::attempt_deadline::AttemptDeadline;
+pub(crate) use self::combined::Combining;
 pub(crate) use self::credentials::{CredentialSource, Credentials};
 pub(crate) use self::failure::AttemptError;
 use self::failure::{classify_send_error, interrupted, is_foreign_page, is_unsent, timed_out, tls_failure};
@@ -40,7 +42,7 @@ pub(crate) use self::rotation::{CredentialRotation, ROTATION_POLL};
 pub(crate) use self::route::{Route, Routes};
 use crate::Error;
 use crate::backoff::Backoff;
-use crate::call::{ApiCall, Fallback, MAX_DURATION};
+use crate::call::ApiCall;
 use crate::clock::BootInstant;
 
 const DECODED_SLASH_HINT: &str = "; the name contains a /, which was sent as %2F, and a proxy has probably decoded it. \
@@ -65,9 +67,13 @@ pub(crate) struct Transport {
     pub(crate) contact: FirstContact,
     pub(crate) affinity: Arc<ClusterAffinity>,
     pub(crate) rotation: CredentialRotation,
+    pub(crate) combining: Combining,
     /// Called for each response that warns of the token's expiry.
     pub(crate) on_token_expiry: Option<fn(coracle_api::Instant)>,
 }
+
+/// The outcome of one attempt.
+pub(crate) type Attempt = Result<ApiResponse, AttemptError>;
 
 /// A successful response.
 #[derive(Debug)]
@@ -116,19 +122,36 @@ impl Transport {
             contact: FirstContact::default(),
             affinity: self.affinity.clone(),
             rotation: CredentialRotation::default(),
+            combining: Combining::new(self.combining.is_enabled),
             ..*self
         }
     }
 
     /// Sends a call, retrying and failing over until it has a final result or `deadline` has passed.
     pub(crate) async fn send(&self, call: &ApiCall, deadline: Duration) -> Result<ApiResponse, Error> {
+        self.resume(&self.with_valid_key(call), deadline, None).await
+    }
+
+    /// Replaces a call's idempotency key if the cluster would reject it as expired.
+    pub(crate) fn with_valid_key<'a>(&self, call: &'a ApiCall) -> Cow<'a, ApiCall> {
+        let forgotten = self.keys_expired_until.load(Ordering::Relaxed);
+        if forgotten > unix_ms() {
+            Cow::Owned(call.clone().with_key_after(forgotten))
+        } else {
+            Cow::Borrowed(call)
+        }
+    }
+
+    /// Like [`Self::send`], for a call whose `first` attempt may already have been made.
+    pub(crate) async fn resume(
+        &self,
+        call: &ApiCall,
+        deadline: Duration,
+        mut first: Option<Attempt>,
+    ) -> Result<ApiResponse, Error> {
         let waits_until = Instant::now() + call.wait;
         let end = waits_until + deadline;
         let mut call = Cow::Borrowed(call);
-        let forgotten = self.keys_expired_until.load(Ordering::Relaxed);
-        if forgotten > unix_ms() {
-            call = Cow::Owned(call.into_owned().with_key_after(forgotten));
-        }
 
         let mut is_first = true;
         let mut backoff = Backoff::default();
@@ -141,7 +164,11 @@ impl Transport {
             // A requested wait is always allowed in full, even past the deadline, because waiting is not a failure.
             let timeout = self.attempt_timeout.min(if call.wait.is_zero() { left } else { deadline });
             let generation = self.rotation.generation();
-            let failure = match self.send_once(&call, timeout + call.wait).await? {
+            let attempt = match first.take() {
+                Some(attempt) => attempt,
+                None => self.send_once(&call, timeout + call.wait).await?,
+            };
+            let failure = match attempt {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
@@ -166,8 +193,8 @@ impl Transport {
                 }
             }
 
-            if !failure.retry().0 || (call.fallback == Fallback::Immediate && !unknown) {
-                let is_decided = failure.is_from_state_machine() && call.fallback == Fallback::None;
+            if !failure.retry().0 || (call.has_fallback && !unknown) {
+                let is_decided = failure.is_from_state_machine() && !call.has_fallback;
                 let is_open = unknown && !call.is_read() && !is_decided;
                 let effect = if is_open { Effect::Unknown } else { failure.effect() };
                 return Err(failure.into_error(effect));
@@ -215,11 +242,7 @@ impl Transport {
     }
 
     /// Makes one attempt on the current route, and fails over if the attempt calls for it.
-    async fn send_once(
-        &self,
-        call: &ApiCall,
-        timeout: Duration,
-    ) -> Result<Result<ApiResponse, AttemptError>, Error> {
+    async fn send_once(&self, call: &ApiCall, timeout: Duration) -> Result<Attempt, Error> {
         let (route, request) = self.request(call)?;
         let sent = BootInstant::now();
         let deadline = AttemptDeadline::after(timeout);
@@ -418,7 +441,6 @@ async fn read_error_response(response: reqwest::Response) -> AttemptError {
     let seconds =
         response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
     let status = response.status().as_u16();
-    let retry_after = seconds.map(|seconds| Duration::from_secs(seconds).min(MAX_DURATION));
     let url = response.url().origin();
     let is_of_checks = response.url().path().ends_with("/readyz");
     let has_escaped_slash = response.url().path().contains("%2F");
@@ -438,12 +460,7 @@ async fn read_error_response(response: reqwest::Response) -> AttemptError {
             if is_misrouted && has_escaped_slash && !problem.detail.contains("%2F") {
                 problem.detail.push_str(DECODED_SLASH_HINT);
             }
-            if status == 429
-                && let Some(after) = retry_after
-            {
-                problem.extra.insert("retry_after".to_owned(), after.as_secs().into());
-            }
-            AttemptError::Problem { problem: Box::new(problem), retry_after }
+            AttemptError::problem(problem, seconds)
         }
         Err(error) => interrupted(&error),
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coracle_client::api::queue::Message;
 use coracle_test_support::wait;
 use rustix::process::Signal;
 use tokio::io::copy;
@@ -262,6 +263,52 @@ async fn a_worker_receives_and_acknowledges_in_batches() {
     fixture.queue_has("length", 0).await;
     let writes = node.state().await.unwrap().0 - before;
     assert!(writes < 20, "{writes} writes for 20 messages");
+}
+
+#[tokio::test]
+async fn a_busy_worker_makes_one_request_per_job() {
+    let fixture = fixture().await;
+    let http = fixture.cluster.nodes[0].http();
+    let requests = async || {
+        let metrics = http.get("/metrics").expect(200).await.text();
+        let of_queues =
+            |line: &&str| line.starts_with("coracle_http_requests_total") && line.contains("queues");
+        let count = |line: &str| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+        metrics.lines().filter(of_queues).map(count).sum::<u64>()
+    };
+    fixture.run("sh -c 'seq 39 | coracle queue send q --lines'").await;
+    fixture.script("record", "echo >>finished");
+
+    let before = requests().await;
+    let _worker = fixture.start("coracle queue work q -- ./record");
+    wait::for_count("another job finishes", 40, || fixture.read("finished").lines().count()).await;
+    let made = requests().await - before;
+    assert!((40..60).contains(&made), "{made} requests for 40 jobs");
+    fixture.queue_has("length", 0).await;
+}
+
+#[tokio::test]
+async fn an_idle_worker_follows_the_visibility_timeout_of_its_queue() {
+    let fixture = fixture().await;
+    let http = fixture.cluster.nodes[0].http();
+    let (_worker, _) = fixture.start_job("coracle queue work q --parallel 2 -- ./job").await;
+    http.put("/v1/queues/q", r#"{"max_deliveries":1,"visibility":"1h"}"#).expect(200).await;
+    // Longer than one receive.
+    tokio::time::sleep(Duration::from_secs(35)).await;
+
+    fixture.run("coracle queue send q y").await;
+    fixture.queue_has("in_flight", 2).await;
+    let messages = http.get("/v1/queues/q/messages").expect(200).await.json();
+    let minutes = |index: usize| {
+        let message: Message = serde_json::from_value(messages["items"][index].clone()).unwrap();
+        (message.until.unwrap().unix_ms() - message.since.unwrap().unix_ms()) / 60_000
+    };
+    assert!(minutes(0) < 30, "{messages}");
+    assert_eq!(minutes(1), 60, "{messages}");
+
+    fixture.run("touch go").await;
+    fixture.queue_has("length", 0).await;
+    assert_eq!(fixture.queue("dead").await, 0);
 }
 
 #[tokio::test]

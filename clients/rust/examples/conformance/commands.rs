@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, bail};
 use coracle_client::api::queue::Send as Outgoing;
 use coracle_client::api::{self, Value};
 use coracle_client::{
-    ClaimGuard, Coracle, Error, Fence, Health, HealthCheck, Instance, MessageUpdate, Registration, Resolver,
-    Session, SessionState, WatchUpdate,
+    Builder, ClaimGuard, Coracle, Error, Fence, Health, HealthCheck, Instance, MessageUpdate, Registration,
+    Resolver, Session, SessionState, WatchUpdate,
 };
 use futures::TryStreamExt as _;
 use serde_json::{Value as Json, json};
@@ -119,7 +119,8 @@ impl Driver {
         let target = self.target(command.target);
         match command.op.as_str() {
             "connect" => {
-                *lock(&self.client) = Some(Coracle::from_env()?.with_warnings(|text| eprintln!("{text}")));
+                let builder = Builder::from_env()?.combine_sends(command.combine_sends.unwrap_or(true));
+                *lock(&self.client) = Some(builder.build()?.with_warnings(|text| eprintln!("{text}")));
             }
             "close" => self.client()?.close().await?,
             "cancel" => target.cancel.notify_one(),
@@ -129,16 +130,7 @@ impl Driver {
             "work" => own.work(&self.client()?, command).await?,
             "check" => lock(&target.claim).as_ref().context("the target has no claim")?.check()?,
             "finish" => target.finish(command)?,
-            "send" => {
-                let queue = self.client()?.queue(command.queue.clone().context("queue is missing")?);
-                if command.headers.is_empty() {
-                    queue.send(command.value()?).await?;
-                } else {
-                    // Only a batch keeps the case of header names.
-                    let message = Outgoing { headers: command.headers.clone(), ..command.value()?.into() };
-                    queue.send_all(vec![message]).await?;
-                }
-            }
+            "send" => self.send(command).await?,
             "register" => {
                 let mut instance =
                     Instance::new("127.0.0.1", command.port).id(&command.instance).ttl(ttl(command)?);
@@ -170,12 +162,36 @@ impl Driver {
         Ok(())
     }
 
-    async fn put(&self, command: &Command) -> Result<u64> {
-        let mut client = self.client()?;
-        if let Some(trace) = &command.traceparent {
-            client = client.with_traceparent(trace.parse()?);
+    fn traced_client(&self, command: &Command) -> Result<Coracle> {
+        let client = self.client()?;
+        let Some(trace) = &command.traceparent else { return Ok(client) };
+        Ok(client.with_traceparent(trace.parse()?))
+    }
+
+    async fn send(&self, command: &Command) -> Result<()> {
+        let queue = self.traced_client(command)?.queue(command.queue.clone().context("queue is missing")?);
+
+        // Only a batch keeps any header exactly.
+        let is_plain = |text: &String| text.bytes().all(|byte| byte.is_ascii_lowercase());
+        if !command.headers.iter().all(|(name, value)| is_plain(name) && is_plain(value)) {
+            let message = Outgoing { headers: command.headers.clone(), ..command.value()?.into() };
+            queue.send_all(vec![message]).await?;
+            return Ok(());
         }
-        let mut put = client.kv().put(&command.key, command.value()?);
+
+        let mut send = queue.send(command.value()?);
+        for (name, value) in &command.headers {
+            send = send.header(name, value);
+        }
+        if let Some(priority) = command.priority {
+            send = send.priority(priority);
+        }
+        send.await?;
+        Ok(())
+    }
+
+    async fn put(&self, command: &Command) -> Result<u64> {
+        let mut put = self.traced_client(command)?.kv().put(&command.key, command.value()?);
         if let Some(revision) = command.if_match {
             put = put.if_match(revision);
         }

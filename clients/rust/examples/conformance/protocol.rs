@@ -23,6 +23,8 @@ pub struct Command {
     pub value: String,
     pub content_type: String,
     pub headers: BTreeMap<String, String>,
+    pub priority: Option<u8>,
+    pub combine_sends: Option<bool>,
     pub if_match: Option<u64>,
     pub fence: Option<u64>,
     pub traceparent: Option<String>,

@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::CleanupTask;
-use crate::call::{ApiCall, Fallback};
+use crate::call::ApiCall;
 use crate::transport::ApiResponse;
 use crate::{Coracle, Error};
 
@@ -71,7 +71,7 @@ impl Drop for UndoOnCancel<'_> {
         self.runtime.spawn(async move {
             // Even after `end`, this returns a response that has already arrived.
             let mut response = tokio::time::timeout_at(end, response).await;
-            if response.is_err() && (!call.wait.is_zero() || call.fallback == Fallback::Immediate) {
+            if response.is_err() && (!call.wait.is_zero() || call.has_fallback) {
                 call.end_wait();
                 response = tokio::time::timeout(LINGER, client.send_cleanup(call)).await;
             }

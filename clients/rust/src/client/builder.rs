@@ -11,7 +11,9 @@ use super::{Builder, Coracle};
 use crate::call::MAX_DURATION;
 use crate::client::endpoint::base_url;
 use crate::transport::tls::ReloadableTls;
-use crate::transport::{CredentialRotation, CredentialSource, Credentials, FirstContact, Routes, Transport};
+use crate::transport::{
+    Combining, CredentialRotation, CredentialSource, Credentials, FirstContact, Routes, Transport,
+};
 use crate::{Error, TlsOptions};
 
 impl Builder {
@@ -125,6 +127,13 @@ impl Builder {
         self
     }
 
+    /// If false, every send and publish has a request of its own. By default, concurrent ones share requests.
+    #[must_use]
+    pub fn combine_sends(mut self, combine: bool) -> Self {
+        self.combines_sends = combine;
+        self
+    }
+
     /// Sends no requests. Each call instead returns [`Error::Shown`] with the equivalent curl command.
     #[must_use]
     #[doc(alias("dry run", "curl"))]
@@ -159,6 +168,7 @@ impl Builder {
             renewal_turns: crate::transport::RenewalTurns::default(),
             contact: FirstContact::new(self.fail_fast, self.on_waiting),
             rotation: CredentialRotation::new(self.on_rejected),
+            combining: Combining::new(self.combines_sends),
             on_token_expiry: self.on_token_expiry,
         };
 
@@ -168,8 +178,7 @@ impl Builder {
             shutdown_cleanup: Arc::default(),
             lifecycle: Arc::default(),
             loss_channels: Arc::default(),
-            sends: Arc::default(),
-            publishes: Arc::default(),
+            combiner: Arc::default(),
             warnings: super::warnings::Warnings::default(),
             deadline: self.deadline,
             trace: None,

@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::call::{ApiCall, Fallback, truncate_text};
+use crate::call::{ApiCall, truncate_text};
 use crate::cleanup::{
     CleanupTask, DEFAULT_CLEANUP_TIMEOUT, LINGER, RetryLimit, send_or_undo, wait_for_pending_cleanups,
 };
@@ -16,7 +16,7 @@ use crate::transport::ApiResponse;
 use crate::{Coracle, Error};
 
 /// The longest single long poll of a receive. It bounds the time lost to a node that fails silently.
-const MAX_RECEIVE_POLL: Duration = Duration::from_secs(20);
+pub(crate) const MAX_RECEIVE_POLL: Duration = Duration::from_secs(20);
 
 /// How long after its start a cancelled waiting receive continues. This is enough for messages that were ready. The
 /// request is then aborted, so that later messages go to an active receiver.
@@ -174,10 +174,8 @@ impl DeliverySource {
 
     /// Returns the request for one poll of a wait that has `left` to go.
     fn receive_call(&self, options: &ReceiveOptions, acks: Vec<String>, left: Duration) -> ApiCall {
-        let mut call = self
-            .write_call("receive")
+        let mut call = ApiCall { has_fallback: options.has_fallback, ..self.write_call("receive") }
             .large_response()
-            .with_fallback(options.fallback)
             .query("max", options.max.to_string())
             .query_some("visibility", options.visibility.map(Span::from))
             .query_some("session", options.session)
@@ -234,7 +232,7 @@ pub(crate) struct ReceiveOptions {
     pub(crate) keeps_position: bool,
     /// Whether the deliveries are to outlast the session.
     pub(crate) detaches: bool,
-    pub(crate) fallback: Fallback,
+    pub(crate) has_fallback: bool,
 }
 
 /// A request to receive from a [`crate::Queue`] or [`crate::Subscription`]. Awaiting it returns one batch, which is
@@ -257,7 +255,7 @@ impl<S> Receive<S> {
             owner: None,
             keeps_position: false,
             detaches: false,
-            fallback: Fallback::None,
+            has_fallback: false,
         };
         Self { source, options }
     }

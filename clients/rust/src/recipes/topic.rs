@@ -5,7 +5,6 @@ mod subscription;
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,9 +20,7 @@ use crate::call::ApiCall;
 use crate::escape::escape;
 use crate::kv::RequestFuture;
 use crate::resumable_stream::{FrameHandler, FrameOutcome, open_resumable};
-use crate::send_lanes::{Combinable, is_exact_in_batch};
 use crate::session::all_pages;
-use crate::transport::ApiResponse;
 use crate::{Coracle, Error, Fence};
 
 pub use subscription::{Consume, Delivery, Subscription};
@@ -175,32 +172,7 @@ impl Publish {
         self
     }
 
-    fn can_combine(&self) -> bool {
-        self.expect_last_seq.is_none()
-            && self.fences.is_empty()
-            && is_exact_in_batch(&self.topic.client, &self.item.value, &self.item.headers)
-    }
-}
-
-impl Combinable for Publish {
-    type Output = Published;
-
-    fn client(&self) -> &Coracle {
-        &self.topic.client
-    }
-
-    fn batch_item(&self) -> &impl Serialize {
-        &self.item
-    }
-
-    fn batch_results(response: &ApiResponse, size: usize) -> Result<Vec<Published>, Error> {
-        let Published { seq: last, revision, .. } = response.json()?;
-        // A publisher that may not read the topic gets 0 for every message.
-        let published = |later| Published { first_seq: None, seq: last.saturating_sub(later), revision };
-        Ok((0..size as u64).rev().map(published).collect())
-    }
-
-    fn single_call(&self) -> ApiCall {
+    fn call(&self) -> ApiCall {
         let PublishItem { key, ttl, headers, value } = &self.item;
         let mut call = ApiCall::write(Method::POST, self.topic.path("/messages"))
             .query_some("key", key.as_deref())
@@ -219,12 +191,7 @@ impl IntoFuture for Publish {
     type IntoFuture = RequestFuture<Published>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            if !self.can_combine() {
-                return self.topic.client.request_json(self.single_call()).await;
-            }
-            Arc::clone(&self.topic.client.publishes).send(self.topic.path("/messages"), self).await
-        })
+        Box::pin(async move { self.topic.client.send_message(self.call()).await })
     }
 }
 

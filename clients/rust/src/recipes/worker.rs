@@ -4,6 +4,7 @@
 //! inside the worker's future, and the renewals run in a task of their own.
 
 mod acks;
+mod feed;
 mod position;
 mod receiving;
 mod renewal;
@@ -24,6 +25,7 @@ use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 
+pub use self::feed::{FedJob, JobFeed};
 use self::position::WorkerPosition;
 use self::receiving::WorkerReceiver;
 use self::renewal::{OpenDelivery, Renewer};
@@ -274,7 +276,8 @@ impl<M> Worker<M> {
 
         let renewer = Renewer::start(self.source.clone(), settings.visibility);
         let position = WorkerPosition::new(&self.source);
-        let inbox = WorkerReceiver { worker: self, renewer: &renewer, position: &position };
+        let inbox =
+            WorkerReceiver { worker: self, renewer: &renewer, position: &position, wait: Duration::MAX };
         let acks = renewer.acks();
         let mut running = FuturesUnordered::new();
         let mut receiving = pin!(Fuse::terminated());
@@ -333,8 +336,8 @@ impl<M> Worker<M> {
     ) -> Result<(), Error> {
         let failure = tokio::select! {
             biased;
-            error = delivery.lost() => {
-                self.report(&error);
+            reason = delivery.lost() => {
+                self.report(&Error::ClaimLost { name: self.source.path.clone(), reason });
                 return Ok(());
             }
             outcome = AssertUnwindSafe(work).catch_unwind() => match outcome {
@@ -353,7 +356,7 @@ impl<M> Worker<M> {
             let delay = if uncounted {
                 Some(NO_SPACE_DELAY)
             } else {
-                settings.redelivery_delay(delivery.deliveries())
+                settings.redelivery_delay(delivery.terms().deliveries)
             };
             Nack { reason: Some(reason(&text)), delay, uncounted, ..Nack::default() }
         });

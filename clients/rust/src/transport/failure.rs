@@ -7,6 +7,7 @@ use coracle_tls::Refusal;
 use reqwest::header::{CONTENT_TYPE, HeaderMap};
 
 use crate::Error;
+use crate::call::MAX_DURATION;
 
 /// The longest delay that a proxy's `Retry-After` causes if the client has other endpoints.
 const MAX_PROXY_DELAY: Duration = Duration::from_secs(1);
@@ -25,6 +26,17 @@ pub(crate) enum AttemptError {
 }
 
 impl AttemptError {
+    /// Returns the failure for an error response, whose `Retry-After` has these `seconds`.
+    pub(super) fn problem(mut problem: Problem, seconds: Option<u64>) -> Self {
+        let retry_after = seconds.map(|seconds| Duration::from_secs(seconds).min(MAX_DURATION));
+        if problem.status == 429
+            && let Some(after) = retry_after
+        {
+            problem.extra.insert("retry_after".to_owned(), after.as_secs().into());
+        }
+        Self::Problem { problem: Box::new(problem), retry_after }
+    }
+
     /// Returns whether to retry, and whether to fail over to another node.
     pub(super) fn retry(&self) -> (bool, bool) {
         match self {

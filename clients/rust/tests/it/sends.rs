@@ -3,37 +3,60 @@
 use std::future::IntoFuture;
 use std::time::Duration;
 
-use coracle_client::api::{Effect, ErrorCode, Value};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use coracle_client::api::{CombinedSend, CombinedSends, Effect, ErrorCode, Problem};
 use coracle_client::{Coracle, Error};
 use coracle_test_support::wait;
 use futures::FutureExt;
 use futures::future::join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::fake::{Fake, Reply, Request};
 
-fn is_batch(request: &Request) -> bool {
-    request.target.ends_with("batch=true")
+fn is_shared(request: &Request) -> bool {
+    request.target.ends_with("/combined")
+}
+
+fn shared_sends(request: &Request) -> Vec<CombinedSend> {
+    serde_json::from_slice::<CombinedSends>(&request.body).unwrap().sends
 }
 
 /// Returns the texts of a request's messages.
 fn texts(request: &Request) -> Vec<String> {
-    if !is_batch(request) {
+    if !is_shared(request) {
         return vec![String::from_utf8_lossy(&request.body).into_owned()];
     }
-    let body: serde_json::Value = serde_json::from_slice(&request.body).unwrap();
-    body["items"].as_array().unwrap().iter().map(|item| item["value"].as_str().unwrap().to_owned()).collect()
+    let text = |send: CombinedSend| String::from_utf8(BASE64.decode(send.base64).unwrap()).unwrap();
+    shared_sends(request).into_iter().map(text).collect()
 }
 
-/// Accepts a send, and uses each message's text as its ID.
+/// Uses each message's text as its ID. It rejects `!` for good, and `?` for now if that shares a request.
 fn accept(request: &Request) -> Reply {
-    let items: Vec<_> = texts(request).iter().map(|text| json!({ "id": text, "revision": 7 })).collect();
-    let body = if is_batch(request) { json!({ "items": items, "revision": 8 }) } else { items[0].clone() };
-    Reply::json(201, body.to_string())
+    let problem = |code| {
+        let problem = Problem::from_code(code, "");
+        (problem.status, json!(problem))
+    };
+    let result = |text: &String| match &**text {
+        "!" => problem(ErrorCode::QueueFull),
+        "?" if is_shared(request) => problem(ErrorCode::Overloaded),
+        _ => (201, json!({ "id": text, "seq": 1, "revision": 7 })),
+    };
+
+    let results: Vec<_> = texts(request).iter().map(result).collect();
+    if !is_shared(request) {
+        return Reply::json(results[0].0, results[0].1.to_string());
+    }
+    let results: Vec<Value> =
+        results.iter().map(|(status, body)| json!({ "status": status, "body": body })).collect();
+    Reply::json(200, json!({ "results": results }).to_string())
 }
 
+/// Returns the texts of each request, in sorted order.
 fn requests(fake: &Fake) -> Vec<String> {
-    fake.seen().iter().map(|request| texts(request).concat()).collect()
+    let mut requests: Vec<_> = fake.seen().iter().map(|request| texts(request).concat()).collect();
+    requests.sort();
+    requests
 }
 
 async fn start(script: impl FnMut(&Request) -> Reply + Send + 'static) -> (Fake, Coracle) {
@@ -48,147 +71,163 @@ async fn send_each(client: &Coracle, letters: &str) -> Vec<Result<String, Error>
     join_all(letters.chars().map(send)).await
 }
 
-#[tokio::test]
-async fn sends_share_a_request_and_have_their_own_results() {
-    let (fake, client) = start(accept).await;
-    let ids: String = send_each(&client, "abcd").await.into_iter().map(Result::unwrap).collect();
-    assert_eq!(ids, "abcd");
-    assert_eq!(requests(&fake), ["a", "bcd"]);
-
-    send_each(&client, "ef").await;
-    assert_eq!(fake.lines()[2..], ["POST /v1/queues/q/messages"; 2]);
+async fn ids(client: &Coracle, letters: &str) -> String {
+    send_each(client, letters).await.into_iter().map(Result::unwrap).collect()
 }
 
 #[tokio::test]
-async fn publishes_have_their_own_sequence_numbers() {
-    for (last, expected) in [(9, [7, 8, 9]), (0, [0, 0, 0])] {
-        let body = json!({ "first_seq": expected[0], "seq": last, "revision": 3 }).to_string();
-        let (_fake, client) = start(move |_| Reply::json(201, &body)).await;
-        let results = join_all((0..4).map(|_| client.topic("t").publish("x").into_future())).await;
+async fn sends_share_a_request_only_while_several_are_in_flight() {
+    let (fake, client) = start(accept).await;
+    assert_eq!(ids(&client, "1234abc").await, "1234abc");
+    assert_eq!(requests(&fake), ["1", "2", "3", "4", "abc"]);
 
-        for (result, seq) in results.into_iter().skip(1).map(Result::unwrap).zip(expected) {
-            assert_eq!(result.seq, seq);
-            assert_eq!(result.first_seq, None);
+    join_all((0..6).map(|_| client.topic("t").publish("x").into_future())).await;
+    assert_eq!(fake.lines().last().unwrap(), "POST /v1/topics/t/combined");
+}
+
+#[tokio::test]
+async fn each_send_has_its_own_result_and_retries() {
+    let (fake, client) = start(accept).await;
+    let results = send_each(&client, "1234a!?").await;
+
+    assert_eq!(results[4].as_ref().unwrap(), "a");
+    assert_eq!(results[5].as_ref().unwrap_err().error_code(), Some(ErrorCode::QueueFull));
+    assert_eq!(results[6].as_ref().unwrap(), "?");
+    assert_eq!(requests(&fake), ["1", "2", "3", "4", "?", "a!?"]);
+}
+
+#[tokio::test]
+async fn after_a_failed_shared_request_each_send_is_repeated_with_its_key() {
+    let failures: [fn() -> Reply; 4] = [
+        || Reply::Cut,
+        || Reply::problem(ErrorCode::TooLarge),
+        || Reply::json(200, r#"{"results":[]}"#),
+        || Reply::json(200, "not JSON"),
+    ];
+    let fake = Fake::start(move |request| {
+        if !is_shared(request) {
+            return accept(request);
+        }
+        failures[texts(request).len() - 2]()
+    })
+    .await;
+    let client = Coracle::builder().endpoints([&fake.url]).build().unwrap();
+
+    for letters in ["1234!a", "1234!bc", "1234!def", "1234!ghij"] {
+        let before = fake.seen().len();
+        let mut results = send_each(&client, letters).await;
+        assert_eq!(results.remove(4).unwrap_err().error_code(), Some(ErrorCode::QueueFull));
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
+
+        let seen = &fake.seen()[before..];
+        for send in shared_sends(seen.iter().find(|request| is_shared(request)).unwrap()) {
+            let key = Some(&*send.headers["idempotency-key"]);
+            let repeat = seen.iter().find(|request| request.header("idempotency-key") == key).unwrap();
+            assert_eq!(BASE64.encode(&repeat.body), send.base64);
         }
     }
 }
 
 #[tokio::test]
-async fn a_batch_is_limited_in_items_and_bytes() {
-    for (count, bytes, expected) in [(103, 1, [1, 100, 2]), (11, 30_000, [1, 8, 2])] {
-        let (fake, client) = start(accept).await;
-        join_all((0..count).map(|_| client.queue("q").send("x".repeat(bytes)).into_future())).await;
-        let sizes: Vec<_> = fake.seen().iter().map(|request| texts(request).len()).collect();
-        assert_eq!(sizes, expected);
+async fn a_full_request_leaves_at_once() {
+    for (count, bytes, expected) in [(100, 1, 100), (9, 30_000, 9)] {
+        let (fake, client) =
+            start(|request| if is_shared(request) { accept(request) } else { Reply::Hang }).await;
+        let full = join_all((0..count).map(|_| client.queue("q").send("x".repeat(bytes)).into_future()));
+        tokio::select! {
+            biased;
+            results = send_each(&client, "1234") => panic!("the sends ended: {results:?}"),
+            results = full => assert!(results.iter().all(Result::is_ok)),
+        }
+        assert_eq!(texts(fake.seen().iter().find(|request| is_shared(request)).unwrap()).len(), expected);
     }
 }
 
 #[tokio::test]
-async fn calls_that_a_batch_cannot_express_travel_alone() {
+async fn a_shared_send_keeps_its_options_and_trace() {
+    let (fake, client) = start(accept).await;
+    let trace = "00-11111111111111111111111111111111-2222222222222222-01";
+    let traced = client.with_traceparent(trace.parse().unwrap()).queue("q").send("x").group("a b");
+    let (_, sent) = tokio::join!(biased; send_each(&client, "1234a"), traced.into_future());
+    sent.unwrap();
+
+    let request = fake.seen().into_iter().find(is_shared).unwrap();
+    let sends = shared_sends(&request);
+    assert_eq!(request.header("traceparent"), None);
+    assert_eq!(sends[0].headers.get("traceparent"), None);
+    assert_eq!(sends[1].headers["traceparent"], trace);
+    assert_eq!(sends[1].query, "group=a%20b");
+}
+
+#[tokio::test]
+async fn some_sends_always_travel_alone() {
     let (fake, client) = start(accept).await;
     let queue = client.queue("q");
-    let trace = "00-11111111111111111111111111111111-2222222222222222-01".parse().unwrap();
-    let traced = client.with_traceparent(trace).queue("q");
+    let uncombined =
+        Coracle::builder().endpoints([&fake.url]).combine_sends(false).build().unwrap().queue("q");
     let sends = |_| {
         [
-            queue.send("x").replace("id"),
-            queue.send("x").generation(1),
-            queue.send("x").ttl(Duration::from_hours(1)),
-            queue.send("x").header("Upper", "case"),
+            queue.send("x").wait(Duration::ZERO),
             queue.send("x".repeat(40_000)),
-            queue.send(Value::new("x", "")),
-            queue.send(Value::new("x", "application/x-www-form-urlencoded")),
-            queue.send(Value::new("x", "no media type")),
-            traced.send("x"),
+            queue.send("x").header("a", "1").header("A", "2"),
+            uncombined.send("x"),
         ]
     };
 
-    join_all((0..3).flat_map(sends).map(IntoFuture::into_future)).await;
-    assert_eq!(fake.seen().len(), 27);
+    join_all((0..6).flat_map(sends).map(IntoFuture::into_future)).await;
+    assert_eq!(fake.seen().len(), 24);
 }
 
 #[tokio::test]
-async fn a_rejected_batch_is_repeated_in_order() {
-    let (fake, client) = start(|request| {
-        if request.body.contains(&b'!') { Reply::problem(ErrorCode::QueueFull) } else { accept(request) }
-    })
-    .await;
-
-    let results = send_each(&client, "ab!d").await;
-    assert_eq!(requests(&fake), ["a", "b!d", "b", "!", "d"]);
-    assert_eq!(results[1].as_ref().unwrap(), "b");
-    assert_eq!(results[2].as_ref().unwrap_err().error_code(), Some(ErrorCode::QueueFull));
-    assert_eq!(results[3].as_ref().unwrap(), "d");
-}
-
-#[tokio::test]
-async fn a_batch_that_may_have_been_stored_is_never_split() {
-    let mut replies = vec![Reply::problem(ErrorCode::QueueFull), Reply::Cut];
+async fn an_older_server_gets_single_sends() {
     let (fake, client) =
-        start(move |request| if is_batch(request) { replies.pop().unwrap() } else { accept(request) }).await;
+        start(
+            |request| {
+                if is_shared(request) { Reply::problem(ErrorCode::RouteNotFound) } else { accept(request) }
+            },
+        )
+        .await;
 
-    let results = send_each(&client, "abc").await;
-    assert_eq!(requests(&fake), ["a", "bc", "bc"]);
-    assert_eq!(fake.seen()[1].header("idempotency-key"), fake.seen()[2].header("idempotency-key"));
-    for result in &results[1..] {
-        assert_eq!(result.as_ref().unwrap_err().effect(), Effect::Unknown);
-    }
+    assert_eq!(ids(&client, "1234ab").await, "1234ab");
+    assert_eq!(ids(&client, "5678cd").await, "5678cd");
+    assert_eq!(fake.seen().iter().filter(|request| is_shared(request)).count(), 1);
 }
 
 #[tokio::test]
-async fn a_response_with_too_few_items_fails_every_call() {
-    let short = r#"{"items":[{"id":"b"}],"revision":8}"#;
-    let (_fake, client) =
-        start(move |request| if is_batch(request) { Reply::json(201, short) } else { accept(request) }).await;
-
-    for result in &send_each(&client, "abc").await[1..] {
-        assert!(matches!(result, Err(Error::Protocol(_))), "{result:?}");
-    }
-}
-
-#[tokio::test]
-async fn a_cancelled_call_spares_the_others() {
-    let mut first_reply = Some(Reply::problem(ErrorCode::Overloaded));
-    let (fake, client) =
-        start(move |request| first_reply.take_if(|_| is_batch(request)).unwrap_or_else(|| accept(request)))
-            .await;
-    let [mut a, mut b, mut c, mut d] =
-        ["a", "b", "c", "d"].map(|text| client.queue("q").send(text).into_future());
-    for send in [&mut a, &mut b, &mut c, &mut d] {
+async fn a_dropped_send_is_withdrawn_and_an_unpolled_one_holds_up_no_other() {
+    let (fake, client) = start(accept).await;
+    let mut sends =
+        Vec::from(["1", "2", "3", "4", "a", "b"].map(|text| client.queue("q").send(text).into_future()));
+    for send in &mut sends {
         assert!(send.now_or_never().is_none());
     }
 
-    drop(b);
-    a.await.unwrap();
-    tokio::select! {
-        result = c => panic!("the send ended: {result:?}"),
-        () = wait::until("the batch", async || fake.seen().len() == 2) => {}
-    }
-    assert_eq!(d.await.unwrap().id, "d");
-    assert_eq!(requests(&fake), ["a", "cd", "cd"]);
+    drop(sends.pop());
+    assert_eq!(ids(&client, "c").await, "c");
+    assert_eq!(requests(&fake), ["1", "2", "3", "4", "ac"]);
 }
 
 #[tokio::test]
-async fn a_stalled_request_does_not_hold_later_calls() {
-    let (fake, client) =
-        start(|request| if request.body == b"a" { Reply::Hang } else { accept(request) }).await;
+async fn a_stalled_request_holds_up_no_other_send() {
+    let (_fake, client) =
+        start(|request| if request.body == b"0" { Reply::Hang } else { accept(request) }).await;
     tokio::select! {
         biased;
-        results = send_each(&client, "a") => panic!("the send ended: {results:?}"),
-        results = send_each(&client, "bc") => assert!(results.iter().all(Result::is_ok)),
+        results = send_each(&client, "0") => panic!("the send ended: {results:?}"),
+        ids = ids(&client, "abcdef") => assert_eq!(ids, "abcdef"),
     }
-    assert_eq!(requests(&fake), ["a", "bc"]);
 }
 
 #[tokio::test]
-async fn closing_fails_waiting_calls_without_effect() {
+async fn closing_fails_waiting_sends_without_effect() {
     let (fake, client) = start(|_| Reply::Hang).await;
     let close = async {
-        wait::until("the first send", async || !fake.seen().is_empty()).await;
+        wait::until("the first sends", async || fake.seen().len() == 4).await;
         client.close().await.unwrap();
     };
 
-    let (results, ()) = tokio::join!(send_each(&client, "abc"), close);
+    let (results, ()) = tokio::join!(send_each(&client, "1234ab"), close);
     let effects: Vec<_> = results.into_iter().map(|result| result.unwrap_err().effect()).collect();
-    assert_eq!(effects, [Effect::Unknown, Effect::None, Effect::None]);
+    assert_eq!(effects[..4], [Effect::Unknown; 4]);
+    assert_eq!(effects[4..], [Effect::None; 2]);
 }

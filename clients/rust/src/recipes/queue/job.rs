@@ -172,44 +172,7 @@ impl Job {
     /// Resolves when the message is deleted during this delivery. [`Job::lost`] notices that only at the next renewal.
     /// This keeps a watch open. It never resolves if the message is acknowledged, or if the watch is denied.
     pub async fn deleted(&self) {
-        if self.is_deleted().await != Some(true) {
-            std::future::pending::<()>().await;
-        }
-    }
-
-    /// Waits until the message leaves the queue. `None` if a watch ends first.
-    async fn is_deleted(&self) -> Option<bool> {
-        let call = ApiCall::get(self.queue.message_path(&self.message.id));
-        let mut message =
-            WatchBuilder::<Message>::new(self.queue.client.clone(), call).start_after(self.revision);
-        let removed_at = loop {
-            if let WatchUpdate::Change { revision, events, .. } = message.next().await?.ok()?
-                && events.iter().any(|event| event.op == "removed")
-            {
-                break revision;
-            }
-        };
-        drop(message);
-
-        // An acknowledgement is also `removed`. Only the watch of messages in flight reports why the delivery ended.
-        let mut in_flight =
-            self.queue.watch_messages(Some(MessageState::InFlight)).start_after(removed_at - 1);
-        loop {
-            match in_flight.next().await?.ok()? {
-                WatchUpdate::Change { events, .. } => {
-                    return Some(events.iter().any(|event| {
-                        event.item.as_ref() == Some(&self.message.id)
-                            && event.cause.as_deref() == Some("broken")
-                    }));
-                }
-                WatchUpdate::Synced { revision, .. } | WatchUpdate::Progress { revision, .. }
-                    if revision >= removed_at =>
-                {
-                    return None;
-                }
-                _ => {}
-            }
-        }
+        self.queue.message_deleted(&self.message.id, self.revision).await;
     }
 
     /// Acknowledges the message, so that it is never delivered again.
@@ -230,6 +193,47 @@ impl Job {
         self.queue.nack_all(vec![self.receipt().to_owned()], nack).await?;
         self.is_settled = true;
         Ok(())
+    }
+}
+
+impl Queue {
+    /// Resolves when a message is deleted during the delivery that began at `revision`.
+    pub(crate) async fn message_deleted(&self, id: &str, revision: u64) {
+        if self.is_deleted(id, revision).await != Some(true) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Waits until the message leaves the queue. `None` if a watch ends first.
+    async fn is_deleted(&self, id: &str, revision: u64) -> Option<bool> {
+        let call = ApiCall::get(self.message_path(id));
+        let mut message = WatchBuilder::<Message>::new(self.client.clone(), call).start_after(revision);
+        let removed_at = loop {
+            if let WatchUpdate::Change { revision, events, .. } = message.next().await?.ok()?
+                && events.iter().any(|event| event.op == "removed")
+            {
+                break revision;
+            }
+        };
+        drop(message);
+
+        // An acknowledgement is also `removed`. Only the watch of messages in flight reports why the delivery ended.
+        let mut in_flight = self.watch_messages(Some(MessageState::InFlight)).start_after(removed_at - 1);
+        loop {
+            match in_flight.next().await?.ok()? {
+                WatchUpdate::Change { events, .. } => {
+                    return Some(events.iter().any(|event| {
+                        event.item.as_deref() == Some(id) && event.cause.as_deref() == Some("broken")
+                    }));
+                }
+                WatchUpdate::Synced { revision, .. } | WatchUpdate::Progress { revision, .. }
+                    if revision >= removed_at =>
+                {
+                    return None;
+                }
+                _ => {}
+            }
+        }
     }
 }
 

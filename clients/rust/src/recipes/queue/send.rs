@@ -1,19 +1,15 @@
 //! The builder that sends one message to a queue.
 
 use std::future::IntoFuture;
-use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_api::queue::{Send, Sent, SentItem, SentMany};
+use coracle_api::queue::{Send, Sent};
 use coracle_api::{SessionId, Value};
-use serde::Serialize;
 
 use super::Queue;
 use crate::call::ApiCall;
 use crate::kv::RequestFuture;
-use crate::send_lanes::{Combinable, is_exact_in_batch};
-use crate::transport::ApiResponse;
-use crate::{Coracle, Error, Fence};
+use crate::{Error, Fence};
 
 /// A request to send a message. It is sent when awaited. Concurrent sends to a queue share requests, and each has its
 /// own result.
@@ -118,52 +114,7 @@ impl SendMessage {
         self
     }
 
-    fn can_combine(&self) -> bool {
-        let has_options = self.session.is_some()
-            || self.wait.is_some()
-            || self.generation.is_some()
-            || self.replaces
-            || !self.fences.is_empty();
-        // In a barrier queue, only a single call with a TTL opens a session for its item.
-        !has_options
-            && self.send.ttl.is_none()
-            && is_exact_in_batch(&self.queue.client, &self.send.value, &self.send.headers)
-    }
-}
-
-impl Combinable for SendMessage {
-    type Output = Sent;
-
-    fn client(&self) -> &Coracle {
-        &self.queue.client
-    }
-
-    fn batch_item(&self) -> &impl Serialize {
-        &self.send
-    }
-
-    fn batch_results(response: &ApiResponse, size: usize) -> Result<Vec<Sent>, Error> {
-        let SentMany { items, revision } = response.json()?;
-        if items.len() != size {
-            let detail = format!("there is not one item per message sent={size} items={}", items.len());
-            return Err(Error::Protocol(detail));
-        }
-
-        let sent = |SentItem { id, duplicate, generation }| Sent {
-            id,
-            revision,
-            duplicate,
-            generation,
-            ordinal: None,
-            size: None,
-            receipt: None,
-            session: None,
-            valid_for: None,
-        };
-        Ok(items.into_iter().map(sent).collect())
-    }
-
-    fn single_call(&self) -> ApiCall {
+    fn call(&self) -> ApiCall {
         let Send { value, group, priority, delay, ttl, dedup_id, id, headers } = &self.send;
         let mut call = self
             .queue
@@ -195,11 +146,6 @@ impl IntoFuture for SendMessage {
     type IntoFuture = RequestFuture<Sent>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            if !self.can_combine() {
-                return self.queue.client.request_json(self.single_call()).await;
-            }
-            Arc::clone(&self.queue.client.sends).send(self.queue.path("/messages"), self).await
-        })
+        Box::pin(async move { self.queue.client.send_message(self.call()).await })
     }
 }

@@ -86,15 +86,18 @@ impl WorkerPosition {
         self.state().own_session.is_some()
     }
 
+    /// Leaves the session to the deliveries that are attached to it. It closes when the last of them ends.
+    pub fn take_own_session(&self) -> Option<Session> {
+        self.state().own_session.take()
+    }
+
     pub fn discard_own_session(&self) {
-        let session = self.state().own_session.take();
-        session.inspect(Session::close_later);
+        self.take_own_session().inspect(Session::close_later);
     }
 
     /// Closes the worker's own session, which withdraws its receive.
     pub async fn close(&self) {
-        let session = self.state().own_session.take();
-        if let Some(session) = session {
+        if let Some(session) = self.take_own_session() {
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, session.close()).await;
         }
     }

@@ -9,10 +9,9 @@ use super::position::WorkerPosition;
 use super::renewal::{OpenDelivery, Renewer};
 use super::source::WorkBatch;
 use super::{MAX_BATCH, Worker};
-use crate::call::Fallback;
 use crate::clock::BootInstant;
 use crate::recipes::queue::generation::complete_batch;
-use crate::recipes::receive::ReceiveOptions;
+use crate::recipes::receive::{MAX_RECEIVE_POLL, ReceiveOptions};
 use crate::{Error, Session};
 
 type Deliveries<B> = Vec<(<B as WorkBatch>::Message, OpenDelivery)>;
@@ -22,6 +21,8 @@ pub(super) struct WorkerReceiver<'a, M> {
     pub worker: &'a Worker<M>,
     pub renewer: &'a Renewer,
     pub position: &'a WorkerPosition,
+    /// How long a receive waits. One that waits for a whole poll keeps its position for the next.
+    pub wait: Duration,
 }
 
 impl<M> WorkerReceiver<'_, M> {
@@ -79,12 +80,8 @@ impl<M> WorkerReceiver<'_, M> {
         let request = async {
             let (options, own) = self.prepare::<B>(free + carried.receipts.len()).await?;
             // Separate acknowledgements are exempt from overload and limits, so a rejection is not worth retrying.
-            let options = ReceiveOptions {
-                wait: Duration::ZERO,
-                keeps_position: false,
-                fallback: Fallback::Immediate,
-                ..options
-            };
+            let options =
+                ReceiveOptions { wait: Duration::ZERO, keeps_position: false, has_fallback: true, ..options };
             let (batch, since) = self.receive_batch::<B>(&options, carried.receipts.clone()).await?;
             Ok::<_, Error>((batch, since, own))
         };
@@ -123,13 +120,16 @@ impl<M> WorkerReceiver<'_, M> {
 
         let options = ReceiveOptions {
             max: u32::try_from(free.min(MAX_BATCH)).unwrap_or(1),
-            wait: Duration::MAX,
+            wait: self.wait,
             visibility: Some(self.renewer.visibility()),
             session,
             owner: owner.clone(),
-            keeps_position: B::KEEPS_POSITION && session.is_some() && !is_legacy,
+            keeps_position: B::KEEPS_POSITION
+                && self.wait >= MAX_RECEIVE_POLL
+                && session.is_some()
+                && !is_legacy,
             detaches: own.is_some() && !is_legacy,
-            fallback: Fallback::None,
+            has_fallback: false,
         };
         Ok((options, own))
     }

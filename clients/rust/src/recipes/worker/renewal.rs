@@ -15,9 +15,10 @@ use super::acks::AckSender;
 use super::source::DeliveryTerms;
 use super::validity::Validity;
 use crate::backoff::Backoff;
+use crate::cleanup::wait_for_pending_cleanups;
 use crate::clock::{self, BootInstant};
 use crate::recipes::receive::DeliverySource;
-use crate::{Error, Nack, Session};
+use crate::{Error, LossReason, Nack, Session};
 
 /// Runs the task that renews a worker's deliveries, until it is dropped. When the client closes, the task requeues
 /// them, even if the worker is no longer polled.
@@ -31,7 +32,12 @@ struct RenewerShared {
     visibility: Duration,
     /// The open deliveries by receipt.
     open: Mutex<BTreeMap<String, DeliveryState>>,
+    /// The receipts of deliveries that were dropped unsettled, and are not yet being requeued.
+    dropped: Mutex<Vec<String>>,
+    /// Why the last renewal was rejected, if that was because of the credentials.
+    rejection: Mutex<Option<LossReason>>,
     opened: Notify,
+    delivery_dropped: Notify,
     validity_changed: Notify,
     runtime: Handle,
     acks: AckSender,
@@ -59,7 +65,10 @@ impl Renewer {
             source,
             visibility,
             open: Mutex::default(),
+            dropped: Mutex::default(),
+            rejection: Mutex::default(),
             opened: Notify::new(),
+            delivery_dropped: Notify::new(),
             validity_changed: Notify::new(),
             runtime: Handle::current(),
             acks,
@@ -76,6 +85,7 @@ impl Renewer {
                 }
                 () = renewer.renew_loop() => {}
                 () = renewer.expiry_loop() => {}
+                () = renewer.requeue_loop() => {}
             }
             drop(guard);
         });
@@ -119,6 +129,7 @@ impl Renewer {
 impl Drop for Renewer {
     fn drop(&mut self) {
         self.shared.acks.abandon();
+        self.shared.requeue_dropped();
         self.task.abort();
     }
 }
@@ -128,24 +139,42 @@ impl RenewerShared {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn dropped(&self) -> MutexGuard<'_, Vec<String>> {
+        self.dropped.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn rejection(&self) -> MutexGuard<'_, Option<LossReason>> {
+        self.rejection.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn end(&self, since: BootInstant, valid_for: Option<Span>) -> BootInstant {
         since + valid_for.map_or(self.visibility, Span::as_duration)
     }
 
     fn requeue_all(&self) {
-        let mut receipts = Vec::new();
         for (receipt, delivery) in self.open().iter_mut() {
             if std::mem::take(&mut delivery.needs_requeue) {
-                receipts.push(receipt.clone());
+                self.dropped().push(receipt.clone());
             }
         }
-        for receipts in receipts.chunks(MAX_BATCH) {
-            self.requeue(receipts.to_vec());
+        self.requeue_dropped();
+    }
+
+    fn requeue_dropped(&self) {
+        // The lock is held until the requeues are pending, so that a worker that stops waits for all of them.
+        let mut dropped = self.dropped();
+        for receipts in std::mem::take(&mut *dropped).chunks(MAX_BATCH) {
+            drop(self.source.requeue(receipts.to_vec()).map(|task| task.on_runtime(&self.runtime)));
         }
     }
 
-    fn requeue(&self, receipts: Vec<String>) {
-        drop(self.source.requeue(receipts).map(|task| task.on_runtime(&self.runtime)));
+    /// Requeues a lone dropped delivery at once. Those that are dropped meanwhile travel together.
+    async fn requeue_loop(&self) {
+        loop {
+            self.delivery_dropped.notified().await;
+            self.requeue_dropped();
+            wait_for_pending_cleanups(&self.source.client, &self.source.write_call("nack")).await;
+        }
     }
 
     /// Wakes each delivery whose validity has passed, with one timer for all.
@@ -182,7 +211,10 @@ impl RenewerShared {
             let results =
                 futures::future::join_all(receipts.chunks(MAX_BATCH).map(|it| self.renew(it))).await;
 
-            let pause = if let Some(error) = results.into_iter().find_map(Result::err) {
+            let failure = results.into_iter().find_map(Result::err);
+            *self.rejection() = failure.as_ref().and_then(Error::auth_rejection);
+
+            let pause = if let Some(error) = failure {
                 error.retry_delay(backoff.next().min(self.visibility / 12))
             } else {
                 backoff.reset();
@@ -213,12 +245,23 @@ impl RenewerShared {
 }
 
 impl OpenDelivery {
-    pub fn deliveries(&self) -> u64 {
-        self.terms.deliveries
+    pub fn terms(&self) -> &DeliveryTerms {
+        &self.terms
+    }
+
+    /// Returns how long the delivery lasts without another renewal.
+    pub fn valid_for(&self) -> Duration {
+        let own = self.validity.end().map_or(Duration::ZERO, BootInstant::remaining);
+        own.min(self.session.as_ref().map_or(Duration::MAX, Session::valid_for))
+    }
+
+    /// Returns why the delivery ends if it is not renewed in time.
+    pub fn expiry_reason(&self) -> LossReason {
+        self.shared.rejection().unwrap_or(LossReason::OutOfTime)
     }
 
     /// Resolves when the delivery has ended, so that another receiver may have the message.
-    pub async fn lost(&self) -> Error {
+    pub async fn lost(&self) -> LossReason {
         let session_lost = OptionFuture::from(self.session.as_ref().map(|it| it.wait_for_loss(None)));
         let reason = tokio::select! {
             reason = self.validity.ended() => reason,
@@ -226,11 +269,11 @@ impl OpenDelivery {
         };
 
         self.cancel_requeue();
-        Error::ClaimLost { name: self.shared.source.path.clone(), reason }
+        if reason == LossReason::OutOfTime { self.expiry_reason() } else { reason }
     }
 
     /// Acknowledges the delivery, or with `nack` requeues it. If no node responds, that continues in the background.
-    pub async fn settle(self, nack: Option<&Nack>) -> Result<(), Error> {
+    pub async fn settle(&self, nack: Option<&Nack>) -> Result<(), Error> {
         let lifecycle = &self.shared.source.client.lifecycle;
         let guard = lifecycle.guard();
         self.cancel_requeue();
@@ -256,12 +299,13 @@ impl OpenDelivery {
 
 impl Drop for OpenDelivery {
     fn drop(&mut self) {
-        // The lock is held until the requeue is pending, so that a client that is closing finds one or the other.
+        // The lock is held until the receipt is listed, so that a client that is closing finds one or the other.
         let mut open = self.shared.open();
         if let Some((receipt, state)) = open.remove_entry(&self.terms.receipt)
             && state.needs_requeue
         {
-            self.shared.requeue(vec![receipt]);
+            self.shared.dropped().push(receipt);
+            self.shared.delivery_dropped.notify_one();
         }
     }
 }

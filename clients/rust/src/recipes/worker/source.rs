@@ -69,6 +69,8 @@ impl From<StoredSettings> for Settings {
 pub(super) struct DeliveryTerms {
     pub receipt: String,
     pub deliveries: u64,
+    /// The revision of the response that delivered it.
+    pub revision: u64,
     /// The rest of the visibility timeout, if the server reported it and the delivery was not renewed since.
     pub valid_for: Option<Span>,
 }
@@ -132,6 +134,7 @@ impl WorkBatch for ReceivedBatch {
             let terms = DeliveryTerms {
                 receipt,
                 deliveries: info.message.deliveries.into(),
+                revision: self.revision,
                 valid_for: info.valid_for,
             };
             Ok((info, terms))
@@ -170,6 +173,7 @@ impl WorkBatch for TopicBatch {
             let terms = DeliveryTerms {
                 receipt: delivery.receipt.clone(),
                 deliveries: delivery.deliveries,
+                revision: self.revision,
                 valid_for,
             };
             (delivery, terms)

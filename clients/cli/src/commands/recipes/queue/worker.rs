@@ -1,28 +1,27 @@
 //! The `queue work` command, which runs a command for each message, up to `--parallel` at a time. `schedule run`
 //! uses the same worker.
 
-mod acks;
 mod batch;
 mod environment;
 mod job;
-mod position;
 mod receiver;
 mod scheduled;
 mod target;
 
 use std::ffi::OsString;
+use std::future::poll_fn;
 use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
 
 use coracle_client::api::Span;
-use coracle_client::{Coracle, Job};
+use coracle_client::{Coracle, FedJob};
+use futures::StreamExt;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-use self::acks::Acks;
-use self::job::Delivery;
-use self::position::Received;
 use self::receiver::Receiver;
 pub use self::target::queue_of;
 use crate::supervisor::signals::TERMINATING;
@@ -31,6 +30,9 @@ use crate::support::connection::Connection;
 use crate::support::curl::reject_dot_segment;
 use crate::support::exit::{Failure, INTERRUPTED};
 use crate::support::script;
+
+/// How long a worker that exits waits for the cluster. Its session and deliveries then expire instead.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub const EXAMPLES: &str = "Examples:
   coracle queue work mail -- ./deliver.sh
@@ -103,8 +105,8 @@ pub struct WorkerArgs {
 
 impl WorkerArgs {
     /// The number of messages to receive while `running` are being processed.
-    fn batch_size(&self, running: usize) -> u32 {
-        let free = self.parallel.saturating_sub(running.try_into().unwrap_or(u32::MAX));
+    fn batch_size(&self, running: usize) -> usize {
+        let free = (self.parallel as usize).saturating_sub(running);
         if self.once { free.min(1) } else { free }
     }
 
@@ -129,7 +131,7 @@ pub struct Work {
 
 impl Work {
     /// Whether the command must not run for this message.
-    fn is_foreign(&self, job: &Job) -> bool {
+    fn is_foreign(&self, job: &FedJob) -> bool {
         self.schedule.as_ref().is_some_and(|name| !scheduled::is_run_of(name, job.message()))
     }
 }
@@ -156,11 +158,15 @@ pub async fn run(connection: &Connection, args: QueueWorkArgs) -> Result<(), Fai
 
 /// Receives and processes messages until a signal or an error stops the worker.
 pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
+    let signals = Signals::listen();
+    let terminated = async { while !TERMINATING.contains(&signals.next().await) {} };
+    let inbox = tokio::select! {
+        inbox = Receiver::start(client.clone(), work) => inbox?,
+        () = terminated => return Ok(()),
+    };
+
     let moves = work.schedule.as_ref().map(|name| target::moves(client.schedule(name), work.queue.clone()));
     let mut moves = pin!(futures::stream::iter(moves).flatten());
-    let inbox = Receiver::new(client, work);
-    let acks = Acks::default();
-    let signals = Signals::listen();
     let stages = watch::Sender::new(WorkerStage::Work);
 
     let mut stage = WorkerStage::Work;
@@ -169,25 +175,32 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
     let mut result = Ok(());
     let mut jobs = FuturesUnordered::new();
     // The pending receive is kept across iterations, because dropping it could lose a message that was just delivered.
-    let mut receiving = Some(Box::pin(inbox.receive(work.options.batch_size(0), true)));
+    let mut receiving = None;
 
     while stage == WorkerStage::Work || !jobs.is_empty() {
+        let free = work.options.batch_size(jobs.len());
+        let is_receive_due = stage == WorkerStage::Work && receiving.is_none();
+        // This needs no waker, because acknowledgements are added only while `jobs` is polled, just before it.
+        let has_room =
+            poll_fn(
+                |_| if free > 0 || inbox.feed().has_held_acks() { Poll::Ready(()) } else { Poll::Pending },
+            );
+
         tokio::select! {
             biased;
             Some(received) = OptionFuture::from(receiving.as_mut()) => {
                 receiving = None;
                 match received {
                     // The position outlasts the wait. Without a receive, it would delay the next message.
-                    Ok((_, empty)) if empty.jobs.is_empty() && stage > WorkerStage::Work => {
-                        receiving = Some(Box::pin(inbox.receive(work.options.batch_size(0), false)));
+                    Ok(empty) if Vec::is_empty(&empty) && stage > WorkerStage::Work => {
+                        receiving = Some(Box::pin(inbox.receive(work.options.batch_size(0))));
                     }
-                    Ok((queue, Received { jobs: received, session })) => for job in received {
+                    Ok(received) => for job in received {
                         has_started |= !work.is_foreign(&job);
-                        let delivery = Delivery { queue: queue.clone(), job, session: session.clone(), acks: &acks };
-                        jobs.push(job::process(delivery, work, stage, stages.subscribe()));
+                        jobs.push(job::process(job, work, stage, stages.subscribe()));
                     },
                     Err(_) if stage > WorkerStage::Work => {}
-                    Err(error) => result = Err(error.into()),
+                    Err(error) => result = Err(Failure::Client(error)),
                 }
             }
             signal = signals.next() => {
@@ -203,38 +216,33 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
                 };
                 is_signalled = true;
             }
-            Some(ended) = jobs.next() => {
-                result = result.and(ended);
-                // One receive then serves all jobs that were acknowledged together.
-                while let Some(ended) = jobs.next().now_or_never().flatten() {
-                    result = result.and(ended);
-                }
-            }
+            Some(ended) = jobs.next() => result = result.and(ended),
             Some(target) = moves.next(), if stage == WorkerStage::Work => match target {
                 Ok(queue) => {
-                    // If this drops a delivery, the run is received again after its visibility timeout.
                     receiving = None;
-                    inbox.move_to(queue).await;
+                    inbox.move_to(queue);
                 }
                 Err(failure) => result = Err(failure),
             },
+            // This comes after the jobs, so that one receive serves all that end together.
+            () = has_room, if is_receive_due => receiving = Some(Box::pin(inbox.receive(free))),
         }
 
         if result.is_err() || (work.options.once && has_started) {
             stage = stage.max(WorkerStage::Finish);
         }
-
-        let batch_size = work.options.batch_size(jobs.len());
         if stage > WorkerStage::Work {
-            // Only closing the session withdraws the receive for certain, and that can end the open deliveries.
-            receiving = receiving.filter(|_| inbox.position.has_session());
+            inbox.feed().send_acks_separately();
+            receiving = receiving.filter(|_| inbox.feed().needs_receive());
             stages.send_replace(stage);
-        } else if receiving.is_none() && batch_size > 0 {
-            receiving = Some(Box::pin(inbox.receive(batch_size, false)));
         }
     }
 
-    inbox.position.close(receiving).await;
+    // The receive can get nothing once the session is closed, so dropping it then requeues all that is in transit.
+    let end = Instant::now() + CLOSE_TIMEOUT;
+    inbox.feed().close().await;
+    drop(receiving);
+    let _ = tokio::time::timeout_at(end, client.close()).await;
     result
 }
 

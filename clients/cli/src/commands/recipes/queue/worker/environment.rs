@@ -1,13 +1,13 @@
 //! Passes a message's group, topic and headers to its command as environment variables.
 
-use coracle_client::Job;
+use coracle_client::FedJob;
 
 use super::batch;
 use crate::supervisor::SupervisedCommand;
 
 const PREFIX: &str = "CORACLE_MESSAGE_";
 
-pub fn describe<'a>(mut command: SupervisedCommand<'a>, job: &Job) -> SupervisedCommand<'a> {
+pub fn describe<'a>(mut command: SupervisedCommand<'a>, job: &FedJob) -> SupervisedCommand<'a> {
     let message = job.message();
 
     // A worker that another worker's command has started must not pass on that message's variables.
@@ -21,7 +21,7 @@ pub fn describe<'a>(mut command: SupervisedCommand<'a>, job: &Job) -> Supervised
         (format!("{PREFIX}HEADER_{name}"), value.as_str())
     });
     let group = (format!("{PREFIX}GROUP"), message.group.as_deref().unwrap_or_default());
-    let topic = job.topic().map(|topic| (format!("{PREFIX}TOPIC"), topic));
+    let topic = job.info().topic.as_deref().map(|topic| (format!("{PREFIX}TOPIC"), topic));
     for (name, value) in headers.chain([group]).chain(topic) {
         if value.contains('\0') {
             report!(
@@ -33,7 +33,7 @@ pub fn describe<'a>(mut command: SupervisedCommand<'a>, job: &Job) -> Supervised
         }
     }
 
-    if let Some(seq) = job.seq() {
+    if let Some(seq) = job.info().seq {
         command = command.env(format!("{PREFIX}SEQ"), seq.to_string());
     }
     command.env(format!("{PREFIX}HEADERS"), serde_json::json!(message.headers).to_string())

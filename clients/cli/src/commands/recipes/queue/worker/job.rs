@@ -4,14 +4,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
-use coracle_client::{Error, Job, LossReason, Nack, Queue, Session};
+use coracle_client::{FedJob, LossReason, Nack, Queue};
 use tokio::sync::watch;
 
-use super::acks::Acks;
 use super::batch::BatchFiles;
 use super::{Work, WorkerStage, environment, scheduled};
 use crate::supervisor::{CommandExit, RunLease, Signal, SupervisedCommand};
-use crate::support::connection::{may_pass, retry_while};
 use crate::support::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
 
 const NOT_STARTED: &str = "the command could not be started";
@@ -35,14 +33,6 @@ const CONFIG_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// its message is deleted, because it may have deleted the message itself.
 const SHORT_JOB: Duration = Duration::from_secs(1);
 
-/// A received message, and what is needed to keep and settle it.
-pub struct Delivery<'a> {
-    pub queue: Queue,
-    pub job: Job,
-    pub session: Option<Session>,
-    pub acks: &'a Acks,
-}
-
 /// How a message's command ended.
 struct JobExit {
     end: CommandExit,
@@ -54,32 +44,32 @@ struct JobExit {
 /// Processes one message, which arrived in the stage `received_in`. Fails only if the worker cannot usefully continue or,
 /// with `--once`, if the command fails.
 pub async fn process(
-    delivery: Delivery<'_>,
+    job: FedJob,
     work: &Work,
     received_in: WorkerStage,
     mut stages: watch::Receiver<WorkerStage>,
 ) -> Result<(), Failure> {
-    let Delivery { queue, job, session, .. } = &delivery;
+    let job = &job;
+    let queue = job.queue();
     if received_in > WorkerStage::Work {
-        settle(&delivery, Some(&uncounted(STOPPED)), &mut stages).await;
+        settle(job, Some(&uncounted(STOPPED)), &mut stages).await;
         return Ok(());
     }
     if work.is_foreign(job) {
         scheduled::warn_of_foreign(queue.name(), job.message());
-        settle(&delivery, Some(&scheduled::foreign_nack(job.message())), &mut stages).await;
+        settle(job, Some(&scheduled::foreign_nack(job.message())), &mut stages).await;
         tokio::time::sleep(scheduled::PAUSE_AFTER_FOREIGN).await;
         return Ok(());
     }
 
-    let JobExit { end, is_over_time, last_error } =
-        match Box::pin(run(queue, job, session.as_ref(), work, &mut stages)).await {
-            Ok(Some(ended)) => ended,
-            Ok(None) => return report_lost(job, work, "the message was deleted"),
-            Err(failure) => {
-                settle(&delivery, Some(&uncounted(NOT_STARTED)), &mut stages).await;
-                return Err(failure);
-            }
-        };
+    let JobExit { end, is_over_time, last_error } = match Box::pin(run(job, work, &mut stages)).await {
+        Ok(Some(ended)) => ended,
+        Ok(None) => return report_lost(job, work, "the message was deleted"),
+        Err(failure) => {
+            settle(job, Some(&uncounted(NOT_STARTED)), &mut stages).await;
+            return Err(failure);
+        }
+    };
 
     let nack = match end.code() {
         0 if !is_over_time => None,
@@ -92,18 +82,18 @@ pub async fn process(
         }),
         // Shells and `env` use the same codes for a program that they cannot start.
         code @ (NOT_EXECUTABLE | NO_SUCH_COMMAND) => {
-            settle(&delivery, Some(&uncounted(NOT_STARTED)), &mut stages).await;
+            settle(job, Some(&uncounted(NOT_STARTED)), &mut stages).await;
             report!(
                 "coracle: {NOT_STARTED}; requeued the message without counting a failure, and stopping the worker code={code}"
             );
             return Err(Failure::Exit(code));
         }
-        _ => Some(nack_for_failure(queue, job, end, work, &mut stages).await),
+        _ => Some(nack_for_failure(job, end, work, &mut stages).await),
     };
     let nack = nack.map(|nack| with_last_error(nack, last_error));
 
     if matches!(
-        settle(&delivery, nack.as_ref(), &mut stages).await,
+        settle(job, nack.as_ref(), &mut stages).await,
         Some(ErrorCode::ReceiptStale | ErrorCode::EpochChanged)
     ) {
         end.kill_leftovers();
@@ -122,36 +112,34 @@ fn with_last_error(nack: Nack, last_error: Option<String>) -> Nack {
 }
 
 /// Describes why the delivery was lost while its command ran.
-async fn loss_reason(job: &Job) -> String {
+async fn loss_reason(job: &FedJob) -> String {
     let reason = tokio::time::timeout(STOP_SIGNAL_WAIT, job.lost()).await;
-    match reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime) {
+    match reason.unwrap_or_else(|_| job.expiry_reason()) {
         LossReason::Expired => "the message was deleted, acknowledged or requeued".to_owned(),
         reason => reason.to_string(),
     }
 }
 
-fn report_lost(job: &Job, work: &Work, reason: &str) -> Result<(), Failure> {
+fn report_lost(job: &FedJob, work: &Work, reason: &str) -> Result<(), Failure> {
     report!("coracle: delivery lost, killing the command: {reason} message={}", job.message().id);
     if work.options.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) }
 }
 
 /// Runs the command to its end. Returns `None` if it was killed because its message was deleted.
 async fn run(
-    queue: &Queue,
-    job: &Job,
-    session: Option<&Session>,
+    job: &FedJob,
     work: &Work,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Result<Option<JobExit>, Failure> {
-    let mut command = command_for(queue, job, work);
+    let mut command = command_for(job, work);
     let relay = command.relay_errors()?;
 
     let ended = if let Some(files) = BatchFiles::write(job.message()).await? {
-        let ended = supervise(files.pass_to(command, job.message()), job, session, work, stages).await;
+        let ended = supervise(files.pass_to(command, job.message()), job, work, stages).await;
         files.remove().await;
         ended
     } else {
-        supervise(command.input(job.bytes().to_vec()), job, session, work, stages).await
+        supervise(command.input(job.message().value.bytes.to_vec()), job, work, stages).await
     }?;
 
     // A blocked standard error must not keep a stopped worker from settling the message.
@@ -170,12 +158,11 @@ async fn run(
 /// the time limit.
 async fn supervise(
     command: SupervisedCommand<'_>,
-    job: &Job,
-    session: Option<&Session>,
+    job: &FedJob,
     work: &Work,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Result<Option<(CommandExit, bool)>, Failure> {
-    let valid_for = || job.valid_for().min(session.map_or(Duration::MAX, Session::valid_for));
+    let valid_for = || job.valid_for();
     let mut running = command
         .lease(RunLease { valid_for: &valid_for, ttl: valid_for(), warning: Duration::ZERO })
         .grace(work.options.grace.into())
@@ -213,7 +200,7 @@ async fn supervise(
 }
 
 /// Returns the worker's command, with the environment variables that describe `job`.
-fn command_for<'a>(queue: &Queue, job: &Job, work: &Work) -> SupervisedCommand<'a> {
+fn command_for<'a>(job: &FedJob, work: &Work) -> SupervisedCommand<'a> {
     let mut command = environment::describe(SupervisedCommand::new(&work.options.command), job);
     if work.schedule.is_some() {
         for (name, value) in scheduled::variables(job.message()) {
@@ -222,20 +209,20 @@ fn command_for<'a>(queue: &Queue, job: &Job, work: &Work) -> SupervisedCommand<'
     }
 
     command
-        .env("CORACLE_QUEUE", queue.name())
+        .env("CORACLE_QUEUE", job.queue().name())
         .env("CORACLE_MESSAGE_ID", &job.message().id)
         .env("CORACLE_DELIVERIES", job.message().deliveries.to_string())
-        .env("CORACLE_RECEIPT", job.receipt())
+        .env("CORACLE_RECEIPT", job.message().receipt.as_deref().unwrap_or_default())
 }
 
 /// Decides how to requeue a message whose command exited with a nonzero code.
 async fn nack_for_failure(
-    queue: &Queue,
-    job: &Job,
+    job: &FedJob,
     end: CommandExit,
     work: &Work,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Nack {
+    let queue = job.queue();
     let doubt = if end.got_sigterm { STOP_SIGNAL_WAIT_AFTER_SIGTERM } else { STOP_SIGNAL_WAIT };
     if tokio::time::timeout(doubt, stopped(stages)).await.is_ok() {
         // Only an attempt that counts tells the server that a run has met its starting deadline.
@@ -276,19 +263,10 @@ async fn stopped(stages: &mut watch::Receiver<WorkerStage>) {
 /// Requeues the message or, without `nack`, acknowledges it. Retries for as long as the delivery is valid and the
 /// worker is not stopped. Returns the error code if the server rejects the request.
 async fn settle(
-    Delivery { queue, job, acks, .. }: &Delivery<'_>,
+    job: &FedJob,
     nack: Option<&Nack>,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Option<ErrorCode> {
-    // No receipt survives a restore.
-    let should_retry = |error: &Error| may_pass(error) && error.error_code() != Some(ErrorCode::EpochChanged);
-    let settled = retry_while(should_retry, || async {
-        match nack {
-            Some(nack) => queue.nack_all(vec![job.receipt().to_owned()], nack).await.map(drop),
-            None => acks.ack(queue, job.receipt()).await,
-        }
-    });
-
     let given_up = async {
         tokio::select! {
             _ = job.lost() => {}
@@ -299,7 +277,7 @@ async fn settle(
 
     let id = &job.message().id;
     tokio::select! {
-        settled = settled => if let Err(error) = settled {
+        settled = job.settle(nack) => if let Err(error) = settled {
             report!("coracle: {error} message={id}");
             return error.error_code();
         },
