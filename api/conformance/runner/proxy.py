@@ -140,7 +140,7 @@ class Proxy:
         body = message.json()
         key = _UUID7.fullmatch(param.get("idempotency_key", ""))
         listed = body.get("receipts") if isinstance(body, dict) else None
-        is_send = method == "POST" and path.endswith("/messages")
+        carried = sends.carried_by(message, path, param) if method == "POST" else []
         request = {
             "number": len(self.requests) + 1,
             "time": self._timeline.now(),
@@ -153,7 +153,8 @@ class Proxy:
             "body": body,
             "receipts": [param["receipt"]] if "receipt" in param else listed,
             "acks": [value for name, value in pairs if name == "acks"],
-            "texts": sends.texts_of(message, body, "batch" in param) if is_send else [],
+            "sends": carried,
+            "texts": [send["text"] for send in carried],
             "key_time": int(key[1] + key[2], 16) if key else None,
         }
         self.requests.append(request)

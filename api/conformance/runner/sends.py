@@ -16,6 +16,7 @@ class Sends:
 
     queue: str
     commands: dict[str, Command]
+    traces: dict[str, str]
 
     def replies(self) -> dict[str, dict[str, Any]] | None:
         """Returns the reply for each text, or `None` while a command is still running."""
@@ -30,11 +31,29 @@ def text_of(item: dict[str, Any]) -> str:
     return str(item.get("value"))
 
 
-def texts_of(request: Message, body: Any, is_batch: bool) -> list[str]:
-    """Returns the values of the messages that a request sends. `body` is its parsed JSON."""
-    if is_batch and isinstance(body, dict):
-        return [text_of(item) for item in body.get("items", [])]
-    return [request.body.decode(errors="replace")]
+def carried_by(request: Message, path: str, param: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the text, idempotency key and trace context of each message that a request sends."""
+    body = request.json()
+    if path.endswith("/combined"):
+        return [_combined_send(send) for send in body["sends"]]
+    if not path.endswith("/messages"):
+        return []
+
+    if "batch" in param and isinstance(body, dict):
+        texts = [text_of(item) for item in body.get("items", [])]
+    else:
+        texts = [request.body.decode(errors="replace")]
+    shared = {"key": param.get("idempotency_key"), "trace": request.headers.get("traceparent")}
+    return [{"text": text, **shared} for text in texts]
+
+
+def _combined_send(send: dict[str, Any]) -> dict[str, Any]:
+    headers = {name.lower(): value for name, value in send.get("headers", {}).items()}
+    return {
+        "text": base64.b64decode(send["base64"]).decode(errors="replace"),
+        "key": headers.get("idempotency-key"),
+        "trace": headers.get("traceparent"),
+    }
 
 
 def check_stored(replies: dict[str, dict[str, Any]], stored: list[str]) -> None:
@@ -55,21 +74,33 @@ def check_stored(replies: dict[str, dict[str, Any]], stored: list[str]) -> None:
             )
 
 
-def check_order(requests: list[dict[str, Any]]) -> None:
-    """Checks that the messages of a batch that are repeated alone keep their order."""
-    alone = dict.fromkeys(each["texts"][0] for each in requests if len(each["texts"]) == 1)
+def check_attempts(started: Sends, requests: list[dict[str, Any]]) -> None:
+    """Checks that each attempt of a message has that message's own key and trace context."""
+    keys: dict[str, str] = {}
     for request in requests:
-        expected = [text for text in request["texts"] if text in alone]
-        actual = [text for text in alone if text in request["texts"]]
-        if actual != expected:
-            raise Failure(
-                f"the messages {show(expected)} of request #{request['number']} "
-                f"were repeated in the order {show(actual)}"
-            )
+        where = f"request #{request['number']}"
+        if len(request["sends"]) > 1 and request["header"].get("traceparent"):
+            raise Failure(f"{where} has several messages, but the trace context of one caller")
+
+        for send in request["sends"]:
+            text = send["text"]
+            if not send["key"] or keys.setdefault(text, send["key"]) != send["key"]:
+                raise Failure(f"{where} lacks the idempotency key of the message {show(text)}")
+            if text in started.traces and send["trace"] != started.traces[text]:
+                raise Failure(f"{where} lacks the trace context of the message {show(text)}")
+
+    if len(set(keys.values())) < len(keys):
+        raise Failure("several messages have the same idempotency key")
 
 
-def summarize(replies: dict[str, dict[str, Any]]) -> dict[str, Any]:
-    """Returns the number of successes, and the distinct codes of the errors."""
+def summarize(replies: dict[str, dict[str, Any]], requests: list[dict[str, Any]]) -> dict[str, Any]:
+    """Returns the number of successes, the distinct error codes, and what the sends have cost."""
     errors = [reply["error"] for reply in replies.values() if "error" in reply]
     codes = {error.get("code") or error["kind"] for error in errors}
-    return {"ok": len(replies) - len(errors), "codes": sorted(codes)}
+    attempts = Counter(text for request in requests for text in request["texts"])
+    return {
+        "ok": len(replies) - len(errors),
+        "codes": sorted(codes),
+        "requests": len(requests),
+        "attempts": max((attempts[text] for text in replies), default=0),
+    }

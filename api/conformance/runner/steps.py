@@ -202,22 +202,35 @@ class Steps:
 
     async def do_sends(self, given: Clause, _: Clause) -> sends.Sends:
         (queue,) = given.words
-        texts = [f"m{number}" for number in range(given.take("count", 1))]
-        arguments = {"queue": queue, **given.arguments()}
-        commands = {text: self.driver.send("send", arguments | {"text": text}) for text in texts}
-        return sends.Sends(queue, commands)
+        size = given.take("bytes", 0)
+        texts = [f"m{number}".ljust(size, ".") for number in range(given.take("count", 1))]
+        traced = texts if given.take("traced") else []
+        traces = {text: f"00-{n:032x}-{n:016x}-01" for n, text in enumerate(traced, 1)}
+        last = given.take("last", {})
+
+        commands = {}
+        for text in texts:
+            arguments = {"queue": queue, "text": text, **given.arguments()}
+            if text in traces:
+                arguments["traceparent"] = traces[text]
+            if text == texts[-1]:
+                arguments |= last
+            commands[text] = self.driver.send("send", arguments)
+        return sends.Sends(queue, commands, traces)
 
     async def do_results(self, given: Clause, expected: Clause) -> None:
-        is_ordered = given.take("ordered", True)
+        within = given.take("within", DEADLINE)
         (started,) = given.words
-        replies = await self._timeline.wait(started.replies, "all sends to end")
+        replies = await self._timeline.wait(started.replies, "all sends to end", within)
 
-        path = f"/v1/queues/{started.queue}/messages"
-        stored = await self.do_admin(Clause(["GET", f"{path}?limit=1000"]), Clause([]))
-        sends.check_stored(replies, [sends.text_of(item) for item in stored["items"]])
-        if is_ordered:
-            sends.check_order(self._seen(Clause(["POST", path])))
-        require(sends.summarize(replies), expected.fields, "the results of the sends")
+        path = f"/v1/queues/{started.queue}"
+        listing = Clause(["GET", f"{path}/messages?limit=1000"])
+        stored = await self.do_admin(listing, Clause([], [Field("http", "<=", 404)]))
+        sends.check_stored(replies, [sends.text_of(item) for item in stored.get("items", [])])
+
+        requests = [each for each in self._seen(Clause(["POST", f"{path}/*"])) if each["sends"]]
+        sends.check_attempts(started, requests)
+        require(sends.summarize(replies, requests), expected.fields, "the results of the sends")
 
     # Single URLs.
 
