@@ -95,7 +95,8 @@ type worker[M any] struct {
 	busy     atomic.Int64
 	wake     chan struct{}
 	handlers taskGroup
-	acks     pendingAcks
+	acks     settlements
+	requeues settlements
 }
 
 func work[M any](

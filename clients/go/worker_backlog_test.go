@@ -61,6 +61,7 @@ func TestAStalledReceiveDoesNotDelayTheOthersOfItsRound(t *testing.T) {
 
 	stop()
 	expect(t, <-result)
+	equal(t, must(queue.Get(ctx)).Ready, 900)
 }
 
 func TestASlowOnGapDoesNotDelayTheOtherReceivesOfItsRound(t *testing.T) {

@@ -143,6 +143,10 @@ func (w *worker[M]) process(message *M, lease *lease) {
 			w.acknowledge(lease)
 			return
 		}
+		if nack == w.uncountedNack {
+			w.requeueUncounted(lease)
+			return
+		}
 		if nack != nil {
 			w.requeue(lease, nack)
 		}

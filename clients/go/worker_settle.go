@@ -9,8 +9,9 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
-// pendingAcks are the acknowledgements that wait for the one ack request in flight, or for the next receive.
-type pendingAcks struct {
+// settlements are the acks, or the uncounted nacks, that wait for their one request in flight. Acks can also wait for the
+// next receive.
+type settlements struct {
 	mu        sync.Mutex
 	waiting   []*lease
 	isSending bool
@@ -20,14 +21,14 @@ type pendingAcks struct {
 }
 
 // add reports whether the ack is left to the receive loop, and otherwise whether the caller has to start sending.
-func (p *pendingAcks) add(ack *lease) (isHeld, mustSend bool) {
+func (p *settlements) add(ack *lease) (isHeld, mustSend bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.waiting = append(p.waiting, ack)
 	return p.isHeld, p.startSending()
 }
 
-func (p *pendingAcks) hold() {
+func (p *settlements) hold() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.isHeld = true
@@ -35,7 +36,7 @@ func (p *pendingAcks) hold() {
 
 // release ends a hold, and puts acks back that a receive has not settled. It reports whether the caller has to start
 // sending.
-func (p *pendingAcks) release(unsettled []*lease) (mustSend bool) {
+func (p *settlements) release(unsettled []*lease) (mustSend bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.isHeld = false
@@ -43,7 +44,7 @@ func (p *pendingAcks) release(unsettled []*lease) (mustSend bool) {
 	return p.startSending()
 }
 
-func (p *pendingAcks) startSending() bool {
+func (p *settlements) startSending() bool {
 	if p.isHeld || p.isSending || len(p.waiting) == 0 {
 		return false
 	}
@@ -52,7 +53,7 @@ func (p *pendingAcks) startSending() bool {
 }
 
 // held returns the number of acks that wait for the receive loop.
-func (p *pendingAcks) held() int {
+func (p *settlements) held() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.isHeld {
@@ -62,7 +63,7 @@ func (p *pendingAcks) held() int {
 }
 
 // takeHeld returns the acks for the next receives.
-func (p *pendingAcks) takeHeld(limit int) []*lease {
+func (p *settlements) takeHeld(limit int) []*lease {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.isHeld {
@@ -71,8 +72,8 @@ func (p *pendingAcks) takeHeld(limit int) []*lease {
 	return p.oldest(limit)
 }
 
-// take returns the batch for the next ack request. If it is empty, the caller has to stop sending.
-func (p *pendingAcks) take() (batch []*lease) {
+// take returns the batch for the next request. If it is empty, the caller has to stop sending.
+func (p *settlements) take() (batch []*lease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.isHeld {
@@ -82,7 +83,7 @@ func (p *pendingAcks) take() (batch []*lease) {
 	return batch
 }
 
-func (p *pendingAcks) oldest(limit int) []*lease {
+func (p *settlements) oldest(limit int) []*lease {
 	batch := slices.Clone(p.waiting[:min(len(p.waiting), limit)])
 	p.waiting = slices.Delete(p.waiting, 0, len(batch))
 	return batch
@@ -95,35 +96,47 @@ func (w *worker[M]) acknowledge(lease *lease) {
 	if isHeld {
 		signal(w.wake)
 	} else if mustSend {
-		w.client.tasks.start(w.sendAcks)
+		w.startSettling(&w.acks, w.request("/ack"))
 	}
 }
 
 // releaseAcks sends the given acks, the waiting ones and later ones in requests of their own.
 func (w *worker[M]) releaseAcks(unsettled ...*lease) {
 	if w.acks.release(unsettled) {
-		w.client.tasks.start(w.sendAcks)
+		w.startSettling(&w.acks, w.request("/ack"))
 	}
 }
 
-func (w *worker[M]) sendAcks() {
+// requeueUncounted requeues a message that has not failed in the background, and then frees its handler.
+func (w *worker[M]) requeueUncounted(lease *lease) {
+	if _, mustSend := w.requeues.add(lease); mustSend {
+		w.startSettling(&w.requeues, w.uncountedNack)
+	}
+}
+
+func (w *worker[M]) startSettling(pending *settlements, request *wire.Request) {
+	w.client.tasks.start(func() { w.settleAll(pending, request) })
+}
+
+// settleAll sends batches until none is pending.
+func (w *worker[M]) settleAll(pending *settlements, request *wire.Request) {
 	ctx, cancel := outlasting(w.client.cleanup, w.receiving, closeTimeout)
 	defer cancel()
 	settled := 0
-	for batch := w.acks.take(); len(batch) > 0; {
-		w.settle(ctx, w.request("/ack"), slices.Clone(batch))
+	for batch := pending.take(); len(batch) > 0; {
+		w.settle(ctx, request, slices.Clone(batch))
 		w.finish(batch...)
 		hasWaited := settled > 0
 		settled += len(batch)
 		// If more acks have finished, the handlers wait for that one request, so that one receive serves both batches.
-		if batch = w.acks.take(); len(batch) == 0 || hasWaited {
+		if batch = pending.take(); len(batch) == 0 || hasWaited {
 			w.free(settled)
 			settled = 0
 		}
 	}
 }
 
-// requeue sends a nack. Each has its own reason and delay, so they are not combined.
+// requeue sends the nack of a failed message. Each has its own reason and delay, so they are not combined.
 func (w *worker[M]) requeue(failed *lease, nack *wire.Request) {
 	ctx, cancel := outlasting(w.client.cleanup, w.receiving, closeTimeout)
 	defer cancel()
