@@ -46,7 +46,7 @@ type Client struct {
 	log       *slog.Logger
 	releases  pendingReleases
 	losses    lossChannels
-	sendLanes sendLanes
+	combiner  combiner
 	tasks     taskGroup
 	// blockedSessions counts the closed sessions that are waiting for a block to return.
 	blockedSessions atomic.Int64
@@ -70,7 +70,7 @@ func New(config Config) (*Client, error) {
 	}
 	config.Logger = cmp.Or(config.Logger, slog.Default())
 	c := &Client{transport: newTransport(&config, endpoints), log: config.Logger}
-	c.sendLanes.maxHold = min(maxSendHold, config.Timeout/4)
+	c.combiner = combiner{isDisabled: config.DisableCombinedSends, outboxes: map[object]*outbox{}}
 	c.open, c.stopOpen = context.WithCancelCause(context.Background())
 	c.cleanup, c.stopCleanup = context.WithCancelCause(context.Background())
 	c.closeOnce = sync.OnceValue(c.shutDown)

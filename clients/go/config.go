@@ -47,8 +47,13 @@ type Config struct {
 	// TLS is the configuration to which the three files are added. It may be nil.
 	TLS *tls.Config `json:"-"`
 
+	// DisableCombinedSends gives each send and publish its own request. Otherwise, concurrent ones share requests under
+	// load.
+	DisableCombinedSends bool
+
 	// InjectHeaders, if set, is called for every request. Use it to pass on the trace context of a tracing library.
-	// Concurrent sends and publishes then do not share requests.
+	// It is also called for each send or publish that would share a request. That call travels alone if it gets any
+	// header other than traceparent, tracestate and baggage.
 	InjectHeaders func(ctx context.Context, header http.Header) `json:"-"`
 	// Logger receives warnings about failures that no call can return, such as an outage that a worker is waiting
 	// out. The default is [slog.Default].

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 )
@@ -182,6 +183,13 @@ func (e *CanceledError) As(target any) bool {
 type callError interface {
 	Error
 	setUnknown(bool)
+}
+
+// copyError returns an error that is equal to err, but whose effect can change independently.
+func copyError(err callError) callError {
+	duplicate := reflect.New(reflect.TypeOf(err).Elem())
+	duplicate.Elem().Set(reflect.ValueOf(err).Elem())
+	return duplicate.Interface().(callError)
 }
 
 func invalid(format string, arguments ...any) *InvalidError {

@@ -1,20 +1,26 @@
 package coracle
 
-// WaitingSends returns the number of sends and publishes that wait for their lane, and the number of busy lanes.
-func (c *Client) WaitingSends() (calls, lanes int) {
-	c.sendLanes.mu.Lock()
-	defer c.sendLanes.mu.Unlock()
-	for _, lane := range c.sendLanes.busy {
-		calls += len(lane.waiting)
+// WaitingSends returns the number of sends and publishes that wait in an outbox, and the number of outboxes.
+func (c *Client) WaitingSends() (calls, outboxes int) {
+	c.combiner.mu.Lock()
+	defer c.combiner.mu.Unlock()
+	for _, box := range c.combiner.outboxes {
+		calls += len(box.waiting)
 	}
-	return calls, len(c.sendLanes.busy)
+	return calls, len(c.combiner.outboxes)
 }
 
-// OccupyLane acts like a request to a queue or topic that stays in flight until leave is called. Sends wait for it
-// without a time limit.
-func (c *Client) OccupyLane(family, name string) (leave func()) {
-	c.sendLanes.maxHold = c.transport.timeout
-	return c.sendLanes.enter(object{c, family, name}, &pendingSend{})
+// OccupyOutbox acts like enough requests to a queue or topic to make sends wait, until leave is called.
+func (c *Client) OccupyOutbox(family, name string) (leave func()) {
+	target := object{c, family, name}
+	for range maxSendsInFlight {
+		c.combiner.enter(target, &waitingSend{})
+	}
+	return func() {
+		for range maxSendsInFlight {
+			c.combiner.leave(target)
+		}
+	}
 }
 
 // CompareDecoders checks the fast path against encoding/json, and reports whether it accepts the document.

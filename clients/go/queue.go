@@ -29,20 +29,13 @@ type Job struct {
 // Send sends a message. It takes [Header], [MessageGroup], [Priority], [Delay], [TTL], [DedupID] and [Replace]. A
 // barrier queue also takes [ItemID], [Generation] and [InSession], and with "self" delivery a [Wait] of at most 10
 // minutes, after which the result has a Receipt if the items were released.
-//
-// Concurrent calls share requests, so their results can have the same Revision. Each has its own result and error.
 func (q *Queue) Send(ctx context.Context, value Value, options ...Option) (*api.QueueSent, error) {
 	request := q.write("POST", "/messages")
 	s := parseOptions(request, options, queueMessageOptions+" Replace Generation InSession Wait Fence")
 	if isBatch := setMessage(request, value, s); isBatch {
 		return q.sendBatchOfOne(ctx, request)
 	}
-
-	result := q.sendMessage(ctx, request, value, s)
-	if result.err != nil || result.response != nil {
-		return decoded[api.QueueSent](result.response, result.err)
-	}
-	return sentOf(result.item, result.revision), nil
+	return decoded[api.QueueSent](q.sendMessage(ctx, request))
 }
 
 func (q *Queue) sendBatchOfOne(ctx context.Context, request *wire.Request) (*api.QueueSent, error) {
@@ -55,11 +48,7 @@ func (q *Queue) sendBatchOfOne(ctx context.Context, request *wire.Request) (*api
 	if len(batch.Items) > 0 {
 		item = batch.Items[0]
 	}
-	return sentOf(item, batch.Revision), nil
-}
-
-func sentOf(item api.QueueSentItem, revision int64) *api.QueueSent {
-	return &api.QueueSent{ID: item.ID, Revision: revision, Duplicate: item.Duplicate, Generation: item.Generation}
+	return &api.QueueSent{ID: item.ID, Revision: batch.Revision, Duplicate: item.Duplicate, Generation: item.Generation}, nil
 }
 
 // SendAll sends several messages atomically and in order. It takes [Replace] and [Generation], which apply to all.

@@ -3,9 +3,10 @@ package coracle_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
-	"slices"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,7 +17,7 @@ import (
 	"coracle.invalid/client/api"
 )
 
-// queued starts a call, and returns once it waits for its lane.
+// queued starts a call, and returns once it waits in its outbox.
 func queued(t *testing.T, client *coracle.Client, call func() error) <-chan error {
 	t.Helper()
 	before, _ := client.WaitingSends()
@@ -46,10 +47,10 @@ func storedTexts(ctx context.Context, queue string) string {
 	return strings.Join(texts, " ")
 }
 
-// connectWithBatches returns a client whose batches go to handle. Its other requests go to the node.
-func connectWithBatches(t *testing.T, handle func(http.ResponseWriter, *http.Request, http.Handler)) (context.Context, *coracle.Client) {
+// connectWithShared returns a client whose shared requests go to handle. Its other requests go to the node.
+func connectWithShared(t *testing.T, handle func(http.ResponseWriter, *http.Request, http.Handler)) (context.Context, *coracle.Client) {
 	url := intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-		if r.URL.Query().Has("batch") {
+		if strings.HasSuffix(r.URL.Path, "/combined") {
 			handle(w, r, forward)
 		} else {
 			forward.ServeHTTP(w, r)
@@ -69,7 +70,7 @@ func TestCombinedSendsKeepTheirOptionsAndResults(t *testing.T) {
 		{Value: coracle.Value{Bytes: []byte("{ }"), ContentType: "application/json"}, Options: []coracle.Option{coracle.Delay(time.Hour)}},
 	}
 
-	leave := client.OccupyLane("queues", "combined")
+	leave := client.OccupyOutbox("queues", "combined")
 	sent := make([]*api.QueueSent, len(messages))
 	var results []<-chan error
 	for i, message := range messages {
@@ -83,7 +84,8 @@ func TestCombinedSendsKeepTheirOptionsAndResults(t *testing.T) {
 		expect(t, <-result)
 	}
 
-	equal(t, *sent[1], api.QueueSent{ID: sent[0].ID, Revision: sent[3].Revision, Duplicate: true})
+	equal(t, sent[1].ID, sent[0].ID)
+	equal(t, sent[1].Duplicate, true)
 	for _, i := range []int{0, 2, 3} {
 		stored := must(queue.Message(ctx, sent[i].ID))
 		equal(t, stored.Value.String(), messages[i].Value.String())
@@ -95,34 +97,11 @@ func TestCombinedSendsKeepTheirOptionsAndResults(t *testing.T) {
 	equal(t, must(queue.Get(ctx)).Delayed, 1)
 }
 
-func TestCombinedItemsFillTheGenerationsOfABarrierQueue(t *testing.T) {
-	ctx, client := connect(t)
-	queue := client.Queue("combined-barrier")
-	pairs := api.QueueBarrierRequest{Size: api.Ptr[int64](2)}
-	expect(t, queue.Configure(ctx, api.QueueConfigRequest{Kind: api.QueueKindBarrier, Barrier: &pairs}))
-
-	leave := client.OccupyLane("queues", "combined-barrier")
-	var generations [5]int64
-	var results []<-chan error
-	for i := range generations {
-		results = append(results, queued(t, client, func() error {
-			generations[i] = must(queue.Send(ctx, coracle.Text("item"), coracle.ItemID(fmt.Sprint(i)))).Generation
-			return nil
-		}))
-	}
-	leave()
-	for _, result := range results {
-		<-result
-	}
-
-	equal(t, generations, [5]int64{1, 1, 2, 2, 3})
-}
-
 func TestEachPublishGetsItsOwnSeqWhenResponsesAreLost(t *testing.T) {
 	const publishers = 40
 	const each = 20
 	var batches atomic.Int64
-	ctx, client := connectWithBatches(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+	ctx, client := connectWithShared(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
 		if batches.Add(1)%4 == 1 {
 			forward.ServeHTTP(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)
@@ -158,33 +137,37 @@ func TestEachPublishGetsItsOwnSeqWhenResponsesAreLost(t *testing.T) {
 			break
 		}
 	}
-	eventually(t, "the lane is removed", func() bool {
-		_, lanes := client.WaitingSends()
-		return lanes == 0
+	eventually(t, "the outbox is removed", func() bool {
+		_, outboxes := client.WaitingSends()
+		return outboxes == 0
 	})
 }
 
-func TestAnInvalidSendFailsAloneAndTheOthersKeepTheirOrder(t *testing.T) {
-	ctx, client := connect(t)
-	leave := client.OccupyLane("queues", "split")
-	results := queuedTexts(ctx, t, client, "split", "a", "b")
-	wrong := queued(t, client, func() error {
-		return errorOf(client.Queue("split").Send(ctx, coracle.Text("wrong"), coracle.Priority(1)))
+func TestAFencedSendIsRepeatedAloneAfterALostResponse(t *testing.T) {
+	ctx, client := connectWithShared(t, func(_ http.ResponseWriter, r *http.Request, forward http.Handler) {
+		forward.ServeHTTP(httptest.NewRecorder(), r)
+		panic(http.ErrAbortHandler)
 	})
-	results = append(results, queuedTexts(ctx, t, client, "split", "c", "d")...)
+	claim := must(client.Lock("fenced-send").Acquire(ctx))
+	value := coracle.Value{Bytes: []byte("m"), ContentType: " text/plain "}
+	send := func() error {
+		return errorOf(client.Queue("fenced").Send(ctx, value, claim.Fence(), coracle.TTL(time.Hour), coracle.Header("a", "b")))
+	}
+
+	leave := client.OccupyOutbox("queues", "fenced")
+	results := []<-chan error{queued(t, client, send), queued(t, client, send)}
 	leave()
 
-	expect(t, <-wrong, coracle.ErrQueueKindMismatch)
 	for _, result := range results {
 		expect(t, <-result)
 	}
-	equal(t, storedTexts(ctx, "split"), "a b c d")
+	equal(t, storedTexts(ctx, "fenced"), "m m")
 }
 
 func TestCancelingASendAffectsNoOther(t *testing.T) {
 	arrived := make(chan struct{}, 10)
 	proceed := make(chan struct{})
-	ctx, client := connectWithBatches(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+	ctx, client := connectWithShared(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
 		arrived <- struct{}{}
 		<-proceed
 		forward.ServeHTTP(w, r)
@@ -193,7 +176,7 @@ func TestCancelingASendAffectsNoOther(t *testing.T) {
 	late, cancelLate := context.WithCancel(ctx)
 	buffer := []byte("late")
 
-	leave := client.OccupyLane("queues", "canceled")
+	leave := client.OccupyOutbox("queues", "canceled")
 	lateResult := queued(t, client, func() error { return errorOf(client.Queue("canceled").Send(late, coracle.Bytes(buffer))) })
 	earlyResult := queuedTexts(early, t, client, "canceled", "early")[0]
 	keptResult := queuedTexts(ctx, t, client, "canceled", "kept")[0]
@@ -215,31 +198,20 @@ func TestCancelingASendAffectsNoOther(t *testing.T) {
 	equal(t, storedTexts(ctx, "canceled"), "late kept")
 }
 
-func TestABatchEndsWhenAllItsCallersHaveLeft(t *testing.T) {
-	arrived := make(chan struct{}, 1000)
-	ctx, client := connectWithBatches(t, func(http.ResponseWriter, *http.Request, http.Handler) {
-		arrived <- struct{}{}
-		panic(http.ErrAbortHandler)
-	})
-	sending, cancel := context.WithCancel(ctx)
-	leave := client.OccupyLane("queues", "deserted")
-	queuedTexts(sending, t, client, "deserted", "a", "b")
-	leave()
-	<-arrived
+func TestAWaitingSendEndsWithItsTimeout(t *testing.T) {
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{node.URL}, Timeout: 100 * time.Millisecond})
+	defer client.OccupyOutbox("queues", "timed-out")()
 
-	cancel()
-	eventually(t, "the lane is idle", func() bool {
-		_, lanes := client.WaitingSends()
-		return lanes == 0
-	})
+	err := errorOf(client.Queue("timed-out").Send(ctx, coracle.Text("m")))
+	expect(t, err, coracle.ErrUnreachable)
+	equal(t, coracle.EffectOf(err), coracle.EffectNone)
 }
 
 func TestClosingFailsWaitingSendsWithoutEffect(t *testing.T) {
 	ctx, client := connect(t)
-	leave := client.OccupyLane("queues", "closing")
+	defer client.OccupyOutbox("queues", "closing")()
 	results := queuedTexts(ctx, t, client, "closing", "a", "b")
 	expect(t, client.Close())
-	leave()
 
 	for _, result := range results {
 		err := <-result
@@ -248,73 +220,57 @@ func TestClosingFailsWaitingSendsWithoutEffect(t *testing.T) {
 	}
 }
 
-func TestAResponseWithTooFewResultsConfirmsNoSend(t *testing.T) {
-	ctx, client := connectWithBatches(t, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
-		fmt.Fprint(w, `{"items":[{"id":"1-0"}],"revision":1}`)
+func TestAnUnauthenticatedResultIsRepeatedAlone(t *testing.T) {
+	ctx, client := connectWithShared(t, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		const result = `{"status":401,"body":{"code":"unauthenticated","retry":"never","effect":"none"}}`
+		fmt.Fprintf(w, `{"results":[%s,%s]}`, result, result)
 	})
-	leave := client.OccupyLane("queues", "short")
-	results := queuedTexts(ctx, t, client, "short", "a", "b")
-	leave()
-
-	for _, result := range results {
-		err := <-result
-		expect(t, err, coracle.ErrProtocol)
-		equal(t, coracle.EffectOf(err), coracle.EffectUnknown)
-	}
-}
-
-func TestABatchIsLimitedInBytes(t *testing.T) {
-	var largest atomic.Int64
-	ctx, client := connectWithBatches(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-		largest.Store(max(largest.Load(), r.ContentLength))
-		forward.ServeHTTP(w, r)
-	})
-	leave := client.OccupyLane("queues", "bulky")
-	results := queuedTexts(ctx, t, client, "bulky", slices.Repeat([]string{strings.Repeat("x", 30_000)}, 10)...)
+	leave := client.OccupyOutbox("queues", "expired-token")
+	results := queuedTexts(ctx, t, client, "expired-token", "a", "b")
 	leave()
 
 	for _, result := range results {
 		expect(t, <-result)
 	}
-	equal(t, largest.Load()/40_000, 6)
 }
 
-func TestSendsThatAnItemCannotExpressDoNotWaitForTheLane(t *testing.T) {
+func TestLargeAndWaitingSendsTravelAlone(t *testing.T) {
 	ctx, client := connect(t)
-	claim := must(client.Lock("alone").Acquire(ctx))
-	traced := coracle.WithTraceparent(ctx, "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
-	// A call that waited for its lane would use up its timeout.
-	defer client.OccupyLane("queues", "alone")()
-	defer client.OccupyLane("topics", "alone")()
+	// A call that waited in the outbox would use up its timeout.
+	defer client.OccupyOutbox("queues", "alone")()
 	queue := client.Queue("alone")
-	text := coracle.Text("m")
 
-	must(queue.Send(traced, text))
-	must(queue.Send(ctx, text, claim.Fence()))
-	must(queue.Send(ctx, text, coracle.TTL(time.Hour)))
-	must(queue.Send(ctx, text, coracle.DedupID("d"), coracle.Replace()))
 	must(queue.Send(ctx, coracle.Bytes(make([]byte, 40_000))))
-	must(client.Topic("alone").Publish(ctx, text, coracle.ExpectLastSeq(0)))
-	for _, option := range []coracle.Option{coracle.Generation(1), coracle.InSession(claim.Session()), coracle.Wait(time.Second)} {
-		expect(t, errorOf(queue.Send(ctx, text, option)), coracle.ErrQueueKindMismatch)
-	}
-	for _, contentType := range []string{"", "application/x-www-form-urlencoded; a=b", " text/plain; charset=utf-8"} {
-		sent := must(queue.Send(ctx, coracle.Value{Bytes: text.Bytes, ContentType: contentType}))
-		equal(t, must(queue.Message(ctx, sent.ID)).Value.ContentType, text.ContentType)
-	}
-	for _, contentType := range []string{"json", "a/b,c/d", "multipart/form-data", "a/" + strings.Repeat("b", 300)} {
-		err := errorOf(queue.Send(ctx, coracle.Value{ContentType: contentType}))
-		equal(t, coracle.EffectOf(err), coracle.EffectNone)
-	}
+	must(queue.Send(ctx, coracle.Text("m"), coracle.Header("Upper", "case")))
+	expect(t, errorOf(queue.Send(ctx, coracle.Text("m"), coracle.Wait(time.Second))), coracle.ErrQueueKindMismatch)
 }
 
 func TestAHeaderHookSeesTheContextOfEachSend(t *testing.T) {
 	type key struct{}
-	var isSeen atomic.Bool
-	hook := func(ctx context.Context, _ http.Header) { isSeen.CompareAndSwap(false, ctx.Value(key{}) != nil) }
-	ctx, client := connectTo(t, coracle.Config{URLs: []string{node.URL}, InjectHeaders: hook})
-	defer client.OccupyLane("queues", "hooked")()
+	hook := func(ctx context.Context, header http.Header) {
+		if field, ok := ctx.Value(key{}).([2]string); ok {
+			header.Set(field[0], field[1])
+		}
+	}
+	shared := make(chan string, 1)
+	url := intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if strings.HasSuffix(r.URL.Path, "/combined") {
+			shared <- r.Header.Get("Baggage") + "|" + string(must(io.ReadAll(r.Body)))
+			panic(http.ErrAbortHandler)
+		}
+		forward.ServeHTTP(w, r)
+	})
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{url}, InjectHeaders: hook})
+	with := func(name, value string) context.Context { return context.WithValue(ctx, key{}, [2]string{name, value}) }
 
-	must(client.Queue("hooked").Send(context.WithValue(ctx, key{}, true), coracle.Text("m")))
-	equal(t, isSeen.Load(), true)
+	leave := client.OccupyOutbox("queues", "hooked")
+	// A header that may be meant for a proxy needs a request of its own.
+	must(client.Queue("hooked").Send(with("X-Tenant", "t"), coracle.Text("m")))
+	first := queuedTexts(with("Baggage", "a=1"), t, client, "hooked", "a")[0]
+	second := queuedTexts(with("Baggage", "b=2"), t, client, "hooked", "b")[0]
+	leave()
+
+	expect(t, <-first)
+	expect(t, <-second)
+	equal(t, regexp.MustCompile(`^\|.*"baggage":"a=1".*"baggage":"b=2"`).MatchString(<-shared), true)
 }

@@ -17,18 +17,13 @@ type Topic struct{ object }
 func (c *Client) Topic(name string) *Topic { return &Topic{object{c, "topics", name}} }
 
 // Publish publishes a message. It takes [Header], [MessageKey], [TTL] and [ExpectLastSeq].
-//
-// Concurrent calls share requests, so their results can have the same Revision. Each has its own result and error.
 func (t *Topic) Publish(ctx context.Context, value Value, options ...Option) (*api.Published, error) {
 	request := t.write("POST", "/messages")
 	s := parseOptions(request, options, "Header MessageKey TTL ExpectLastSeq Fence")
-	setMessage(request, value, s)
-
-	result := t.sendMessage(ctx, request, value, s)
-	if result.err != nil || result.response != nil {
-		return decoded[api.Published](result.response, result.err)
+	if isBatch := setMessage(request, value, s); isBatch {
+		return fetch[api.Published](ctx, t.client, request)
 	}
-	return &api.Published{Seq: result.seq, Revision: result.revision}, nil
+	return decoded[api.Published](t.sendMessage(ctx, request))
 }
 
 // PublishAll publishes several messages atomically and in order. It takes [ExpectLastSeq].

@@ -62,8 +62,8 @@ type callPlan struct {
 	deadline time.Time
 	// retriesOnlyUnknown ends the call after a failed attempt, unless it may have been applied.
 	retriesOnlyUnknown bool
-	// hadUnknownEffect is set once an attempt has had an unknown effect, whatever later ones report.
-	hadUnknownEffect bool
+	// firstAttempt, if set, replaces [transport.attempt] once.
+	firstAttempt func(context.Context, *wire.Request, string, time.Duration, time.Time) (*response, *failure)
 }
 
 // planCall returns the plan for a call whose timeout counts from started.
@@ -95,7 +95,11 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 	)
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
-		response, failed := t.attempt(ctx, waits.next(), plan.key, timeout, deadline)
+		try := t.attempt
+		if attempt == 1 && plan.firstAttempt != nil {
+			try = plan.firstAttempt
+		}
+		response, failed := try(ctx, waits.next(), plan.key, timeout, deadline)
 		if failed == nil {
 			return response, nil
 		}
@@ -108,7 +112,6 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 			continue
 		}
 		isUnknown = !request.IsRead() && (failed.err.Effect() == EffectUnknown || isUnknown && !failed.isVerdict())
-		plan.hadUnknownEffect = plan.hadUnknownEffect || isUnknown
 		if !failed.isRetryable || plan.retriesOnlyUnknown && !isUnknown {
 			return nil, failed.final(isUnknown)
 		}

@@ -236,8 +236,13 @@ func (t *transport) setHeaders(outgoing *http.Request, request *wire.Request, ke
 	if token != "" {
 		header["Authorization"] = []string{"Bearer " + token}
 	}
+	t.setContextHeaders(outgoing.Context(), request, header)
+}
+
+// setContextHeaders sets the headers that depend on the caller's context.
+func (t *transport) setContextHeaders(ctx context.Context, request *wire.Request, header http.Header) {
 	// Like the server, ignore a malformed traceparent: tracing must not break a call.
-	if parent, _ := outgoing.Context().Value(traceparentKey{}).(string); parent != "" && wire.IsPrintable(parent) {
+	if parent, _ := ctx.Value(traceparentKey{}).(string); parent != "" && wire.IsPrintable(parent) {
 		header["Traceparent"] = []string{parent}
 	}
 	if t.injectHeaders != nil {
@@ -247,6 +252,6 @@ func (t *transport) setHeaders(outgoing *http.Request, request *wire.Request, ke
 				t.log.Error("coracle: InjectHeaders panicked", "request", request.String(), "panic", value)
 			}
 		}()
-		t.injectHeaders(outgoing.Context(), header)
+		t.injectHeaders(ctx, header)
 	}
 }

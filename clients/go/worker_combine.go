@@ -3,6 +3,7 @@ package coracle
 import (
 	"cmp"
 	"net/http"
+	"runtime"
 	"slices"
 	"time"
 
@@ -156,6 +157,26 @@ func hasResults(results []api.Settled, acks []*lease) bool {
 // rejectsAcks reports whether a receive has failed for its form, such as too many parameters for a server before 0.1.5,
 // or too long a URL for a proxy.
 func rejectsAcks(err error) bool {
-	problem, isProblem := err.(*ProblemError)
-	return isRejectedRequest(err) && (!isProblem || problem.Status == http.StatusBadRequest)
+	switch err := err.(type) {
+	case *ProblemError:
+		return err.Effect() == EffectNone && err.Status == http.StatusBadRequest && !problemFailure(err).isRetryable
+	case *ProtocolError:
+		return err.Effect() == EffectNone
+	}
+	return false
+}
+
+// yieldWhileGrowing lets runnable goroutines add to a batch until it has the given size. It never waits for one that is
+// blocked.
+func yieldWhileGrowing(enough int, size func() int) {
+	const maxTurns = 4
+	seen := size()
+	for turn := 0; turn < maxTurns && seen < enough; turn++ {
+		runtime.Gosched()
+		now := size()
+		if now == seen {
+			return
+		}
+		seen = now
+	}
 }

@@ -24,6 +24,7 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 	switch c.Op {
 	case "connect":
 		if d.config, err = coracle.ConfigFromEnv(); err == nil {
+			d.config.DisableCombinedSends = c.CombineSends != nil && !*c.CombineSends
 			d.client, err = coracle.New(d.config)
 		}
 	case "describe":
@@ -156,6 +157,7 @@ func (d *driver) options(c *command) (options []coracle.Option) {
 	add(c.After != nil, func() coracle.Option { return coracle.After(*c.After) })
 	add(c.IfMatch != nil, func() coracle.Option { return coracle.IfRevision(*c.IfMatch) })
 	add(c.Fence != nil, func() coracle.Option { return handle[*coracle.Claim](d, *c.Fence).Fence() })
+	add(c.Priority != nil, func() coracle.Option { return coracle.Priority(*c.Priority) })
 	add(c.Session != nil, func() coracle.Option { return coracle.InSession(handle[*coracle.Session](d, *c.Session)) })
 	for name, value := range c.Headers {
 		options = append(options, coracle.Header(name, value))

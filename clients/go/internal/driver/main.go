@@ -20,7 +20,7 @@ type object = map[string]any
 // command has the fields of all commands, and the handles that later commands refer to.
 type command struct {
 	ID, Target, Job, Concurrency, Port, Weight, Count int
-	Fence, Session, Within                            *int
+	Fence, Session, Within, Priority                  *int
 
 	Op, Key, Prefix, Name, Kind, Queue, Topic, Subscription string
 	Service, Instance, Status, Note, Result, Traceparent    string
@@ -40,8 +40,9 @@ type command struct {
 	TimeLimit  *int64 `json:"time_limit_ms"`
 	Check      *int64 `json:"check_ms"`
 
-	IgnoreCancel bool `json:"ignore_cancel"`
-	StandBy      bool `json:"stand_by"`
+	IgnoreCancel bool  `json:"ignore_cancel"`
+	StandBy      bool  `json:"stand_by"`
+	CombineSends *bool `json:"combine_sends"`
 
 	cancel context.CancelFunc
 	// handle is the command's claim, session or registration.
