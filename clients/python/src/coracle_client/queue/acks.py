@@ -1,7 +1,8 @@
 """Sends acknowledgements, one request at a time. It runs on the keep-alive thread.
 
 A lone one is sent at once. Those that arrive while a request is in flight travel together. A busy
-worker holds them back instead, and takes them along in its next receive.
+worker holds them back instead, and takes them along in its next receive. Messages that are requeued
+without a failure are batched in the same way.
 """
 
 from __future__ import annotations
@@ -58,9 +59,10 @@ class CarriedAcks:
 
 
 class Acks:
-    def __init__(self, engine: Engine, path: str) -> None:
+    def __init__(self, engine: Engine, target: str) -> None:
+        """`target` is the path and query that settle the receipts."""
         self._engine = engine
-        self._path = f"{path}/ack"
+        self._target = target
         self._waiting: deque[Ack] = deque()
         self._awaited = 0
         self._is_held = False
@@ -148,12 +150,12 @@ class Acks:
                 ack.report(ack.may_have_applied or ack.receipt not in stale)
 
     async def _find_stale(self, acks: list[Ack]) -> set[str]:
-        """Acknowledges the receipts, and returns those that were no longer valid."""
+        """Settles the receipts, and returns those that were no longer valid."""
         receipts = [it.receipt for it in acks]
         if len(receipts) == 1:
-            request = write("POST", self._path, {"receipt": receipts[0]})
+            request = write("POST", self._target, {"receipt": receipts[0]})
         else:
-            request = write("POST", self._path).with_json({"receipts": receipts})
+            request = write("POST", self._target).with_json({"receipts": receipts})
         expiries = [it.expired for it in acks]
         all_expired = Signal()
 

@@ -28,7 +28,7 @@ from ..runtime.background import log
 from ..runtime.engine import Engine
 from ..runtime.signal import Signal, any_set, wait_async
 from ..transport.hedge import send_hedged
-from ..transport.request import Request, renewal, write
+from ..transport.request import Request, renewal, with_query, write
 from ..transport.response import Response
 from ..transport.retry import Backoff
 from ..watch import Gap
@@ -146,7 +146,8 @@ class Inbox:
 
     def __init__(self, engine: Engine, source: Source, visibility: float) -> None:
         self.engine, self.source, self.visibility = engine, source, visibility
-        self.acks = Acks(engine, source.path)
+        self.acks = Acks(engine, f"{source.path}/ack")
+        self._requeues = Acks(engine, with_query(f"{source.path}/nack", GIVE_BACK))
         self._open: list[Delivery] = []
         self._changed = Signal()
         self._is_renewing = False
@@ -252,6 +253,8 @@ class Inbox:
         try:
             if verb == "ack":
                 outcome: Outcome = await self.acks.send(delivery.receipt, delivery.finished)
+            elif query == GIVE_BACK:
+                outcome = await self._requeues.send(delivery.receipt, delivery.finished)
             else:
                 outcome = await self._nack(delivery, query)
         except ClosedError as error:
