@@ -37,7 +37,8 @@ class AsyncDriver:
         task.add_done_callback(reply)
 
     async def do_connect(self, command: Command) -> None:
-        self.client = cc.AsyncCoracle(traceparent=driver.trace.get)
+        combines = command.get("combine_sends")
+        self.client = cc.AsyncCoracle(traceparent=driver.trace.get, combine_sends=combines)
 
     async def do_describe(self, command: Command) -> Fields:
         return {"text": f"{self.client!r} {vars(self.client)!r}"}
@@ -96,7 +97,9 @@ class AsyncDriver:
 
     async def do_send(self, command: Command) -> None:
         queue = self.client.queue(command["queue"])
-        await queue.send(driver.value_of(command), headers=command.get("headers"))
+        driver.trace.set(command.get("traceparent"))
+        value = driver.value_of(command)
+        await queue.send(value, headers=command.get("headers"), priority=command.get("priority"))
 
     async def do_broadcast(self, command: Command) -> Fields:
         return driver.show_broadcast(await self.client.queue(command["queue"]).receive_broadcast())

@@ -44,7 +44,8 @@ class SyncDriver:
         write(id=command["id"], **reply)
 
     def do_connect(self, command: Command) -> None:
-        self.client = cc.Coracle(traceparent=driver.trace.get)
+        combines = command.get("combine_sends")
+        self.client = cc.Coracle(traceparent=driver.trace.get, combine_sends=combines)
 
     def do_describe(self, command: Command) -> Fields:
         return {"text": f"{self.client!r} {vars(self.client)!r}"}
@@ -110,7 +111,9 @@ class SyncDriver:
 
     def do_send(self, command: Command) -> None:
         queue = self.client.queue(command["queue"])
-        queue.send(driver.value_of(command), headers=command.get("headers"))
+        driver.trace.set(command.get("traceparent"))
+        value = driver.value_of(command)
+        queue.send(value, headers=command.get("headers"), priority=command.get("priority"))
 
     def do_broadcast(self, command: Command) -> Fields:
         return driver.show_broadcast(self.client.queue(command["queue"]).receive_broadcast())

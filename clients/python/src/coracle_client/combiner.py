@@ -1,302 +1,213 @@
-"""Combines concurrent sends to one queue or topic into batches, with one request in flight.
+"""Lets the first attempts of concurrent sends to one queue or topic share requests.
 
-A batch is sent by one of its callers, so it needs no thread. If that caller is interrupted or
-runs out of time, another continues the same request, whose body and idempotency key never change.
-A call is repeated under a new key only if no attempt of its batch can have been applied.
+Every later attempt is the call's single request, so the ordinary retry loop decides each call's
+result. A shared request runs on the keep-alive thread, which has no caller's context.
 """
 
 from __future__ import annotations
 
-import asyncio
+import base64
 import copy
-from collections.abc import Callable, Sequence
+import json
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, cast
+from functools import partial
+from typing import TYPE_CHECKING
 
 from .clock import now
-from .errors import ClosedError, CoracleError, Effect, UnreachableError
-from .model import Model
-from .runtime.signal import Signal, any_set, on_loop
+from .errors import CoracleError, Effect, ProtocolError, UnreachableError, has_code
+from .generated import codes
+from .runtime.signal import Signal
 from .runtime.threads import Mutex
-from .transport.request import Request, write
+from .transport.endpoints import Route
+from .transport.request import Request
 from .transport.response import Response
-from .transport.retry import Transport, is_transient
-from .transport.socket_wire import BlockingWire
+from .transport.retry import is_transient, needs_other_node
+from .transport.wire import ATTEMPT_TIMEOUT
 from .value import JSON
 
-MAX_ITEMS = 100
-MAX_BYTES = 256 << 10
-MAX_HOLD = 1.0
-"""After this many seconds, a call stops waiting for the request in flight, which may be stalled."""
-_HANDOVER = 0.05
-"""Deadlines that are this close count as one, so their calls get the same error."""
+if TYPE_CHECKING:
+    from .runtime.engine import Engine
 
-M = TypeVar("M", bound=Model)
-Splitter = Callable[[Response, int], Sequence[M]]
-"""Returns the result of each message, given a response and the number of messages sent."""
-
-
-@dataclass(slots=True, eq=False)
-class _Call:
-    alone: Request
-    item: str
-    deadline: float
-    patience: float
-    leave_at: float
-    """When its batch departs even without having the turn."""
-    repeat_by: float
-    """When it stops waiting for the earlier calls of a rejected batch, to have time for its own."""
-    batch: _Batch
-    woken: Signal = field(default_factory=Signal)
-    result: Any = None
-    error: CoracleError | None = None
+MAX_IN_FLIGHT = 4
+"""From this many first attempts to one queue or topic, further ones wait."""
+_MAX_SENDS = 100
+_MAX_BYTES = 256 << 10
+_MAX_VALUE_BYTES = 32 << 10
+"""Larger values gain little from a shared request, which has them in base64."""
+_PAUSE = 600.0
+"""How many seconds sends travel alone after a server or proxy has rejected a shared request."""
 
 
 @dataclass(slots=True, eq=False)
-class _Batch:
-    path: str
-    has_turn: bool = False
-    is_repeat: bool = False
-    """Whether it holds one call of a rejected batch."""
-    calls: dict[_Call, int] = field(default_factory=dict)
-    """The calls that have not returned. From the departure on, each has its item's index."""
+class _Send:
+    encoded: str = ""
+    done: Signal = field(default_factory=Signal)
+    outcome: Response | CoracleError | None = None
+    """Without one, a call that is `done` has to make its attempt alone."""
+    has_slot: bool = False
+    """Whether the attempt alone counts as in flight."""
+
+
+@dataclass(slots=True)
+class _Outbox:
+    in_flight: int = 0
+    waiting: list[_Send] = field(default_factory=list)
     size: int = 0
-    count: int = 0
-    """The number of items that have departed."""
-    request: Request | None = None
-    """Is set at the departure."""
-    sender: _Call | None = None
-    cancel_task: Callable[[], object] | None = None
-    """Is set while the request continues without its sender, which was cancelled."""
-    error: CoracleError | None = None
-    """What ended the previous sender's attempts."""
-    next: _Batch | None = None
-
-    def accepts(self, item: str) -> bool:
-        if self.request or self.is_repeat:
-            return False
-        return len(self.calls) < MAX_ITEMS and self.size + len(item) <= MAX_BYTES
-
-    def depart(self) -> Request:
-        self.calls = {call: index for index, call in enumerate(self.calls)}
-        self.count = len(self.calls)
-        if self.next and self.next.is_repeat:
-            for call in self.next.calls:
-                call.leave_at = min(now() + call.patience, call.repeat_by)
-                call.woken.set()
-
-        if self.count == 1:
-            return next(iter(self.calls)).alone
-        request = write("POST", self.path, {"batch": True})
-        request.headers["Content-Type"] = JSON
-        request.body = f'{{"items":[{",".join(it.item for it in self.calls)}]}}'.encode()
-        return request
 
 
 class Combiner:
-    """The batches of one client. Any thread or task may use it."""
+    """The first attempts of one client's sends. Any thread or task may use it."""
 
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
         self._mutex = Mutex()
-        self._last: dict[str, _Batch] = {}
-        """The end of the chain of batches for each path that has calls."""
+        self._outboxes: dict[str, _Outbox] = {}
+        """It has no entry for a path without a request in flight."""
+        self._paused_until = 0.0
 
-    async def send(self, path: str, alone: Request, item: str | None, split: Splitter[M]) -> M:
-        """Sends `item`, which is ASCII JSON, in a batch to `path`, and returns its result.
+    async def send(self, path: str, request: Request) -> Response:
+        """Sends a single request with one message to the queue or topic at `path`."""
+        is_enabled = self._engine.config.combine_sends and now() >= self._paused_until
+        if not is_enabled or len(request.body or b"") > _MAX_VALUE_BYTES:
+            return await self._engine.caller.send(request)
+        return await self._engine.caller.send(request, first_attempt=partial(self._attempt, path))
 
-        It sends `alone` instead if there is no `item`, or no other call to share a request with.
-        """
-        transport = self._transport
-        if item is None or transport.current_trace():
-            return split(await transport.send(alone), 1)[0]
-
-        call = self._join(path, alone, item)
+    async def _attempt(self, path: str, request: Request, deadline: float) -> Response:
+        transport = self._engine.caller
+        send = _Send()
         try:
-            while call.result is None:
-                if call.error:
-                    raise call.error
-                request = self._claim(call)
-                if request is None:
-                    await self._wait(call)
-                elif call.batch.count == 1 or isinstance(transport.wire, BlockingWire):
-                    await self._send(call, request, split)
-                else:
-                    await self._send_shielded(call, request, split)
-            return cast(M, call.result)
+            if not self._enter(path, send):
+                # Only a call that has to wait pays for the encoding.
+                send.encoded = _encode(request, transport.current_trace())
+                self._enter(path, send)
+            if not send.has_slot:
+                await transport.wire.wait((send.done, *transport.aborts), deadline - now())
+
+            is_ready = send.has_slot or send.done.is_set
+            if isinstance(send.outcome, Response):
+                return send.outcome
+            if send.outcome:
+                raise send.outcome
+
+            limit = min(ATTEMPT_TIMEOUT, deadline - now())
+            if limit <= 0 or not is_ready:
+                effect = self._withdraw(path, send)
+                raise UnreachableError(f"no node responded before the timeout path={path}", effect)
+            route = transport.routes.current
+            return await transport.attempt(route, request, limit, transport.aborts)
         finally:
-            self._leave(call)
+            if send.outcome is None:
+                self._withdraw(path, send)
 
-    def _join(self, path: str, alone: Request, item: str) -> _Call:
-        start = now()
-        timeout = self._transport.timeout
-        patience = min(MAX_HOLD, timeout / 4)
-
+    def _enter(self, path: str, send: _Send) -> bool:
+        """Gives a send a slot, or else lets it wait if it is encoded. Returns whether it did."""
         with self._mutex:
-            batch = last = self._last.get(path)
-            if batch is None or not batch.accepts(item):
-                batch = self._last[path] = _Batch(path, has_turn=last is None)
-                if last:
-                    last.next = batch
-            call = _Call(
-                alone,
-                item,
-                deadline=start + timeout,
-                patience=patience,
-                leave_at=start + patience,
-                repeat_by=start + timeout / 4,
-                batch=batch,
-            )
-            batch.calls[call] = 0
-            batch.size += len(item) + 1
-        return call
+            outbox = self._outboxes.setdefault(path, _Outbox())
+            if outbox.in_flight < MAX_IN_FLIGHT:
+                send.has_slot = True
+                outbox.in_flight += 1
+            elif send.encoded:
+                outbox.waiting.append(send)
+                outbox.size += len(send.encoded)
+                if len(outbox.waiting) >= _MAX_SENDS or outbox.size >= _MAX_BYTES:
+                    self._depart(path, outbox)
+            return send.has_slot or bool(send.encoded)
 
-    def _claim(self, call: _Call) -> Request | None:
-        """Returns the request if `call` is to send it now. Raises if the call has to end."""
+    def _withdraw(self, path: str, send: _Send) -> Effect:
+        """Gives up a send's slot or its wait. Returns the effect of any shared request on it."""
         with self._mutex:
-            batch = call.batch
-            if call.woken.is_set:
-                call.woken = Signal()
-            if call.result is not None or call.error:
-                call.woken.set()
-                return None
+            outbox = self._outboxes.get(path)
+            if send.has_slot:
+                send.has_slot = False
+                self._free_slot(path)
+            elif outbox and send in outbox.waiting:
+                outbox.waiting.remove(send)
+                outbox.size -= len(send.encoded)
+            elif send.outcome or not send.done.is_set:
+                return "unknown"
+            return "none"
 
-            is_closed = any_set(self._transport.aborts)
-            if is_closed or now() >= _end_of(call):
-                # Leaving under the same lock keeps the call from departing after all.
-                self._leave(call)
-                raise self._give_up(batch, is_closed=is_closed)
+    def _free_slot(self, path: str) -> None:
+        with self._mutex:
+            outbox = self._outboxes[path]
+            outbox.in_flight -= 1
+            if outbox.waiting and not self._engine.closed.is_set:
+                self._depart(path, outbox)
+            elif not (outbox.in_flight or outbox.waiting):
+                del self._outboxes[path]
 
-            if batch.sender or not (batch.request or batch.has_turn or now() >= call.leave_at):
-                return None
-            batch.sender = call
-            batch.request = batch.request or batch.depart()
-            return batch.request
+    def _depart(self, path: str, outbox: _Outbox) -> None:
+        """Starts a request for all waiting sends. It needs the mutex."""
+        sends = outbox.waiting
+        outbox.waiting = []
+        outbox.size = 0
+        outbox.in_flight += 1
+        if len(sends) == 1:
+            sends[0].has_slot = True
+            sends[0].done.set()
+        else:
+            self._engine.background.spawn(partial(self._share, path, sends))
 
-    def _give_up(self, batch: _Batch, *, is_closed: bool) -> CoracleError:
-        effect: Effect = "unknown" if batch.request else "none"
-        if is_closed:
-            self._transport.has_reported_close = True
-            return ClosedError(effect=effect)
-        if batch.error and batch.error.effect == effect:
-            return copy.copy(batch.error)
-        return UnreachableError(f"no node responded before the timeout path={batch.path}", effect)
-
-    async def _wait(self, call: _Call) -> None:
-        until = _end_of(call) if call.batch.request else min(call.deadline, call.leave_at)
-        await self._transport.wire.wait((call.woken, *self._transport.aborts), until - now())
-
-    async def _send_shielded(self, call: _Call, request: Request, split: Splitter[M]) -> None:
-        """Lets the request outlast `call`, because a batch cannot be split once it is cut off."""
-        batch = call.batch
-        task = asyncio.create_task(self._send(call, request, split))
-
-        def hand_over(_: object) -> None:
-            if not task.cancelled():
-                task.exception()  # It was only meant for the cancelled call.
-            with self._mutex:
-                batch.sender = batch.cancel_task = None
-                if batch.calls:
-                    self._advance(batch)
+    async def _share(self, path: str, sends: list[_Send]) -> None:
+        engine = self._engine
+        body = f'{{"sends":[{",".join(it.encoded for it in sends)}]}}'.encode()
+        request = Request("POST", f"{path}/combined", {"Content-Type": JSON}, body)
+        route = engine.keepalive.routes.current
+        limit = min(ATTEMPT_TIMEOUT, engine.config.timeout)
 
         try:
-            await asyncio.wait([task])
-        except asyncio.CancelledError:
-            batch.cancel_task = on_loop(task.get_loop(), task.cancel)
-            task.add_done_callback(hand_over)
-            raise
-        task.result()
-
-    async def _send(self, call: _Call, request: Request, split: Splitter[M]) -> None:
-        batch = call.batch
-        is_continued = request.may_have_applied
-        try:
-            response = await self._transport.send(request, timeout=call.deadline - now())
-            results = split(response, batch.count)
+            shared = await engine.keepalive.attempt(route, request, limit, (engine.closed,))
+            outcomes = _split(shared, route, len(sends))
         except CoracleError as error:
-            if is_continued:
-                error.effect = "unknown"
-            if batch.count == 1 or self._fail(call, request, error):
-                raise
-            return
-        except BaseException:
-            request.may_have_applied = True
-            raise
+            outcomes = [self._after_failure(error) for _ in sends]
+        else:
+            if any(isinstance(it, CoracleError) and needs_other_node(it) for it in outcomes):
+                engine.keepalive.routes.fail_over(route)
+        finally:
+            self._free_slot(path)
 
-        with self._mutex:
-            for member, index in batch.calls.items():
-                member.result = results[index]
-                member.woken.set()
+        for send, outcome in zip(sends, outcomes, strict=True):
+            send.outcome = outcome
+            send.done.set()
 
-    def _fail(self, sender: _Call, request: Request, error: CoracleError) -> bool:
-        """Decides what becomes of the calls of a failed batch. Returns whether the sender fails."""
-        is_outage = is_transient(error)
-        # A later rejection does not keep an attempt that is still in transit from being applied.
-        may_repeat = error.effect == "none" and not request.may_have_applied
-
-        with self._mutex:
-            batch = sender.batch
-            batch.error = copy.copy(error)
-            for call in batch.calls:
-                is_late = call is sender or call.deadline <= sender.deadline + _HANDOVER
-                if is_late if is_outage else not may_repeat:
-                    call.error = copy.copy(error)
-                    call.woken.set()
-            if may_repeat:
-                self._repeat_alone(batch, [it for it in batch.calls if not it.error])
-        return sender.error is not None
-
-    def _repeat_alone(self, rejected: _Batch, calls: Sequence[_Call]) -> None:
-        """Inserts a batch for each call, in their order, before the batches that wait."""
-        previous = rejected
-        for call in calls:
-            single = _Batch(rejected.path, is_repeat=True, calls={call: 0}, next=previous.next)
-            if rejected.error and is_transient(rejected.error):
-                single.error = rejected.error
-            previous.next = single
-            previous = single
-            del rejected.calls[call]
-            call.batch = single
-            call.leave_at = call.repeat_by
-            call.woken.set()
-
-        if self._last.get(rejected.path) is rejected:
-            self._last[rejected.path] = previous
-        self._advance(rejected)
-
-    def _leave(self, call: _Call) -> None:
-        with self._mutex:
-            batch = call.batch
-            if batch.calls.pop(call, None) is None:
-                return
-            batch.size -= len(call.item) + 1
-            if batch.sender is call and not batch.cancel_task:
-                batch.sender = None
-            if batch.cancel_task and not batch.calls:
-                batch.cancel_task()
-            if batch.request or batch.has_turn:
-                self._advance(batch)
-
-    def _advance(self, batch: _Batch) -> None:
-        """Wakes a caller to send the batch, or passes the turn on once all its calls have returned.
-
-        Callers that send again at once therefore meet in the next batch.
-        """
-        while not batch.calls:
-            if batch.next is None:
-                if self._last.get(batch.path) is batch:
-                    del self._last[batch.path]
-                return
-            batch = batch.next
-            if batch.request:  # It has stopped waiting, and passes the turn on by itself.
-                return
-            batch.has_turn = True
-
-        if batch.sender is None:
-            next(iter(batch.calls)).woken.set()
+    def _after_failure(self, error: CoracleError) -> CoracleError | None:
+        """Returns one call's outcome. No failure of a shared request is final for a message."""
+        if is_transient(error):
+            return copy.copy(error)
+        if error.effect == "unknown":
+            return UnreachableError(error.args[0], "unknown")
+        if has_code(error, codes.ROUTE_NOT_FOUND) or isinstance(error, ProtocolError):
+            self._paused_until = now() + _PAUSE
+        return None
 
 
-def _end_of(call: _Call) -> float:
-    """A sender whose deadline is no later is about to report the cause, which is worth a moment."""
-    sender = call.batch.sender
-    return call.deadline + (_HANDOVER if sender and sender.deadline <= call.deadline else 0.0)
+def _encode(request: Request, trace: str | None) -> str:
+    """Returns a single request as part of a shared one, in ASCII JSON."""
+    # HTTP would trim the values.
+    headers = {name: value.strip() for name, value in request.headers.items()}
+    if trace:
+        headers["traceparent"] = trace
+
+    query = request.target.partition("?")[2]
+    body = base64.b64encode(request.body or b"").decode()
+    return f'{{"query":"{query}","headers":{json.dumps(headers)},"base64":"{body}"}}'
+
+
+def _split(shared: Response, route: Route, count: int) -> list[Response | CoracleError | None]:
+    """Returns the outcome of each send. After a 401, an attempt alone refreshes the credentials."""
+    outcomes: list[Response | CoracleError | None] = []
+    try:
+        for result in shared.json()["results"]:
+            headers = {"retry-after": str(result.get("retry_after", 0))}
+            body = json.dumps(result["body"]).encode()
+            response = Response(result["status"], headers, body, effect="unknown")
+            if response.status < 300:
+                outcomes.append(response)
+            else:
+                outcomes.append(None if response.status == 401 else response.error(route.endpoint))
+    except (AttributeError, KeyError, TypeError):
+        raise shared.unexpected() from None
+
+    if len(outcomes) != count:
+        raise shared.unexpected()
+    return outcomes

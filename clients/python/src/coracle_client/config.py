@@ -46,6 +46,8 @@ class Options(TypedDict, total=False):
     """The limit for a call with all its retries, not counting its `wait`. The default is 30 s."""
     traceparent: Callable[[], str | None] | None
     """Returns the caller's W3C `traceparent`. It runs in the context of each call."""
+    combine_sends: bool | None
+    """Whether concurrent sends and publishes share requests under load. The default is true."""
 
 
 @dataclass(frozen=True)
@@ -64,6 +66,7 @@ class Config:
     key: str | None = None
     ssl_context: ssl.SSLContext | None = None
     traceparent: Callable[[], str | None] | None = None
+    combine_sends: bool = True
 
     def __post_init__(self) -> None:
         for name in ("token", "user", "password"):
@@ -82,6 +85,8 @@ class Config:
             raise InvalidError("ssl_context must be an ssl.SSLContext")
         if self.traceparent is not None and not callable(self.traceparent):
             raise InvalidError("traceparent must be a function that returns the header's value")
+        if not isinstance(self.combine_sends, bool):
+            raise InvalidError("combine_sends must be a bool")
         if self.timeout <= 0:
             raise InvalidError("timeout must be greater than zero")
 

@@ -6,18 +6,17 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, Unpack
 
-from .batch_item import encode_item
 from .duration import Duration, milliseconds
-from .errors import InvalidError, ProtocolError
+from .errors import InvalidError
 from .fence import Fencing, fenced
 from .generated import bodies, models
+from .message_request import needs_batch, single_request
 from .queue.consumer import AsyncConsumer, Consumer
 from .queue.source import Source
 from .resource import AsyncResource, Named, Resource
 from .runtime.blocking import blocking
 from .stream import AsyncStream, Reader, Stream
 from .transport.request import read, segment, timestamp, write
-from .transport.response import Response
 from .value import ValueLike, as_value, batch_items
 from .watch import Gap
 
@@ -72,20 +71,6 @@ def _reader(
 def _source(topic: Named, name: str) -> Source:
     path = f"{topic._path}/subscriptions/{segment(name)}"
     return Source(path, {"topic": topic.name, "subscription": name})
-
-
-def _split_published(response: Response, count: int) -> list[models.Published]:
-    """Returns the result of each message. Those of a batch have consecutive sequence numbers."""
-    published = response.decode(models.Published)
-    if count == 1:
-        return [published]
-
-    # A publisher that may not read the topic gets 0 for every message.
-    sequence = [max(published.seq - later, 0) for later in reversed(range(count))]
-    if published.first_seq != sequence[0]:
-        raise ProtocolError(f"the response is not for a batch of {count} messages", "unknown")
-    revision = published.revision
-    return [models.Published.decode({"seq": it, "revision": revision}) for it in sequence]
 
 
 class AsyncSubscription(AsyncConsumer):
@@ -187,18 +172,17 @@ class AsyncTopic(AsyncResource[models.Topic]):
         fence: Fencing | None = None,
     ) -> models.Published:
         fields = {"key": key, "ttl": milliseconds(ttl, "ttl")}
-        path, query = f"{self._path}/messages", {"expect_last_seq": expect_last_seq}
+        query = {"expect_last_seq": expect_last_seq}
         value = as_value(value)
-        if headers:  # HTTP headers would not preserve upper case or text outside ASCII.
-            message = {**fields, "headers": headers, "value": value}
-            request = write("POST", path, {**query, "batch": True}).with_json({"items": [message]})
-        else:
-            request = write("POST", path, {**query, **fields}).with_value(value)
 
-        is_alone = expect_last_seq is not None or fence is not None
-        item = None if is_alone else encode_item(value, fields, headers)
-        combiner = self._core.engine.combiner
-        return await combiner.send(path, fenced(request, fence), item, _split_published)
+        if needs_batch(value, headers):
+            request = write("POST", f"{self._path}/messages", {**query, "batch": True})
+            request.with_json({"items": [{**fields, "headers": headers, "value": value}]})
+            return (await self._core.send(fenced(request, fence))).decode(models.Published)
+
+        request = single_request(self._path, {**query, **fields}, value, headers)
+        response = await self._core.engine.combiner.send(self._path, fenced(request, fence))
+        return response.decode(models.Published)
 
     async def publish_many(
         self,

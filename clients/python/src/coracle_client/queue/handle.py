@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Literal, Unpack
 
-from ..batch_item import encode_item
 from ..duration import Duration, milliseconds, wait_seconds
 from ..errors import InvalidError, ProtocolError
 from ..fence import Fencing, fenced
 from ..generated import bodies, models
+from ..message_request import needs_batch, single_request
 from ..resource import AsyncResource, Named, Resource
 from ..runtime.blocking import blocking
 from ..runtime.engine import Core
@@ -30,17 +30,14 @@ async def _open(queue: Named, query: Mapping[str, object]) -> models.QueueContro
     return (await queue._core.send(request)).decode(models.QueueControlled)
 
 
-def _split_sent(response: Response, count: int) -> list[models.QueueSent]:
-    """Returns the result of each message of a single call or batch."""
+def _only_item(response: Response) -> models.QueueSent:
+    """Returns the result for a batch of one message."""
     document = response.json()
     try:
-        items = document.get("items", [document])
-        if len(items) == count:
-            revision = document["revision"]
-            return [models.QueueSent.decode({**it, "revision": revision}) for it in items]
-    except (AttributeError, KeyError, TypeError, ProtocolError):
-        pass
-    raise response.unexpected()
+        (item,) = document["items"]
+        return models.QueueSent.decode({**item, "revision": document["revision"]})
+    except (KeyError, TypeError, ValueError, ProtocolError):
+        raise response.unexpected() from None
 
 
 class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
@@ -75,25 +72,22 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         """
         fields = {"group": group, "priority": priority, "dedup_id": dedup_id, "id": id}
         fields |= {"delay": milliseconds(delay, "delay"), "ttl": milliseconds(ttl, "ttl")}
-        path = f"{self._path}/messages"
         query = {
             "session": session_id(session),
             "generation": generation,
             "replace": replace or None,
         }
         value = as_value(value)
-        if headers:  # HTTP headers would not preserve upper case or text outside ASCII.
-            message = {**fields, "headers": headers, "value": value}
-            request = write("POST", path, {**query, "batch": True}).with_json({"items": [message]})
-        else:
-            request = write("POST", path, {**fields, **query}).with_value(value)
 
         # In a barrier queue, a batch opens no session for `ttl`, and omits that of a known `id`.
-        is_alone = replace or any(it is not None for it in (ttl, id, session, fence, generation))
-        item = None if is_alone else encode_item(value, fields, headers)
-        return await self._core.engine.combiner.send(
-            path, fenced(request, fence), item, _split_sent
-        )
+        if needs_batch(value, headers) or (headers and (ttl, id) != (None, None)):
+            request = write("POST", f"{self._path}/messages", {**query, "batch": True})
+            request.with_json({"items": [{**fields, "headers": headers, "value": value}]})
+            return _only_item(await self._core.send(fenced(request, fence)))
+
+        request = single_request(self._path, {**fields, **query}, value, headers)
+        response = await self._core.engine.combiner.send(self._path, fenced(request, fence))
+        return response.decode(models.QueueSent)
 
     async def send_many(
         self,

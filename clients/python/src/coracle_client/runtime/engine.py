@@ -62,7 +62,7 @@ class Engine:
         self.caller = Transport(wire, routes, keys, credentials, config.timeout, self.closed)
         """The transport for the application's threads or event loop."""
         self.caller.traceparent = config.traceparent
-        self.combiner = Combiner(self.caller)
+        self.combiner = Combiner(self)
         self.keepalive = Transport(background_wire, routes, keys, credentials, config.timeout, None)
         """The transport for the background thread, which keeps working during `close()`."""
         self.keepalive.own_delay = self.background.starvation.worst_delay

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 from ..call_timeout import current_timeout
 from ..clock import now
@@ -85,7 +85,7 @@ def is_unsupported(error: CoracleError) -> bool:
     return has_code(error, codes.UNKNOWN_PARAMETER, codes.NOT_IMPLEMENTED)
 
 
-def _needs_other_node(error: CoracleError) -> bool:
+def needs_other_node(error: CoracleError) -> bool:
     if isinstance(error, ProblemError):
         # A node that was just partitioned does not know it yet, and times out instead.
         return error.retry == "other_node" or error.code == codes.COMMIT_TIMEOUT
@@ -130,9 +130,17 @@ class Transport:
         return current_timeout.get() or self._timeout
 
     async def send(
-        self, request: Request, *, timeout: float | None = None, aborts: Sequence[Signal] = ()
+        self,
+        request: Request,
+        *,
+        timeout: float | None = None,
+        aborts: Sequence[Signal] = (),
+        first_attempt: Callable[[Request, float], Awaitable[Response]] | None = None,
     ) -> Response:
-        """Returns a successful response. Raises `ClosedError` as soon as one of `aborts` is set."""
+        """Returns a successful response. Raises `ClosedError` as soon as one of `aborts` is set.
+
+        `first_attempt` replaces `attempt` once, and gets the call's deadline.
+        """
         aborts = (*self.aborts, *aborts)
         wait_end = now() + request.wait
         deadline = wait_end + (self.timeout if timeout is None else timeout)
@@ -145,6 +153,8 @@ class Transport:
             route = self.routes.current
             limit = min(ATTEMPT_TIMEOUT + wait, deadline - now())
             try:
+                if first_attempt and not failures:
+                    return await first_attempt(request, deadline)
                 return await self.attempt(
                     route, request, limit, aborts, wait=wait, call_deadline=deadline
                 )
@@ -248,7 +258,7 @@ class Transport:
             if timeout < SILENCE_LIMIT and now() >= end and isinstance(error, UnreachableError):
                 if not wait:
                     self.routes.abandon(route, start)
-            elif _needs_other_node(error) and not any_set(aborts):
+            elif needs_other_node(error) and not any_set(aborts):
                 self.routes.fail_over(route)
                 if isinstance(error, UnreachableError) and error.retry_after:
                     error.retry_after = self.routes.pause(route, error.retry_after)
