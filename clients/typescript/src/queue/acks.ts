@@ -1,13 +1,13 @@
 /**
  * Keeps one acknowledgement of a worker in flight. Those that finish meanwhile travel together in the next request. A
- * busy worker holds them back instead, and takes them along in its next receive.
+ * busy worker holds them back instead, and takes them along in its next receive. Messages that are requeued without a
+ * failure are batched in the same way.
  */
 
 import { jsonBody } from '../body.js';
-import type { Core } from '../core.js';
 import { ProblemError, ProtocolError, isProblem } from '../errors.js';
 import type { Settled, SettledMany } from '../generated/types.js';
-import type { Call } from '../transport/call.js';
+import type { Call, Reply } from '../transport/call.js';
 import { withQuery } from '../transport/url.js';
 import { MAX_BATCH } from './renewals.js';
 
@@ -30,17 +30,20 @@ function settle(ack: Ack, isAccepted: boolean): void {
 }
 
 export class Acks {
-  readonly #core: Core;
   readonly #target: string;
+  readonly #request: (call: Call) => Promise<Reply>;
   readonly #onFree: (count: number) => void;
   readonly #waiting: Ack[] = [];
   #isSending = false;
   #isHeld = false;
 
-  /** `onFree` is called with the number of handlers whose acknowledgements have ended, or 0 if one is held. */
-  constructor(core: Core, path: string, onFree: (count: number) => void) {
-    this.#core = core;
-    this.#target = `${path}/ack`;
+  /**
+   * `request` sends the calls to `target`, which settles receipts. `onFree` is called with the number of handlers whose
+   * acknowledgements have ended, or 0 if one is held.
+   */
+  constructor(target: string, request: (call: Call) => Promise<Reply>, onFree: (count: number) => void) {
+    this.#target = target;
+    this.#request = request;
     this.#onFree = onFree;
   }
 
@@ -111,13 +114,11 @@ export class Acks {
   }
 
   async #sendBatch(batch: readonly Ack[]): Promise<void> {
-    const { transport } = this.#core;
     const receipts = batch.map(({ receipt }) => receipt);
     const isLone = batch.length === 1;
     const target = isLone ? withQuery(this.#target, { receipt: receipts }) : this.#target;
     const call: Call = { method: 'POST', target, background: true, ...(isLone ? {} : jsonBody({ receipts })) };
-    const prepared = this.#core.prepare(call, {});
-    const { data } = await transport.send<Partial<SettledMany> | undefined>(prepared, [transport.closed]);
+    const { data } = (await this.#request(call)) as Reply<Partial<SettledMany> | undefined>;
     const results = new Map(data?.items?.map(({ receipt, ok }) => [receipt, ok]));
     for (const ack of batch) {
       const isAccepted = isLone || results.get(ack.receipt);

@@ -14,8 +14,17 @@ import type { Lease } from '../session/lease.js';
 import type { Validity } from '../session/validity.js';
 import { withQuery } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
+import type { Acks } from './acks.js';
 
 export type Origin = { readonly queue: string } | { readonly topic: string; readonly subscription: string };
+
+/** The queue or subscription that a delivery is from. */
+interface Source {
+  readonly core: Core;
+  readonly path: string;
+  readonly origin: Origin;
+  readonly requeues: Acks;
+}
 
 export const STALE: Loss = { reason: 'revoked', detail: 'its receipt is stale, so another receiver may have it' };
 const SETTLED: Loss = { reason: 'released', detail: 'it was already acknowledged or returned' };
@@ -31,6 +40,7 @@ export class DeliveryState {
   isReceiptKnown = false;
   readonly #core: Core;
   readonly #path: string;
+  readonly #requeues: Acks;
   /** The session that the delivery ends with, if it has one. */
   readonly #lease: Lease | undefined;
   readonly #stopListening: () => void;
@@ -44,11 +54,12 @@ export class DeliveryState {
   #isSettling = false;
   #lossWhileSettling: Loss | undefined;
 
-  constructor(core: Core, path: string, origin: Origin, receipt: string, lease: Lease | undefined) {
+  constructor({ core, path, origin, requeues }: Source, receipt: string, lease: Lease | undefined) {
     this.receipt = receipt;
     this.origin = origin;
     this.#core = core;
     this.#path = path;
+    this.#requeues = requeues;
     this.#lease = lease;
     const { switched } = core.transport.affinity;
     this.#stopListening = onAbort([core.closing, lease?.signal, switched], () => {
@@ -139,12 +150,13 @@ export class DeliveryState {
 
   /** Ends the delivery, and requeues the message without counting a failure. Resolves with whether that succeeded. */
   async giveBack(loss: Loss): Promise<boolean> {
-    const { receipt } = this;
     if (this.#loss || this.#isSettling) return false;
     this.#end(loss);
-    const target = withQuery(`${this.#path}/nack`, { receipt, count: false, delay: '0s' });
     // If this fails, the visibility timeout requeues the message.
-    return this.#core.cleanUp({ method: 'POST', target }).then(Boolean, () => false);
+    return this.#core.track(this.#requeues.send(this.receipt)).then(
+      () => true,
+      () => false,
+    );
   }
 
   /** Waits for a request that settles the delivery if it resolves with true. It never rejects. */

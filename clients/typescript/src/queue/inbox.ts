@@ -20,6 +20,7 @@ import type { Session } from '../session/session.js';
 import { header, respondedAt } from '../transport/call.js';
 import type { Call, Reply } from '../transport/call.js';
 import { withQuery } from '../transport/url.js';
+import { Acks } from './acks.js';
 import { Delivery } from './delivery.js';
 import type { Message } from './delivery.js';
 import { DeliveryState } from './delivery-state.js';
@@ -116,6 +117,8 @@ export class Inbox<M extends Message> {
   readonly core: Core;
   readonly path: string;
   readonly origin: Origin;
+  /** Requeues messages without counting a failure. */
+  readonly requeues: Acks;
   #renewals: DeliveryRenewals[] = [];
   #settings: (InboxSettings & { readonly readAt: number }) | undefined;
 
@@ -123,6 +126,11 @@ export class Inbox<M extends Message> {
     this.core = core;
     this.path = path;
     this.origin = origin;
+    this.requeues = new Acks(
+      `${path}/nack?count=false&delay=0s`,
+      (call) => core.cleanUp(call),
+      () => undefined,
+    );
   }
 
   /** Returns the settings of the queue or subscription, or the defaults if it has none that may be read. */
@@ -290,7 +298,7 @@ export class Inbox<M extends Message> {
       const until = deadlines.get(receipt) ?? -Infinity;
       if (until <= start) continue;
       earliest = Math.min(earliest, until);
-      deliveries.push(new Delivery(new DeliveryState(this.core, this.path, this.origin, receipt, lease), item));
+      deliveries.push(new Delivery(new DeliveryState(this, receipt, lease), item));
     }
     if (deliveries.length === 0) return deliveries;
 

@@ -12,6 +12,7 @@ import type { Loss } from '../errors.js';
 import { warn } from '../log.js';
 import { leaseOf } from '../session/session.js';
 import { Backoff } from '../transport/backoff.js';
+import type { Call, Reply } from '../transport/call.js';
 import { Acks } from './acks.js';
 import type { Delivery, Message } from './delivery.js';
 import type { Inbox, InboxOptions, Receive } from './inbox.js';
@@ -93,7 +94,10 @@ class Worker<M extends Message> {
     this.#options = options;
     this.#timeLimit = timeLimit(options.timeLimit ?? Infinity, 'timeLimit');
     this.#wait = new WorkerWait(inbox, options);
-    this.#acks = new Acks(inbox.core, inbox.path, (count) => this.#release(count));
+    const { core, path } = inbox;
+    const request = (call: Call): Promise<Reply> =>
+      core.transport.send(core.prepare(call, {}), [core.transport.closed]);
+    this.#acks = new Acks(`${path}/ack`, request, (count) => this.#release(count));
   }
 
   async run(): Promise<void> {
