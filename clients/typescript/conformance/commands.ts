@@ -38,6 +38,8 @@ export interface Command {
   error?: string;
   traceparent?: string;
   keepalive_thread?: boolean;
+  combine_sends?: boolean;
+  priority?: number;
   ignore_cancel?: boolean;
   ms: number;
   wait_ms: number;
@@ -93,7 +95,8 @@ export class Commands {
   }
 
   connect(command: Command): undefined {
-    this.#connected = new Coracle({ keepAlive: command.keepalive_thread ? 'thread' : undefined });
+    const keepAlive = command.keepalive_thread ? 'thread' : undefined;
+    this.#connected = new Coracle({ keepAlive, combineSends: command.combine_sends });
   }
 
   describe(): object {
@@ -167,7 +170,8 @@ export class Commands {
   }
 
   send(command: Command): Promise<object> {
-    return this.#client.queue(command.queue ?? '').send(valueOf(command), { headers: command.headers });
+    const { queue = '', headers, priority, traceparent } = command;
+    return this.#client.queue(queue).send(valueOf(command), { headers, priority, traceparent });
   }
 
   async broadcast({ queue = '' }: Command): Promise<object> {

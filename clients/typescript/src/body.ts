@@ -5,11 +5,17 @@ import { formatDuration } from './duration.js';
 import { DURATION_FIELDS } from './generated/codes.js';
 import type { Call } from './transport/call.js';
 import { USER_MAPS, stringify, toValue, valueFields } from './value.js';
-import type { ValueInput } from './value.js';
+import type { Value, ValueInput } from './value.js';
 
 type Body = Pick<Call, 'headers' | 'body'>;
+type MessageHeaders = Readonly<Record<string, string>>;
 
 const JSON_TYPE = { 'content-type': 'application/json' };
+const MAX_HEADERS = 32;
+const HEADER_NAME = /^[a-z0-9-]+$/;
+const HEADER_TEXT = /^[!-~]([ -~]{0,1000}[!-~])?$/;
+/** The server trims, replaces or rejects other content types, except in a batch. */
+const VERBATIM_TYPE = /^(?!.*form)(?=.{3,255}$)[\w.+-]+\/[\w.+-]+(;.*\S)?$/i;
 
 /** Converts durations and stored values. The server would read a bare number of milliseconds as seconds. */
 function toWire(node: unknown, parent = ''): unknown {
@@ -40,4 +46,18 @@ export function valueBody(input: ValueInput): Body {
   const value = toValue(input);
   const body = typeof input === 'string' ? input : new Uint8Array(value.bytes);
   return { headers: { 'content-type': value.contentType }, body };
+}
+
+/** Returns whether {@link messageBody} stores a message exactly as a batch does. */
+export function fitsSingleRequest({ contentType }: Value, headers: MessageHeaders = {}): boolean {
+  const entries = Object.entries(headers);
+  const isPlain = entries.every(([name, text]) => HEADER_NAME.test(name) && HEADER_TEXT.test(text));
+  return isPlain && entries.length <= MAX_HEADERS && VERBATIM_TYPE.test(contentType);
+}
+
+/** Sends one message as the body, with a copy of its bytes. */
+export function messageBody({ bytes, contentType }: Value, headers: MessageHeaders = {}): Body {
+  const fields: Record<string, string> = { 'content-type': contentType };
+  for (const [name, text] of Object.entries(headers)) fields[`coracle-meta-${name}`] = text;
+  return { headers: fields, body: new Uint8Array(bytes) };
 }

@@ -1,260 +1,174 @@
 /**
- * Combines concurrent sends to one queue or topic into batches, with one request in flight. A batch never changes once
- * it has left, and its calls are repeated under new idempotency keys only if no attempt of it can have been applied.
+ * Lets the first attempts of concurrent sends to one queue or topic share requests. Every later attempt is the call's
+ * single request, so the ordinary retry loop decides each call's result.
  */
 
 import { platform } from '#platform';
-import { abortError, isAborted, onAbort } from './abort.js';
+import { abortError, onAbort, throwIfAborted } from './abort.js';
 import type { Signals } from './abort.js';
-import { jsonBody } from './body.js';
-import { now, settlesWithin } from './clock.js';
+import { isRecord } from './arguments.js';
+import { MAX_DELAY, now } from './clock.js';
 import type { Core, WriteOptions } from './core.js';
-import { CoracleError, ProtocolError, UnreachableError, isProblem } from './errors.js';
-import type { Call } from './transport/call.js';
-import type { Value } from './value.js';
+import type { Effect } from './errors.js';
+import type { Call, Failure, Reply } from './transport/call.js';
+import { problemFailure } from './transport/response.js';
+import type { FirstAttempt } from './transport/transport.js';
 
-const MAX_ITEMS = 100;
+/** From this many first attempts to one queue or topic, further ones wait. */
+const MAX_IN_FLIGHT = 4;
+const MAX_SENDS = 100;
 const MAX_BYTES = 256 << 10;
-/** Larger values gain little from a batch, and are faster in parallel requests. */
+/** Larger values gain little from a shared request, which has them in base64. */
 const MAX_VALUE_BYTES = 32 << 10;
-/** After this many milliseconds, a call stops waiting for the request in flight, which may be stalled. */
-const MAX_HOLD = 1000;
+/** How many milliseconds sends travel alone after a server or proxy has rejected a shared request. */
+const PAUSE = 600_000;
 
-const MEDIA_TYPE = /^[\w.+-]+\/[\w.+-]+(;.*\S)?$/;
-const FORM = /^(application\/x-www-form-urlencoded|multipart\/form-data)/i;
-const MAX_TYPE_BYTES = 255;
+/** With `alone` or `slot`, the call makes its own attempt. With `slot`, that already counts as in flight. */
+type Outcome = Reply | Failure | 'alone' | 'slot';
 
-export interface Combinable<T> {
-  /** The path of the messages of the queue or topic. */
+interface WaitingSend {
+  readonly encoded: string;
+  readonly resolve: (outcome: Outcome) => void;
+}
+
+/** The first attempts to one queue or topic. It exists while one of them is in flight. */
+interface Outbox {
   readonly path: string;
-  /** The request for this message alone. */
-  readonly call: Call;
-  /** The message as an item of a batch, if that has exactly the same effect. */
-  readonly item: string | undefined;
-  /** Returns the result of each message, given a response's body and the number of messages sent. */
-  readonly split: (data: object, count: number) => readonly T[];
-}
-
-interface Entry {
-  readonly message: Combinable<unknown>;
-  readonly size: number;
-  readonly started: number;
-  readonly signals: Signals;
-  /** The batch that it has left in. */
-  batch: Batch | undefined;
-  hasEnded: boolean;
-  readonly stopListening: () => void;
-  readonly resolve: (result: unknown) => void;
-  readonly reject: (error: unknown) => void;
-}
-
-interface Batch {
-  callers: number;
-  /** Ends the request once it has no callers. */
-  readonly aborter: AbortController;
-}
-
-/** Returns a message as JSON for a batch, or `undefined` if it has to travel alone. */
-export function encodeItem(fields: { readonly value: Value }): string | undefined {
-  const { bytes, contentType } = fields.value;
-  // A single call trims, replaces or rejects some content types that an item stores as given.
-  const isPlain = MEDIA_TYPE.test(contentType) && !FORM.test(contentType) && contentType.length <= MAX_TYPE_BYTES;
-  return isPlain && bytes.length <= MAX_VALUE_BYTES ? (jsonBody(fields).body as string) : undefined;
-}
-
-export function batchCall(path: string, items: readonly (string | undefined)[]): Call {
-  const headers = { 'content-type': 'application/json' };
-  return { method: 'POST', target: `${path}?batch=true`, headers, body: `{"items":[${items.join(',')}]}` };
+  readonly waiting: Set<WaitingSend>;
+  inFlight: number;
+  bytes: number;
 }
 
 export class Combiner {
   readonly #core: Core;
-  readonly #lanes = new Map<string, Lane>();
+  readonly #outboxes = new Map<string, Outbox>();
+  #pausedUntil: number;
 
-  constructor(core: Core) {
+  constructor(core: Core, isEnabled: boolean) {
     this.#core = core;
+    this.#pausedUntil = isEnabled ? -Infinity : Infinity;
   }
 
-  /** Sends a message, and returns its own result. The caller has checked `options`. */
-  async send<T>(message: Combinable<T>, options: WriteOptions): Promise<T> {
-    const core = this.#core;
-    // A fence, idempotency key or trace context applies to a whole request.
-    const hasOwnHeaders = core.prepare(message.call, options) !== message.call;
-    if (message.item === undefined || hasOwnHeaders || isAborted([core.closing, options.signal])) {
-      return resultsOf(message, await core.fetch(message.call, options), 1)[0] as T;
+  /** Sends a single request with one message to the queue or topic at `path`. The caller has checked `options`. */
+  send<T>(path: string, call: Call, options: WriteOptions): Promise<T> {
+    const isLarge = (call.body?.length ?? 0) > MAX_VALUE_BYTES;
+    if (isLarge || now() < this.#pausedUntil) return this.#core.fetch(call, options);
+    return this.#core.fetch(call, options, (...attempt) => this.#attempt(path, ...attempt));
+  }
+
+  async #attempt(path: string, ...[call, signals, end, sendAlone]: Parameters<FirstAttempt>): Promise<Reply | Failure> {
+    throwIfAborted(signals);
+    const outbox = this.#outboxes.get(path) ?? { path, waiting: new Set(), inFlight: 0, bytes: 0 };
+    this.#outboxes.set(path, outbox);
+
+    let outcome: Outcome = 'slot';
+    if (outbox.inFlight < MAX_IN_FLIGHT) outbox.inFlight++;
+    else outcome = await this.#wait(outbox, encode(call), signals, end);
+    if (typeof outcome !== 'string') return outcome;
+
+    try {
+      return await sendAlone();
+    } finally {
+      if (outcome === 'slot') this.#leave(outbox);
     }
-
-    const timeout = core.timeoutOf(options);
-    const key = `${timeout} ${message.path}`;
-    const lane = this.#lanes.get(key) ?? new Lane(core, timeout, () => this.#lanes.delete(key));
-    this.#lanes.set(key, lane);
-    return lane.add(message, options.signal).catch(core.rethrow) as Promise<T>;
-  }
-}
-
-/** The calls to one path with one timeout. It exists while one of them is in flight. */
-class Lane {
-  readonly #core: Core;
-  readonly #timeout: number;
-  readonly #patience: number;
-  readonly #onIdle: () => void;
-  readonly #waiting = new Set<Entry>();
-  /** The calls that left last. Those before them hold nothing up, even if they are still in flight. */
-  #latest: readonly Entry[] | undefined;
-  #watchdog: ReturnType<typeof setTimeout> | undefined;
-
-  constructor(core: Core, timeout: number, onIdle: () => void) {
-    this.#core = core;
-    this.#timeout = timeout;
-    this.#patience = Math.min(MAX_HOLD, timeout / 4);
-    this.#onIdle = onIdle;
   }
 
-  add(message: Combinable<unknown>, signal: AbortSignal | undefined): Promise<unknown> {
+  #wait(outbox: Outbox, encoded: string, signals: Signals, end: number): Promise<Outcome> {
     return new Promise((resolve, reject) => {
-      const signals = [this.#core.closing, signal];
-      const stopListening = onAbort(signals, () => this.#cancel(entry));
-      const size = sizeOf(message.item ?? '');
-      const started = now();
-      const entry: Entry = {
-        message,
-        size,
-        started,
-        signals,
-        batch: undefined,
-        hasEnded: false,
-        stopListening,
-        resolve,
-        reject,
+      /** Ends the wait, and returns the effect of any shared request on the call. */
+      const withdraw = (): Effect => {
+        clearTimeout(timer);
+        stopListening();
+        if (!outbox.waiting.delete(send)) return 'unknown';
+        outbox.bytes -= encoded.length;
+        return 'none';
+      };
+      const onTimeout = (): void => {
+        const detail = `no node responded to a message for ${outbox.path} before the timeout`;
+        resolve({ ok: false, type: 'unreachable', detail, effect: withdraw(), action: 'stop' });
+      };
+      const onOutcome = (outcome: Outcome): void => {
+        withdraw();
+        resolve(outcome);
       };
 
-      this.#waiting.add(entry);
-      if (this.#latest) this.#watchdog ??= setTimeout(this.#depart, this.#patience);
-      else this.#depart();
+      const send = { encoded, resolve: onOutcome };
+      const timer = setTimeout(onTimeout, Math.min(Math.ceil(end - now()), MAX_DELAY));
+      const stopListening = onAbort(signals, () => reject(abortError(signals, withdraw())));
+      outbox.waiting.add(send);
+      outbox.bytes += encoded.length;
+      if (outbox.waiting.size === MAX_SENDS || outbox.bytes >= MAX_BYTES) this.#depart(outbox);
     });
   }
 
-  #cancel(entry: Entry): void {
-    const { batch } = entry;
-    this.#waiting.delete(entry);
-    end(entry);
-    entry.reject(abortError(entry.signals, batch ? 'unknown' : 'none'));
-    if (batch && --batch.callers === 0) batch.aborter.abort();
+  #leave(outbox: Outbox): void {
+    outbox.inFlight--;
+    if (outbox.waiting.size > 0) this.#depart(outbox);
+    else if (outbox.inFlight === 0) this.#outboxes.delete(outbox.path);
   }
 
-  readonly #depart = (): void => {
-    const entries = this.#take();
-    const [oldest] = this.#waiting;
-    clearTimeout(this.#watchdog);
-    this.#watchdog = oldest && setTimeout(this.#depart, Math.max(oldest.started + this.#patience - now(), 0));
-
-    if (entries.length === 0) return;
-    this.#latest = entries;
-    void this.#send(entries);
-  };
-
-  #take(): Entry[] {
-    const entries = [];
-    let bytes = 0;
-    for (const entry of this.#waiting) {
-      bytes += entry.size;
-      if (entries.length === MAX_ITEMS || (entries.length > 0 && bytes > MAX_BYTES)) break;
-      entries.push(entry);
-      this.#waiting.delete(entry);
-    }
-    return entries;
+  #depart(outbox: Outbox): void {
+    const sends = [...outbox.waiting];
+    outbox.waiting.clear();
+    outbox.bytes = 0;
+    outbox.inFlight++;
+    if (sends.length === 1) sends[0]?.resolve('slot');
+    else platform.runDetached(() => void this.#share(outbox, sends));
   }
 
-  async #send(entries: readonly Entry[]): Promise<void> {
-    const first = entries[0] as Entry;
-    if (entries.length === 1) {
-      await this.#sendAlone(first);
-    } else {
-      await this.#sendBatch(first, entries);
-      // Callers that send again at once then meet in the next batch.
-      await platform.nextTurn();
-    }
+  async #share(outbox: Outbox, sends: readonly WaitingSend[]): Promise<void> {
+    const { transport, closing } = this.#core;
+    const body = `{"sends":[${sends.map(({ encoded }) => encoded).join(',')}]}`;
+    const headers = { 'content-type': 'application/json' };
+    const call: Call = { method: 'POST', target: `${outbox.path}/combined`, headers, body };
+    const route = transport.endpoints.current;
+    const timeout = Math.min(transport.attemptTimeout, transport.timeout);
 
-    if (this.#latest !== entries) return;
-    this.#depart();
-    if (this.#latest === entries) this.#onIdle();
+    // This rejects if the client closes, which has also ended the calls, or if there are no credentials to send.
+    const shared = await transport.attempt(call, { route, timeout, signals: [closing] }).catch(() => undefined);
+    const outcomes = shared?.ok ? split(shared, sends.length) : sends.map(() => this.#afterFailure(shared));
+    if (shared?.ok && outcomes.some(needsOtherNode)) transport.endpoints.failOver(route);
+    sends.forEach((send, index) => send.resolve(outcomes[index] ?? 'alone'));
+
+    // Callers that send again at once then meet in the next request.
+    await platform.nextTurn();
+    this.#leave(outbox);
   }
 
-  async #sendAlone(entry: Entry): Promise<void> {
-    const { message, signals } = entry;
-    end(entry);
-    try {
-      const timeLeft = this.#timeLeft(entry);
-      if (timeLeft <= 0) throw new UnreachableError(`the timeout passed before a message to ${message.path} was sent`);
-      const { data } = await this.#core.transport.send(message.call, signals, timeLeft);
-      entry.resolve(resultsOf(message, data, 1)[0]);
-    } catch (error) {
-      entry.reject(error);
-    }
-  }
-
-  async #sendBatch(first: Entry, entries: readonly Entry[]): Promise<void> {
-    const timeLeft = this.#timeLeft(first);
-    // The process was paused. Later calls may have time left.
-    if (timeLeft <= 0) return this.#repeatAlone(entries);
-
-    const batch = { callers: entries.length, aborter: new AbortController() };
-    const items = entries.map(({ message }) => message.item);
-    const call = batchCall(first.message.path, items);
-    for (const entry of entries) entry.batch = batch;
-
-    try {
-      const { data } = await this.#core.transport.send(call, [batch.aborter.signal], timeLeft);
-      const results = resultsOf(first.message, data, entries.length);
-      entries.forEach((entry, index) => {
-        end(entry);
-        entry.resolve(results[index]);
-      });
-    } catch (error) {
-      // A later rejection does not keep an attempt that is still in transit from being applied.
-      if (isRejection(error) && !call.mayHaveApplied) return this.#repeatAlone(entries);
-      for (const entry of entries) {
-        end(entry);
-        entry.reject(error);
-      }
-    }
-  }
-
-  /** Keeps the order of the calls, but only for a quarter of the timeout, so that the last ones still have time. */
-  async #repeatAlone(entries: readonly Entry[]): Promise<void> {
-    for (const entry of entries) entry.batch = undefined;
-    for (const entry of entries) {
-      if (entry.hasEnded) continue;
-      const sending = this.#sendAlone(entry);
-      const patience = Math.min(this.#patience, entry.started + this.#timeout / 4 - now());
-      if (patience > 0) await settlesWithin(sending, patience);
-    }
-  }
-
-  #timeLeft({ started }: Entry): number {
-    return started + this.#timeout - now();
+  /** Returns one call's outcome. No failure of a shared request is final for a message. */
+  #afterFailure(failure: Failure | undefined): Outcome {
+    if (failure?.action !== 'stop') return failure ?? 'alone';
+    if (failure.effect === 'unknown') return { ...failure, action: 'repeat' };
+    if (failure.type === 'protocol' || failure.problem?.code === 'route_not_found') this.#pausedUntil = now() + PAUSE;
+    return 'alone';
   }
 }
 
-/** Stops following the signals of a call that has its outcome, or whose own request follows them. */
-function end(entry: Entry): void {
-  entry.hasEnded = true;
-  entry.stopListening();
+/** Returns a single request as part of a shared one. */
+function encode({ target, headers, key, body }: Call): string {
+  const query = target.split('?')[1];
+  const base64 = platform.toBase64(body as Uint8Array);
+  return JSON.stringify({ query, headers: { ...headers, 'idempotency-key': key }, base64 });
 }
 
-/** Returns an upper bound for the bytes that an item adds to a batch. */
-function sizeOf(item: string): number {
-  return (/[^ -~]/.test(item) ? 3 : 1) * item.length + 1;
+/** Returns the outcome of each send. After a 401, an attempt alone refreshes the credentials. */
+function split(shared: Reply, count: number): Outcome[] {
+  const results: unknown = isRecord(shared.data) && shared.data['results'];
+  if (!Array.isArray(results) || results.length !== count || !results.every(isResult)) {
+    const detail = `the response does not have a result for each of ${count} messages`;
+    return Array<Failure>(count).fill({ ok: false, type: 'protocol', detail, effect: 'unknown', action: 'repeat' });
+  }
+
+  return results.map(({ status, body, retry_after = 0 }): Outcome => {
+    if (status < 300) return { ...shared, status, data: body };
+    return status === 401 ? 'alone' : { ...problemFailure({ ...body, status }), retryAfter: retry_after * 1000 };
+  });
 }
 
-function resultsOf<T>({ split }: Combinable<T>, data: unknown, count: number): readonly T[] {
-  const results = data ? split(data, count) : [];
-  if (results.length === count) return results;
-  throw new ProtocolError(`the response does not have a result for each of ${count} messages`, 'unknown');
+function isResult(result: unknown): result is { status: number; retry_after?: number; body: object } {
+  return isRecord(result) && typeof result['status'] === 'number' && isRecord(result['body']);
 }
 
-/** Returns whether a batch was refused, as opposed to an outage that has used up its time. */
-function isRejection(error: unknown): boolean {
-  if (!(error instanceof CoracleError) || error.effect !== 'none' || error instanceof UnreachableError) return false;
-  return !(isProblem(error) && ['same_request', 'other_node'].includes(error.retry));
+function needsOtherNode(outcome: Outcome): boolean {
+  return typeof outcome !== 'string' && !outcome.ok && outcome.action === 'fail_over';
 }

@@ -1,7 +1,7 @@
 /** The client's settings, from options and `CORACLE_*` environment variables. */
 
 import { platform } from '#platform';
-import { callable, checkOptions, invalid, text } from './arguments.js';
+import { callable, checkOptions, flag, invalid, text } from './arguments.js';
 import { timeLimit } from './duration.js';
 import type { Duration } from './duration.js';
 import { InvalidError } from './errors.js';
@@ -51,6 +51,8 @@ export interface ClientOptions {
   keepAlive?: 'event-loop' | 'thread' | undefined;
   /** Returns the W3C `traceparent` for the current call, if it is traced. */
   traceparent?: (() => string | undefined) | undefined;
+  /** Whether concurrent sends and publishes share requests under load. Default: `true`. */
+  combineSends?: boolean | undefined;
   /** The variables to read instead of `process.env`. Pass `{}` to ignore the environment. */
   env?: Readonly<Record<string, string | undefined>> | undefined;
 }
@@ -70,11 +72,12 @@ type Variables = (name: string) => string | undefined;
 
 const AUTH = ['token', 'tokenFile', 'user', 'password', 'passwordFile'] as const;
 const TLS = ['ca', 'caFile', 'cert', 'certFile', 'key', 'keyFile'] as const;
-const OTHER = ['url', 'tls', 'timeout', 'attemptTimeout', 'keepAlive', 'traceparent', 'env'] as const;
+const OTHER = ['url', 'tls', 'timeout', 'attemptTimeout', 'keepAlive', 'traceparent', 'combineSends', 'env'] as const;
 
 export function resolveSettings(options: ClientOptions): Settings {
   checkOptions(options, [...OTHER, ...AUTH]);
   if (options.traceparent !== undefined) callable(options.traceparent, 'traceparent');
+  flag(options.combineSends, 'combineSends');
   if (![undefined, 'event-loop', 'thread'].includes(options.keepAlive)) {
     throw invalid('keepAlive', '"event-loop" or "thread"', options.keepAlive);
   }

@@ -20,6 +20,7 @@ import { LossChannels } from './session/losses.js';
 import { Turns } from './queue/turns.js';
 import type { Call, Reply } from './transport/call.js';
 import { Transport } from './transport/transport.js';
+import type { FirstAttempt } from './transport/transport.js';
 import { withQuery } from './transport/url.js';
 
 export interface CallOptions {
@@ -64,7 +65,7 @@ export class Core {
   readonly endpoints: readonly string[];
   /** Starts the handlers of all workers, because they share one event loop. */
   readonly turns: Turns;
-  readonly combiner = new Combiner(this);
+  readonly combiner: Combiner;
   readonly losses = new LossChannels(this);
   /** The releases in progress, by claimed object. A new claim waits for them. */
   readonly releases = new Map<string, Promise<unknown>>();
@@ -85,6 +86,7 @@ export class Core {
     this.#usesThread = options.keepAlive === 'thread';
     this.#traceparent = options.traceparent;
     this.transport = new Transport(this.#settings);
+    this.combiner = new Combiner(this, options.combineSends ?? true);
     this.turns = new Turns(this.transport);
     this.endpoints = this.#settings.endpoints;
   }
@@ -134,19 +136,25 @@ export class Core {
   }
 
   /** Sends a user's call. The caller has checked `options`. */
-  send<T>(call: Call, options: ReadOptions & WriteOptions, signals: Signals = []): Promise<Reply<T>> {
+  send<T>(
+    call: Call,
+    options: ReadOptions & WriteOptions,
+    signals: Signals = [],
+    first?: FirstAttempt,
+  ): Promise<Reply<T>> {
     const timeout = this.timeoutOf(options);
     const sent = this.transport.send<T>(
       this.prepare(call, options),
       [this.closing, options.signal, ...signals],
       timeout,
+      first,
     );
     return call.background ? sent : sent.catch(this.rethrow);
   }
 
   /** Like {@link send}, for a call whose response must have a body. */
-  async fetch<T>(call: Call, options: ReadOptions & WriteOptions): Promise<T> {
-    const { data, status } = await this.send<T | undefined>(call, options);
+  async fetch<T>(call: Call, options: ReadOptions & WriteOptions, first?: FirstAttempt): Promise<T> {
+    const { data, status } = await this.send<T | undefined>(call, options, [], first);
     if (data !== undefined) return data;
     throw new ProtocolError(
       `the response has status ${status} and no body`,

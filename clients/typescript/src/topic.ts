@@ -1,10 +1,10 @@
 /** Topics: publishing, reading and streaming messages. */
 
 import { checkOptions, integer, list } from './arguments.js';
-import { jsonBody } from './body.js';
-import { batchCall, encodeItem } from './combiner.js';
+import { fitsSingleRequest, jsonBody, messageBody } from './body.js';
 import { CALL, READ, WRITE } from './core.js';
 import type { Core, ReadOptions, WriteOptions } from './core.js';
+import { formatDuration } from './duration.js';
 import type { Duration } from './duration.js';
 import { InvalidError } from './errors.js';
 import type * as api from './generated/types.js';
@@ -56,19 +56,6 @@ function startQuery({ from, after }: StartOptions): Query {
   if (after === undefined) return { from: from === undefined ? undefined : formatPosition(from) };
   if (from !== undefined) throw new InvalidError('set either from or after');
   return { after: integer(after, 'after') };
-}
-
-/** Returns the result of each message. Those of a batch have consecutive sequence numbers. */
-function splitPublished(data: object, count: number): api.Published[] {
-  const published = data as api.Published;
-  if (count === 1) return [published];
-  // A publisher that may not read the topic gets 0 for every message.
-  if (published.seq === 0) return Array.from({ length: count }, () => ({ ...published }));
-
-  const { revision } = published;
-  const first = published.seq - count + 1;
-  if (published.first_seq !== first) return [];
-  return Array.from({ length: count }, (_, index) => ({ first_seq: first + index, seq: first + index, revision }));
 }
 
 class TopicReader implements FrameReader<TopicUpdate> {
@@ -131,11 +118,15 @@ export class Topic {
     checkOptions(options, [...WRITE, ...MESSAGE, 'expectLastSeq']);
     const { headers, key, ttl, ...rest } = options;
     const fields = { value: toValue(value), headers: checkHeaders(headers), key, ttl };
-    const item = options.expectLastSeq === undefined ? encodeItem(fields) : undefined;
-    if (item === undefined) return this.publishAll([fields], rest);
+    // A program's own key may be repeated by another release of this library, which must then send the same request.
+    const needsBatch = options.idempotencyKey !== undefined || !fitsSingleRequest(fields.value, headers);
+    if (needsBatch) return this.publishAll([fields], rest);
 
-    const path = `${this.#path}/messages`;
-    return this.#core.combiner.send({ path, call: batchCall(path, [item]), item, split: splitPublished }, rest);
+    const query = { key, ttl: ttl === undefined ? undefined : formatDuration(ttl, 'ttl') };
+    const target = withQuery(`${this.#path}/messages`, { ...query, expect_last_seq: options.expectLastSeq });
+    const call: Call = { method: 'POST', target, ...messageBody(fields.value, headers) };
+    const published = await this.#core.combiner.send<api.Published>(this.#path, call, rest);
+    return { first_seq: published.seq, ...published };
   }
 
   /** Publishes several messages atomically, with consecutive sequence numbers. */

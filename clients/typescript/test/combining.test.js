@@ -1,30 +1,36 @@
 // Concurrent sends and publishes share requests, and each keeps its own outcome.
 
 import assert from 'node:assert/strict';
+import { AsyncLocalStorage } from 'node:async_hooks';
+import http from 'node:http';
 import { test } from 'node:test';
 import { Value } from 'coracle-client';
 import { collect, connect, forward, serve, until } from './setup.js';
 
+const MAX_IN_FLIGHT = 4;
+const ALONE = Array(MAX_IN_FLIGHT).fill(1);
+
 const numbers = (count) => Array.from({ length: count }, (_, index) => String(index));
 
 /**
- * Returns a client behind a proxy that records its requests. `steps` has a function for the number of a request, which
- * is awaited when its response arrives. If that resolves with true, the response is lost.
+ * Returns a client behind a proxy that records its requests. `steps` has a function for `single` and `shared` requests,
+ * which is awaited when a response arrives. If that resolves with true, the response is lost.
  */
 async function observe(t, steps = {}, options = {}) {
   const requests = [];
   const url = await serve(t, async (request, response) => {
     if (request.method !== 'POST') return forward(t, request, response);
     const body = Buffer.concat(await request.toArray());
-    const step = steps[requests.length];
-    const size = request.url.includes('batch=') ? JSON.parse(body).items.length : 1;
-    requests.push({ size, url: request.url, key: request.headers['idempotency-key'] });
+    const isShared = request.url.endsWith('/combined');
+    const step = steps[isShared ? 'shared' : 'single'];
+    const size = isShared ? JSON.parse(body).sends.length : 1;
+    requests.push(size);
 
     const onStep = async (_, name) => name === 'response' && (await step?.()) && response.destroy();
     const { method, headers } = request;
     await forward(t, { method, headers, url: request.url, toArray: () => [body] }, response, { onStep });
   });
-  return { client: connect(t, { url, ...options }), requests, sizes: () => requests.map(({ size }) => size) };
+  return { client: connect(t, { url, ...options }), sizes: () => requests.toSorted((a, b) => a - b) };
 }
 
 function gate() {
@@ -35,204 +41,160 @@ function gate() {
 }
 
 const messages = (t, name) => collect(connect(t).queue(name).messages());
-const stored = async (t, name) => (await messages(t, name)).map(({ value }) => value.text());
+const stored = async (t, name) => (await messages(t, name)).map(({ value }) => value.text()).sort((a, b) => a - b);
 const sendEach = (client, name, count) => numbers(count).map((text) => client.queue(name).send(text));
 const failure = (promise) => promise.then(assert.fail, ({ name, effect }) => [name, effect]);
 
-test('sends share requests in order, and get their own IDs', async (t) => {
-  const { client, requests, sizes } = await observe(t);
-  const results = await Promise.all(sendEach(client, 'shared', 151));
+test('sends share requests, and get their own IDs', async (t) => {
+  const { client, sizes } = await observe(t);
+  const results = await Promise.all(sendEach(client, 'shared', 154));
 
   const byId = new Map((await messages(t, 'shared')).map(({ id, value }) => [id, value.text()]));
-  assert.deepEqual(sizes(), [1, 100, 50]);
-  assert.equal(requests[0].url, '/v1/queues/shared/messages');
-  assert.deepEqual([...byId.values()], numbers(151));
+  assert.deepEqual(sizes(), [...ALONE, 50, 100]);
   assert.deepEqual(
     results.map(({ id }) => byId.get(id)),
-    numbers(151),
+    numbers(154),
   );
 });
 
 test('each publish gets its own seq', async (t) => {
   const { client, sizes } = await observe(t);
-  const results = await Promise.all(numbers(10).map((text) => client.topic('seqs').publish(text)));
+  const publish = (text) => client.topic('seqs').publish(text, { key: text, ttl: 60_000, headers: { id: text } });
+  const results = await Promise.all(numbers(10).map(publish));
 
   const { items } = await client.topic('seqs').read();
-  assert.deepEqual(sizes(), [1, 9]);
-  assert.deepEqual(
-    results.map(({ seq, first_seq }, index) => [first_seq, seq, String(index)]),
-    items.map(({ seq, value }) => [seq, seq, value.text()]),
-  );
+  assert.deepEqual(sizes(), [...ALONE, 6]);
+  assert.equal(items.length, 10);
+  for (const { seq, key, headers, value } of items) {
+    const result = results[value.text()];
+    assert.deepEqual([result.first_seq, result.seq, key, headers.id], [seq, seq, value.text(), value.text()]);
+  }
 });
 
-test('a publisher that may not read gets seq 0', async (t) => {
-  const url = await serve(t, (request, response) => {
-    response.writeHead(201, { 'content-type': 'application/json', 'coracle-revision': '7' });
-    response.end(JSON.stringify({ first_seq: 0, seq: 0, revision: 7 }));
-  });
-  const topic = connect(t, { url }).topic('unreadable');
-  const results = await Promise.all(numbers(3).map((text) => topic.publish(text)));
-
-  assert.deepEqual(results, Array(3).fill({ first_seq: 0, seq: 0, revision: 7 }));
-});
-
-test('a batch is limited in bytes, and has the bytes from the time of each call', async (t) => {
+test('a send has the bytes from the time of its call', async (t) => {
   const { client, sizes } = await observe(t);
   const bytes = new Uint8Array(30_000);
   await Promise.all(numbers(14).map((_, index) => client.queue('bytes').send(bytes.fill(index))));
 
-  assert.deepEqual(sizes(), [1, 6, 6, 1]);
-  assert.deepEqual(
-    (await messages(t, 'bytes')).map(({ value }) => String(value.bytes[0])),
-    numbers(14),
-  );
+  const found = (await messages(t, 'bytes')).map(({ value }) => String(value.bytes[0]));
+  assert.deepEqual(sizes(), [...ALONE, 3, 7]);
+  assert.deepEqual(new Set(found), new Set(numbers(14)));
 });
 
-test('a concurrent send stores what a lone one does', async (t) => {
+test('a combined send can be repeated alone', async (t) => {
+  const locks = await Promise.all(['a', 'b'].map((name) => connect(t).lock(name).acquire()));
+  const options = { group: 'é?', ttl: '1h', fence: locks.map(({ fence }) => fence) };
   const types = ['application/json', 'Image/PNG; a="b"', ' text/html ', 'application/x-www-form-urlencoded'];
   for (const [index, type] of types.entries()) {
-    const queue = connect(t).queue(`exact-${index}`);
+    const { client, sizes } = await observe(t, { shared: () => true });
     const value = new Value(new Uint8Array([255, 123]), type);
-    await Promise.all(numbers(3).map(() => queue.send(value, { group: 'é' })));
+    await Promise.all(numbers(6).map(() => client.queue(`exact-${index}`).send(value, options)));
 
-    const found = (await collect(queue.messages())).map(({ value, group }) => JSON.stringify([value, group]));
-    assert.equal(new Set(found).size, 1, type);
+    const found = (await messages(t, `exact-${index}`)).map(({ value, group }) => JSON.stringify([value, group]));
+    assert.equal(sizes().at(-1), 2);
+    assert.deepEqual(found, Array(6).fill(found[0]));
   }
 });
 
-test('items keep their headers and dedup results', async (t) => {
-  const { client, sizes } = await observe(t);
-  const send = (id) => client.queue('dedup').send('x', { dedupId: id, headers: { Id: id } });
-  const results = await Promise.all(['a', 'b', 'b', 'c'].map(send));
-
-  assert.deepEqual(sizes(), [1, 3]);
-  assert.deepEqual(
-    results.map(({ duplicate }) => Boolean(duplicate)),
-    [false, false, true, false],
-  );
-  assert.equal((await messages(t, 'dedup')).map(({ headers }) => headers.Id).join(''), 'abc');
-});
-
-test('what an item cannot express travels alone', async (t) => {
-  const { client, sizes } = await observe(t);
-  const queue = client.queue('alone');
-  const traceparent = `00-${'1'.repeat(32)}-${'2'.repeat(16)}-01`;
-  const options = [
-    { ttl: '1h' },
-    { id: 'a' },
-    { generation: 1 },
-    { replace: true, dedupId: 'a' },
-    { idempotencyKey: 'own' },
-    { traceparent },
-    { fence: (await connect(t).lock('alone').acquire()).fence },
+test('a message with headers is stored exactly', async (t) => {
+  const cases = [
+    [{ id: 'a b' }, 'text/plain', 2],
+    [{ Id: 'a' }, 'text/plain', 1],
+    [{ id: ' é' }, 'text/plain', 1],
+    [{ id: 'a' }, 'application/x-www-form-urlencoded', 1],
   ];
-  const calls = [
-    ...options.map((it) => () => queue.send('x', it)),
-    () => queue.send(new Uint8Array(40_000)),
-    () => client.topic('alone').publish('x', { expectLastSeq: 0 }),
-  ];
-  for (const call of calls) await Promise.allSettled([call(), call(), call()]);
+  for (const [index, [headers, type, largest]] of cases.entries()) {
+    const { client, sizes } = await observe(t);
+    const send = () => client.queue(`headers-${index}`).send(new Value('x', type), { headers });
+    const results = await Promise.all(numbers(6).map(send));
 
-  assert.deepEqual(sizes(), Array(3 * calls.length).fill(1));
+    const found = (await messages(t, `headers-${index}`)).map((it) => [it.headers, it.value.contentType]);
+    assert.deepEqual(found, Array(6).fill([headers, type]));
+    assert.equal(new Set(results.map(({ id }) => id)).size, 6);
+    assert.equal(sizes().at(-1), largest);
+  }
 });
 
-test('a batch whose response is lost is stored once', async (t) => {
-  const { client, requests } = await observe(t, { 1: () => true });
-  const results = await Promise.all(sendEach(client, 'lost', 10));
+test('a publish with its own idempotency key repeats a batch of one', async (t) => {
+  const topic = connect(t).topic('own-key');
+  const first = await topic.publishAll([{ value: 'x' }], { idempotencyKey: 'own' });
 
-  assert.equal(requests[1].key, requests[2].key);
-  assert.equal(new Set(results.map(({ id }) => id)).size, 10);
-  assert.deepEqual(await stored(t, 'lost'), numbers(10));
+  assert.deepEqual(await topic.publish('x', { idempotencyKey: 'own' }), first);
 });
 
-test('the calls of a rejected batch repeat alone, in order', async (t) => {
-  await connect(t).queue('full').configure({ max_length: 6 });
-  const results = await Promise.allSettled(sendEach(connect(t), 'full', 10));
+test('a large value travels alone', async (t) => {
+  const { client, sizes } = await observe(t);
+  await Promise.all(numbers(10).map(() => client.queue('alone').send(new Uint8Array(40_000))));
 
-  assert.deepEqual(await stored(t, 'full'), numbers(6));
-  assert.deepEqual(
-    results.map(({ reason }) => reason?.code),
-    [...Array(6).fill(undefined), ...Array(4).fill('queue_full')],
-  );
+  assert.deepEqual(sizes(), Array(10).fill(1));
 });
 
-test('a batch is not split after an attempt with an unknown effect', async (t) => {
-  await connect(t).queue('unsplit').configure({ max_length: 6 });
-  const { client, sizes } = await observe(t, { 1: () => true });
-  const results = await Promise.allSettled(sendEach(client, 'unsplit', 10));
+test("only a single request runs in a caller's context", async (t) => {
+  const caller = new AsyncLocalStorage();
+  const seen = [];
+  const client = caller.run('creator', () => connect(t));
+  const { request } = http;
+  t.mock.method(http, 'request', (options) => {
+    if (options.path.startsWith('/v1/queues/contexts/')) seen.push(caller.getStore());
+    return request(options);
+  });
 
-  assert.deepEqual(sizes(), [1, 9, 9]);
-  assert.equal(results.filter(({ reason }) => reason?.code === 'queue_full').length, 9);
+  for (const count of [5, 10]) {
+    await Promise.all(numbers(count).map((text) => caller.run(text, () => client.queue('contexts').send(text))));
+  }
+  assert.deepEqual(seen, [...numbers(5), ...numbers(4), undefined]);
+});
+
+test('each call has its own error after a lost response', async (t) => {
+  await connect(t).queue('full').configure({ max_length: 7 });
+  const { client } = await observe(t, { shared: () => true });
+  const results = await Promise.allSettled(sendEach(client, 'full', 10));
+
+  const errors = results.filter(({ reason }) => reason).map(({ reason }) => [reason.code, reason.effect]);
+  assert.deepEqual(errors, Array(3).fill(['queue_full', 'none']));
+  assert.equal((await stored(t, 'full')).length, 7);
 });
 
 test('an abort ends only its own call, and reports whether that had left', async (t) => {
   const held = gate();
-  const { client } = await observe(t, { 1: held.step });
+  const { client } = await observe(t, { shared: held.step });
   const queue = client.queue('aborted');
   const early = new AbortController();
   const late = new AbortController();
-  const signals = [undefined, late.signal, early.signal, undefined];
-  const sends = signals.map((signal, index) => queue.send(String(index), { signal }));
+  const alone = sendEach(client, 'aborted', MAX_IN_FLIGHT);
+  const sends = [late.signal, early.signal, undefined].map((signal, index) => queue.send(`1${index}`, { signal }));
 
   early.abort();
-  assert.deepEqual(await failure(sends[2]), ['AbortError', 'none']);
+  assert.deepEqual(await failure(sends[1]), ['AbortError', 'none']);
   await until(() => held.hasArrived);
   late.abort();
-  assert.deepEqual(await failure(sends[1]), ['AbortError', 'unknown']);
+  assert.deepEqual(await failure(sends[0]), ['AbortError', 'unknown']);
 
   held.open();
-  await sends[3];
-  assert.deepEqual(await stored(t, 'aborted'), ['0', '1', '3']);
+  await Promise.all([...alone, sends[2]]);
+  assert.deepEqual(await stored(t, 'aborted'), [...numbers(MAX_IN_FLIGHT), '10', '12']);
 });
 
 test('a timeout ends only its own call', async (t) => {
   const held = gate();
-  const { client, requests } = await observe(t, { 0: held.step, 1: held.step, 2: held.step });
-  const patient = sendEach(client, 'timeouts', 2);
-  await until(() => requests.length > 0);
+  const { client } = await observe(t, { single: held.step }, { attemptTimeout: '1h' });
+  const patient = sendEach(client, 'timeouts', 6);
 
-  assert.equal((await failure(client.queue('timeouts').send('x', { timeout: 100 })))[0], 'UnreachableError');
+  assert.deepEqual(await failure(client.queue('timeouts').send('x', { timeout: 100 })), ['UnreachableError', 'none']);
   held.open();
   await Promise.all(patient);
-});
-
-test('a stalled request does not hold later calls', async (t) => {
-  const held = gate();
-  const { client, sizes } = await observe(t, { 0: held.step }, { timeout: '1h', attemptTimeout: '1h' });
-  const [stalled, ...later] = sendEach(client, 'stalled', 5);
-  await Promise.all(later);
-  await client.queue('stalled').send('next');
-
-  assert.deepEqual(sizes(), [1, 4, 1]);
-  held.open();
-  await stalled;
+  assert.deepEqual(await stored(t, 'timeouts'), numbers(6));
 });
 
 test('closing reports whether each call has left', async (t) => {
   const held = gate();
-  const { client } = await observe(t, { 1: held.step });
-  const [, ...departed] = sendEach(client, 'closed', 3);
+  const { client } = await observe(t, { single: held.step, shared: held.step });
+  const outcomes = Promise.all(sendEach(client, 'closed', MAX_IN_FLIGHT + 101).map(failure));
   await until(() => held.hasArrived);
-  const outcomes = Promise.all([...departed, client.queue('closed').send('x')].map(failure));
   await client.close();
 
-  assert.deepEqual(await outcomes, [
-    ['ClosedError', 'unknown'],
+  assert.deepEqual((await outcomes).slice(-2), [
     ['ClosedError', 'unknown'],
     ['ClosedError', 'none'],
   ]);
-});
-
-test('calls whose timeout has passed while they waited are not sent', async (t) => {
-  const first = gate();
-  const { client, sizes } = await observe(t, { 0: first.step }, { timeout: 2000 });
-  const [stalled, ...waiting] = sendEach(client, 'expired', 3).map(failure);
-
-  // The event loop is blocked, as if the process had been paused.
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2100);
-
-  for (const outcome of await Promise.all(waiting)) assert.deepEqual(outcome, ['UnreachableError', 'none']);
-  await stalled;
-  first.open();
-  assert.ok(sizes().length <= 1);
 });

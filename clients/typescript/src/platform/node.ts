@@ -1,5 +1,6 @@
 /** The platform for Node. */
 
+import { AsyncResource } from 'node:async_hooks';
 import { Buffer } from 'node:buffer';
 import cluster from 'node:cluster';
 import { closeSync, existsSync, fstatSync, openSync, readSync } from 'node:fs';
@@ -10,6 +11,8 @@ import { setImmediate } from 'node:timers/promises';
 import { getSystemErrorMap } from 'node:util';
 import { NodeConnector, tlsAdvice } from './node-tls.js';
 import type { FileContents, Platform } from './platform.js';
+
+const moduleContext = new AsyncResource('coracle');
 
 function readFile(path: string, limit: number): FileContents {
   let file: number | undefined;
@@ -68,6 +71,7 @@ export const platform: Platform = {
   },
 
   nextTurn: () => setImmediate(),
+  runDetached: (task) => moduleContext.runInAsyncScope(task),
   portSharer: () => (cluster.isWorker ? String(process.pid) : undefined),
   processName,
   readFile,

@@ -65,6 +65,8 @@ export interface Platform {
   unref(timer: ReturnType<typeof setTimeout>): void;
   /** Resolves once the event loop has handled the IO that is ready. */
   nextTurn(): Promise<void>;
+  /** Runs `task` outside the caller's asynchronous context, such as its trace, if the runtime has one. */
+  runDetached(task: () => void): void;
   /** Returns an ID of this process if others can listen on the same port. */
   portSharer(): string | undefined;
   /** Names this program and its host for other clients, without arguments or URL paths, which may be secret. */

@@ -78,6 +78,7 @@ export const platform: Platform = {
   },
 
   nextTurn: () => new Promise((resolve) => setTimeout(resolve)),
+  runDetached: (task) => task(),
   portSharer: () => undefined,
   processName,
   readFile: () => ({ problem: 'files are supported only in Node', exists: false }),

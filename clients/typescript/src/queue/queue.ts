@@ -1,16 +1,15 @@
 /** Work queues and barrier queues. */
 
 import { checkOptions, flag, integer, invalid, isRecord, list, text } from '../arguments.js';
-import { jsonBody, valueBody } from '../body.js';
+import { fitsSingleRequest, jsonBody, messageBody, valueBody } from '../body.js';
 import { waitEnd, waitStep } from '../claim/request.js';
 import type { WaitOptions } from '../claim/request.js';
 import { now } from '../clock.js';
-import { encodeItem } from '../combiner.js';
 import { CALL, READ, WRITE } from '../core.js';
 import type { Core, ReadOptions, WriteOptions } from '../core.js';
 import { formatDuration } from '../duration.js';
 import type { Duration } from '../duration.js';
-import { InvalidError } from '../errors.js';
+import { InvalidError, ProtocolError } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { liveId } from '../session/session.js';
 import type { Session } from '../session/session.js';
@@ -117,13 +116,6 @@ function sendQuery({ session, generation, replace }: SendOptions): Query {
   };
 }
 
-/** Returns the result of each message of a single call or batch. */
-function splitSent(data: object): api.QueueSent[] {
-  if (!('items' in data)) return [data as api.QueueSent];
-  const { items, revision } = data as api.QueueSentMany;
-  return Array.isArray(items) ? items.map((item) => ({ ...item, revision })) : [];
-}
-
 export class Queue {
   readonly name: string;
   readonly #core: Core;
@@ -140,19 +132,25 @@ export class Queue {
 
   async send(value: ValueInput, options: SendOptions = {}): Promise<api.QueueSent> {
     checkOptions(options, [...WRITE, ...MESSAGE, 'session', 'generation', 'replace']);
-    const path = `${this.#path}/messages`;
-    const target = withQuery(path, sendQuery(options));
+    const target = withQuery(`${this.#path}/messages`, sendQuery(options));
     const fields = messageFields(value, options);
-    // HTTP headers would change the case of names, and cannot carry all text.
-    const call: Call =
-      options.headers === undefined
-        ? { method: 'POST', target: withQuery(target, messageQuery(options)), ...valueBody(value) }
-        : { method: 'POST', target: withQuery(target, { batch: true }), ...jsonBody({ items: [fields] }) };
+    const { headers, ttl, id, idempotencyKey } = options;
 
-    // In a barrier queue, a batch opens no session for `ttl`, and omits that of a known `id`.
-    const isAlone = target !== path || options.ttl !== undefined || options.id !== undefined;
-    const item = isAlone ? undefined : encodeItem(fields);
-    return this.#core.combiner.send({ path, call, item, split: splitSent }, options);
+    // In a barrier queue, a batch opens no session for `ttl`, and omits that of a known `id`. A program's own key may be
+    // repeated by another release of this library, which must then send the same request.
+    const dependsOnForm = (ttl ?? id ?? idempotencyKey) !== undefined;
+    if (headers === undefined || (!dependsOnForm && fitsSingleRequest(fields.value, headers))) {
+      const single = { target: withQuery(target, messageQuery(options)), ...messageBody(fields.value, headers) };
+      return this.#core.combiner.send(this.#path, { method: 'POST', ...single }, options);
+    }
+
+    const batch = { target: withQuery(target, { batch: true }), ...jsonBody({ items: [fields] }) };
+    const { items, revision } = await this.#core.fetch<Partial<api.QueueSentMany>>(
+      { method: 'POST', ...batch },
+      options,
+    );
+    if (items?.[0] && revision !== undefined) return { ...items[0], revision };
+    throw new ProtocolError('the response does not have a result for the message', 'unknown');
   }
 
   /** Sends several messages atomically and in order. */

@@ -28,6 +28,14 @@ import { RetriedWait } from './retried-wait.js';
 /** The `Retry-After` of one node's proxy says nothing about the next node, so it delays a failover only this long. */
 const MAX_FAILOVER_DELAY = 1000;
 
+/** Replaces a call's first attempt, which `sendAlone` would make. `end` is the call's deadline. */
+export type FirstAttempt = (
+  call: Call,
+  signals: Signals,
+  end: number,
+  sendAlone: () => Promise<Reply | Failure>,
+) => Promise<Reply | Failure>;
+
 export class Transport {
   readonly endpoints: Endpoints;
   readonly endpointCount: number;
@@ -70,7 +78,7 @@ export class Transport {
   }
 
   /** Sends a call until it has a final outcome, or `timeout` has passed on top of its `wait`. */
-  async send<T>(call: Call, signals: Signals, timeout = this.timeout): Promise<Reply<T>> {
+  async send<T>(call: Call, signals: Signals, timeout = this.timeout, first?: FirstAttempt): Promise<Reply<T>> {
     const kind = kindOf(call);
     let mayRedate = kind === 'change' && call.key === undefined;
     if (mayRedate) call.key = this.#keys.next();
@@ -84,9 +92,14 @@ export class Transport {
     let tlsFailures = 0;
     try {
       for (let next = call; ;) {
-        const limit = Math.max(Math.min(this.attemptTimeout, end - now()), 1);
-        const route = this.endpoints.current;
-        const outcome = await this.attempt(next, { route, timeout: limit + (next.wait ?? 0), signals, extension });
+        let limit = 0;
+        const attempt = (): Promise<Reply | Failure> => {
+          limit = Math.max(Math.min(this.attemptTimeout, end - now()), 1);
+          const route = this.endpoints.current;
+          return this.attempt(next, { route, timeout: limit + (next.wait ?? 0), signals, extension });
+        };
+        const outcome = await (first ? first(next, signals, end, attempt) : attempt());
+        first = undefined;
         if (outcome.ok) return outcome as Reply<T>;
 
         const { problem } = outcome;
