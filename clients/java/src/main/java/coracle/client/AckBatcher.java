@@ -4,6 +4,7 @@ import coracle.client.errors.ClaimLostException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
@@ -12,6 +13,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
 import java.util.function.IntConsumer;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
@@ -21,6 +23,8 @@ import org.jspecify.annotations.Nullable;
  *
  * <p>A busy worker holds them instead, and takes them along in its next receive. It must release them before it waits for
  * anything other than such a receive or a free handler.
+ *
+ * <p>A stopping worker requeues its messages in the same way.
  */
 final class AckBatcher {
     /** {@code mayBeApplied} is true after a receive with an unknown effect, which can itself have made the receipt stale. */
@@ -40,6 +44,7 @@ final class AckBatcher {
     }
 
     private final Source<?> source;
+    private final Function<List<String>, Call> request;
     private final IntConsumer freeHandlers;
     private final Deque<Ack> waiting = new ArrayDeque<>();
     private boolean isSending;
@@ -47,16 +52,17 @@ final class AckBatcher {
     private boolean isClosed;
 
     /**
-     * {@code freeHandlers} receives the number of acknowledgements that have ended in any way, or 0 when there is a new one
-     * to {@link #take}.
+     * {@code request} builds the call that settles receipts. {@code freeHandlers} receives the number of acknowledgements
+     * that have ended in any way, or 0 when there is a new one to {@link #take}.
      */
-    AckBatcher(Source<?> source, IntConsumer freeHandlers) {
+    AckBatcher(Source<?> source, Function<List<String>, Call> request, IntConsumer freeHandlers) {
         this.source = source;
+        this.request = request;
         this.freeHandlers = freeHandlers;
     }
 
-    /** Acknowledges a delivery. Renewals stop even if that fails, so the message then times out. */
-    CompletableFuture<Void> acknowledge(Delivery delivery) {
+    /** Settles a delivery. Renewals stop even if that fails, so the message then times out. */
+    CompletableFuture<Void> add(Delivery delivery) {
         var ack = new Ack(delivery, new CompletableFuture<>(), false);
         delivery.beginSettling();
         boolean isForReceive;
@@ -155,7 +161,7 @@ final class AckBatcher {
     /** Returns a future that succeeds when all acknowledgements of the request have ended in any way. */
     private CompletableFuture<Void> send(List<Ack> batch) {
         var receipts = batch.stream().map(ack -> ack.delivery().receipt()).toList();
-        return Futures.attempt(() -> source.context().cleanUp(source.settle("ack", receipts)))
+        return Futures.attempt(() -> source.context().cleanUp(request.apply(receipts)))
                 .thenApply(response -> stale(response.decode(Model.SettledMany::fromJson)))
                 .handle((stale, failure) -> {
                     RuntimeException error = failure == null ? null : Futures.cause(failure);

@@ -250,12 +250,18 @@ public final class Job<M> implements AutoCloseable {
     }
 
     CompletableFuture<Void> requeue() {
+        return requeue(open -> settle(source.requeue(List.of(open.receipt()))));
+    }
+
+    /** Requeues the message with {@code send}, unless the delivery has ended. */
+    CompletableFuture<Void> requeue(Function<Delivery, CompletableFuture<Void>> send) {
         if (!delivery.isOpen()) {
             return completedFuture(null);
         }
-        return Futures.recover(
-                settle(source.requeue(List.of(delivery.receipt()))),
-                error -> DeliveryRenewer.isStale(error) ? completedFuture(null) : failedFuture(error));
+        return Futures.recover(send.apply(delivery), error -> {
+            boolean isStale = error instanceof ClaimLostException || DeliveryRenewer.isStale(error);
+            return isStale ? completedFuture(null) : failedFuture(error);
+        });
     }
 
     /** Sends a call that ends the delivery. Renewals stop even if it fails, so the message then times out. */

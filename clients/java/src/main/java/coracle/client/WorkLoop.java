@@ -59,6 +59,7 @@ final class WorkLoop<M> {
     private final BiFunction<Job<M>, Cancellation, CompletableFuture<?>> handler;
     private final WorkerWait<M> waits;
     private final AckBatcher acks;
+    private final AckBatcher requeues;
     private final Backoff backoff = new Backoff();
     private final Cancellation stopReceiving = new Cancellation();
     private final Cancellation stopHandlers = new Cancellation();
@@ -86,7 +87,8 @@ final class WorkLoop<M> {
         this.handler = handler;
         context = source.context();
         waits = new WorkerWait<>(source, stopReceiving, drained);
-        acks = new AckBatcher(source, this::free);
+        acks = new AckBatcher(source, receipts -> source.settle("ack", receipts), this::free);
+        requeues = new AckBatcher(source, source::requeue, count -> {});
         settingsExpire = context.scheduler().now();
     }
 
@@ -255,7 +257,7 @@ final class WorkLoop<M> {
                     cancelLimit.run();
                     // The work is done, so try even after a loss on our clock. The receipt may still be valid.
                     return error == null && !job.delivery().isSettled()
-                            ? acks.acknowledge(job.delivery())
+                            ? acks.add(job.delivery())
                             : Futures.attempt(() -> giveBack(job, error, stop.reason()))
                                     .whenComplete((given, failure) -> free(1));
                 })
@@ -311,7 +313,7 @@ final class WorkLoop<M> {
             return countFailure(job, cancellation.getMessage());
         }
         if (cancellation != null || error == stopped || context.engine().calls().isCancelled()) {
-            return job.requeue();
+            return job.requeue(requeues::add);
         }
         Engine.LOG.log(Level.WARNING, "the handler failed for " + job, error);
         if (isOutOfSpace(error)) {
