@@ -44,6 +44,10 @@ final class Command {
         return fields.get(name) != null;
     }
 
+    boolean isFalse(String name) {
+        return Boolean.FALSE.equals(fields.get(name));
+    }
+
     String text(String name) {
         return (String) fields.get(name);
     }
@@ -65,7 +69,7 @@ final class Command {
         for (var header : ((Map<?, ?>) fields.getOrDefault("headers", Map.of())).entrySet()) {
             message = message.header((String) header.getKey(), (String) header.getValue());
         }
-        return message;
+        return has("priority") ? message.priority((int) number("priority")) : message;
     }
 
     Health probe() throws InterruptedException {

@@ -62,7 +62,8 @@ abstract class Commands {
 
     final Map<String, ?> run(Command command) {
         switch (command.text("op")) {
-            case "connect" -> client = new Coracle();
+            case "connect" -> client =
+                    new Coracle(Config.fromEnvironment().combineSends(!command.isFalse("combine_sends")));
             case "close" -> client.close();
             case "cancel" -> target(command).cancelled.complete(null);
             case "close_session" -> handle(command, "target", Session.class).close();
@@ -70,7 +71,7 @@ abstract class Commands {
             case "check" -> handle(command, "target", Claim.class).check();
             case "finish" -> finish(command);
             case "send" -> {
-                var queue = client.queue(command.text("queue"));
+                var queue = traced(command).queue(command.text("queue"));
                 call(() -> queue.send(command.message()), () -> queue.async().send(command.message()));
             }
             case "work" -> runWorker(command);
@@ -193,9 +194,13 @@ abstract class Commands {
             given.add(handle(command, "fence", Claim.class).fence());
         }
         WriteOption[] options = given.toArray(new WriteOption[0]);
-        Kv kv = (command.has("traceparent") ? client.withTraceparent(command.text("traceparent")) : client).kv();
+        Kv kv = traced(command).kv();
         return call(() -> kv.put(command.text("key"), command.value(), options), () -> kv.async()
                 .put(command.text("key"), command.value(), options));
+    }
+
+    private Coracle traced(Command command) {
+        return command.has("traceparent") ? client.withTraceparent(command.text("traceparent")) : client;
     }
 
     private Claimable<?> claimable(Command command) {

@@ -31,6 +31,7 @@ public final class Config {
     private Duration timeout = Duration.ofSeconds(30);
     private Credentials credentials = new Credentials.None();
     private Tls tls = new Tls(null, null, null, null);
+    private boolean combinesSends = true;
     private InstantSource wallClock = InstantSource.system();
 
     /** Creates the default settings, which ignore the environment. */
@@ -142,6 +143,12 @@ public final class Config {
         return this;
     }
 
+    /** Sets whether concurrent sends and publishes share requests under load, which they do by default. */
+    public Config combineSends(boolean isEnabled) {
+        combinesSends = isEnabled;
+        return this;
+    }
+
     /** Authenticates with an access token. */
     public Config token(String token) {
         if (Text.checked("the access token", token).isBlank()) {
@@ -200,7 +207,7 @@ public final class Config {
     }
 
     Context newContext() {
-        return new Context(new Engine(endpoints, credentials, tls, timeout, wallClock), timeout, null);
+        return new Context(new Engine(endpoints, credentials, tls, timeout, wallClock, combinesSends), timeout, null);
     }
 
     /** Describes the settings without any secret. */

@@ -3,33 +3,18 @@ package coracle.client;
 import coracle.client.errors.InvalidException;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
-import coracle.client.internal.Context;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.json.RequestBody;
 import coracle.client.internal.json.Text;
-import coracle.client.internal.send.Outgoing;
 import coracle.client.internal.transport.Call;
 import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.regex.Pattern;
 
 /** A message to send to a queue or publish to a topic. It is immutable, and the server rejects options that do not apply. */
 public final class Message {
-    /** A larger value gains nothing from a batch, which encodes it as base64. */
-    private static final int MAX_COMBINED_BYTES = 32 << 10;
-
-    /** The field names and punctuation of a batch item. */
-    private static final int ITEM_BYTES = 64;
-
-    private static final int MAX_CONTENT_TYPE_BYTES = 255;
-    private static final Set<String> USUAL_TYPES = Set.of(Value.TEXT, Value.JSON, Value.BYTES);
-    /** The server checks, trims or replaces other content types in a single request, but not in a batch. */
-    private static final Pattern VERBATIM_TYPE =
-            Pattern.compile("(?i)(?!application/x-www-form-urlencoded|multipart/)[\\w.+-]+/[\\w.+-]+(;[ -~]*[!-~])?");
-
     private static final Pattern HEADER_NAME = Pattern.compile("[a-z0-9-]+");
     private static final Pattern HEADER_VALUE = Pattern.compile("[!-~]([ -~]*[!-~])?");
 
@@ -105,39 +90,6 @@ public final class Message {
                 && !headers.entrySet().stream()
                         .allMatch(header -> HEADER_NAME.matcher(header.getKey()).matches()
                                 && HEADER_VALUE.matcher(header.getValue()).matches());
-    }
-
-    boolean hasTtl() {
-        return options.containsKey("ttl");
-    }
-
-    /** Whether a call with these settings may share a request with others. A batch has one set of them. */
-    boolean canCombine(Context context, WriteOption... settings) {
-        String type = value.contentType();
-        boolean isVerbatim = USUAL_TYPES.contains(type)
-                || (type.length() <= MAX_CONTENT_TYPE_BYTES
-                        && VERBATIM_TYPE.matcher(type).matches());
-        return settings.length == 0
-                && context.traceparent() == null
-                && value.size() <= MAX_COMBINED_BYTES
-                && isVerbatim
-                && !needsBatch();
-    }
-
-    Outgoing toOutgoing(Call single) {
-        int valueBytes = (value.size() + 2) / 3 * 4 + 2 * value.contentType().length();
-        return new Outgoing(
-                single, this::toItem, ITEM_BYTES + valueBytes + maxJsonBytes(options) + maxJsonBytes(headers));
-    }
-
-    private static int maxJsonBytes(Map<String, ?> fields) {
-        int bytes = 0;
-        for (var field : fields.entrySet()) {
-            // An escaped character takes six bytes.
-            bytes += 6
-                    * (1 + field.getKey().length() + field.getValue().toString().length());
-        }
-        return bytes;
     }
 
     Call toCall(String path) {

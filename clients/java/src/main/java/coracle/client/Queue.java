@@ -43,10 +43,7 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         return with(source.withOwner(name));
     }
 
-    /**
-     * Stores a message exactly once, however often the call is retried. The queue is created if necessary. Concurrent
-     * sends without options share requests, and each has its own result.
-     */
+    /** Stores a message exactly once, however often the call is retried. The queue is created if necessary. */
     public Model.QueueSentItem send(Message message, WriteOption... options) {
         return await(() -> async().send(message, options));
     }
@@ -224,16 +221,10 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         }
 
         public CompletableFuture<Model.QueueSentItem> send(Message message, WriteOption... options) {
-            String messages = path + "/messages";
-            Call call =
-                    WriteOption.apply(Arguments.required("the message", message).toCall(messages), options);
-            // In a barrier queue, only a single request with a TTL opens a session for its item.
-            if (message.canCombine(context, options) && !message.hasTtl()) {
-                return context.engine().sends().send(context, messages, message.toOutgoing(call));
-            }
-
-            return context.call(
-                    call,
+            Call call = Arguments.required("the message", message).toCall(path + "/messages");
+            return context.sendMessage(
+                    path,
+                    WriteOption.apply(call, options),
                     json -> message.needsBatch()
                             ? Model.QueueSentMany.fromJson(json).items().get(0)
                             : Model.QueueSentItem.fromJson(json));

@@ -25,10 +25,7 @@ public final class Topic {
         path = "/v1/topics/" + Text.segment(name);
     }
 
-    /**
-     * Stores a message exactly once, however often the call is retried. The topic is created if necessary. Concurrent
-     * publishes without options share requests, and each has its own result.
-     */
+    /** Stores a message exactly once, however often the call is retried. The topic is created if necessary. */
     public Model.Published publish(Message message, WriteOption... options) {
         return await(() -> async().publish(message, options));
     }
@@ -76,12 +73,8 @@ public final class Topic {
         private Async() {}
 
         public CompletableFuture<Model.Published> publish(Message message, WriteOption... options) {
-            String messages = path + "/messages";
-            Call call =
-                    WriteOption.apply(Arguments.required("the message", message).toCall(messages), options);
-            return message.canCombine(context, options)
-                    ? context.engine().publishes().send(context, messages, message.toOutgoing(call))
-                    : context.call(call, Model.Published::fromJson);
+            Call call = Arguments.required("the message", message).toCall(path + "/messages");
+            return context.sendMessage(path, WriteOption.apply(call, options), Model.Published::fromJson);
         }
 
         public CompletableFuture<Model.Published> publish(String text, WriteOption... options) {

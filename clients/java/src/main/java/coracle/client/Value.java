@@ -43,10 +43,6 @@ public final class Value {
         return new Value(Text.checked("a value", json).getBytes(UTF_8), JSON);
     }
 
-    int size() {
-        return bytes.length;
-    }
-
     /** Returns a copy of the bytes. */
     public byte[] bytes() {
         return bytes.clone();

@@ -6,7 +6,6 @@ import static coracle.client.Conditions.result;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
-import static org.junit.jupiter.api.Assertions.assertNotSame;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -21,6 +20,7 @@ import coracle.client.generated.Requests;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -32,11 +32,12 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 
-/** Sends and publishes that start while another is in flight. */
+/** Sends and publishes that start while several are in flight. */
 @ExtendWith(CoracleExtension.class)
 class CombinedSendsTest {
     private static final String SINGLE = "POST .*/messages";
-    private static final String BATCH = "POST .*/messages\\?batch=true";
+    private static final String SHARED = "POST .*/combined";
+    private static final int MAX_IN_FLIGHT = 4;
 
     private Relay relay;
     private Coracle coracle;
@@ -66,7 +67,7 @@ class CombinedSendsTest {
                 Message.of(Value.json("{ \"a\": 1.0 }")),
                 Message.of(Value.of(new byte[] {-1}, Value.TEXT)),
                 Message.of(Value.of(new byte[0], "image/svg+xml; x=1")));
-        Relay.Hold first = occupyLane();
+        Relay.Hold first = occupyOutbox();
         // Each call has a handle of its own.
         var sends = messages.stream()
                 .map(message -> coracle.queue("q").async().send(message))
@@ -75,8 +76,8 @@ class CombinedSendsTest {
 
         assertTrue(result(sends.get(2)).duplicate());
         assertEquals(result(sends.get(1)).id(), result(sends.get(2)).id());
-        assertEquals(1, relay.count(SINGLE));
-        assertEquals(1, relay.count(BATCH));
+        assertEquals(MAX_IN_FLIGHT, relay.count(SINGLE));
+        assertEquals(1, relay.count(SHARED));
         assertEquals(Map.of("trace", "7"), stored(sends.get(0)).headers());
         assertEquals("g", stored(sends.get(0)).group());
         assertEquals(Value.of(new byte[] {-1, 0}), stored(sends.get(1)).value());
@@ -90,95 +91,78 @@ class CombinedSendsTest {
     @Test
     void publishesHaveTheirOwnSequenceNumbers() throws Exception {
         var topic = coracle.topic("t").async();
-        Relay.Hold first = relay.hold(SINGLE);
+        Relay.Hold first = occupy(() -> topic.publish("first"));
         var publishes = Stream.of("a", "b", "c", "d").map(topic::publish).toList();
         first.release();
 
         for (int index = 0; index < publishes.size(); index++) {
-            assertEquals(index + 1, result(publishes.get(index)).seq());
+            assertEquals(index + 2, result(publishes.get(index)).seq());
             assertNull(result(publishes.get(index)).firstSeq());
         }
-        assertEquals(1, relay.count(BATCH));
+        assertEquals(1, relay.count(SHARED));
     }
 
     @Test
-    void aBatchIsLimitedInItemsAndBytes() throws Exception {
-        Relay.Hold first = occupyLane();
-        var small = IntStream.range(0, 102).mapToObj(index -> queue.send("x")).toList();
-        first.release();
-        result(small.get(101));
-        assertEquals(2, relay.count(BATCH));
+    void aFullRequestLeavesAtOnce() throws Exception {
+        occupyOutbox();
+        var small = IntStream.range(0, 100).mapToObj(index -> queue.send("x")).toList();
+        result(small.get(99));
 
-        Relay.Hold second = occupyLane();
         Message message = Message.of(Value.of(new byte[30_000]));
-        var large = IntStream.range(0, 8).mapToObj(index -> queue.send(message)).toList();
-        second.release();
-        result(large.get(7));
-        assertEquals(4, relay.count(BATCH));
+        var large = IntStream.range(0, 9).mapToObj(index -> queue.send(message)).toList();
+        result(large.get(8));
+        assertEquals(2, relay.count(SHARED));
     }
 
     @Test
-    void callsThatABatchCannotExpressTravelAlone() throws Exception {
-        var traced = coracle.withTraceparent("00-" + "1".repeat(32) + "-" + "2".repeat(16) + "-01");
-        occupyLane();
-        for (int round = 0; round < 2; round++) {
-            queue.send(Message.of("x").dedupId("id"), WriteOption.replace());
-            queue.send(Message.of("x").ttl(Duration.ofHours(1)));
-            queue.send(Message.of(Value.of(new byte[40_000])));
-            queue.send(Message.of(Value.of(new byte[1], "application/x-www-form-urlencoded")));
-            queue.send(Message.of(Value.of(new byte[1], "")));
-            queue.send(Message.of(Value.of(new byte[1], "no media type")));
-            traced.queue("q").async().send("x");
-        }
+    void largeValuesAndBatchBodiesTravelAlone() throws Exception {
+        occupyOutbox();
+        result(queue.send(Message.of(Value.of(new byte[40_000]))));
+        result(queue.send(Message.of("x").header("Upper", "case")));
 
-        eventually("all calls have left", () -> relay.count("POST .*") == 15 || relay.count(BATCH) > 0);
-        assertEquals(0, relay.count(BATCH));
+        assertEquals(MAX_IN_FLIGHT + 1, relay.count(SINGLE));
+        assertEquals(0, relay.count(SHARED));
     }
 
     @Test
-    void aRejectedBatchIsRepeatedInOrder() throws Exception {
-        direct.configure(new Requests.QueueConfig().maxLength(4L));
-        Relay.Hold first = occupyLane();
+    void eachCallHasItsOwnErrorAfterALostResponse() throws Exception {
+        direct.configure(new Requests.QueueConfig().maxLength(3L));
+        Relay.Hold first = occupyOutbox();
+        relay.loseResponse(SHARED);
         var invalid = queue.send(Message.of("invalid").priority(3));
-        var sends = Stream.of("a", "b", "c", "d").map(queue::send).toList();
+        var sends = Stream.of("a", "b").map(queue::send).toList();
         first.release();
 
         assertEquals(ErrorCode.QUEUE_KIND_MISMATCH, problem(invalid).code());
-        assertEquals(ErrorCode.QUEUE_FULL, problem(sends.get(3)).code());
-        assertEquals(List.of("first", "a", "b", "c"), texts());
-    }
-
-    @Test
-    void aBatchWhoseResponseIsLostIsStoredOnce() throws Exception {
-        Relay.Hold first = occupyLane();
-        relay.loseResponse(BATCH);
-        var sends = Stream.of("a", "b").map(queue::send).toList();
-        first.release();
-
+        assertEquals("a", stored(sends.get(0)).value().text());
         assertEquals("b", stored(sends.get(1)).value().text());
-        assertEquals(2, relay.count(BATCH));
-        assertEquals(List.of("first", "a", "b"), texts());
     }
 
     @Test
-    void aBatchThatMayHaveBeenStoredIsNeverSplit() throws Exception {
-        Relay.Hold first = occupyLane();
-        Relay.Hold batch = relay.hold(BATCH);
-        relay.loseResponse(BATCH);
-        var sends = Stream.of("a", "b").map(queue::send).toList();
+    void aCombinedSendCanBeRepeatedAlone(Coracle client) throws Exception {
+        var fence = client.lock("a").acquire(Duration.ZERO).fence();
+        var other = client.lock("b").acquire(Duration.ZERO).fence();
+        var messages = Stream.of(" text/html ", "application/x-www-form-urlencoded", "")
+                .map(type -> Message.of(Value.of(new byte[] {'x'}, type)))
+                .map(message -> message.group("é &").header("a", "b").ttl(Duration.ofHours(1)))
+                .toList();
+        Relay.Hold first = occupyOutbox();
+        relay.loseResponse(SHARED);
+        var sends = messages.stream()
+                .map(message -> queue.send(message, fence, other))
+                .toList();
         first.release();
-        result(batch.arrived());
-        relay.reject(BATCH, 409, ErrorCode.QUEUE_FULL, "after_change");
-        batch.release();
 
-        assertEquals(ErrorCode.QUEUE_FULL, problem(sends.get(0)).code());
-        assertNotSame(problem(sends.get(0)), problem(sends.get(1)));
-        assertEquals(List.of("first", "a", "b"), texts());
+        for (var send : sends) {
+            assertEquals("é &", stored(send).group());
+        }
+        assertEquals(1, relay.count(SHARED));
+        assertEquals(List.of("first", "x", "x", "x"), texts());
     }
 
     @Test
     void anInterruptBeforeDepartureHasNoEffect() throws Exception {
-        Relay.Hold first = occupyLane();
+        Relay.Hold first = occupyOutbox();
         var effect = new CompletableFuture<Effect>();
         startBlockingSend("cancelled", effect).interrupt();
         assertEquals(Effect.NONE, result(effect));
@@ -191,23 +175,23 @@ class CombinedSendsTest {
 
     @Test
     void anInterruptAfterDepartureSparesTheOtherCalls() throws Exception {
-        Relay.Hold first = occupyLane();
-        Relay.Hold batch = relay.hold(BATCH);
+        Relay.Hold first = occupyOutbox();
+        Relay.Hold shared = relay.hold(SHARED);
         var effect = new CompletableFuture<Effect>();
         Thread sender = startBlockingSend("cancelled", effect);
         var other = queue.send("other");
         first.release();
-        result(batch.arrived());
+        result(shared.arrived());
 
         sender.interrupt();
         assertEquals(Effect.UNKNOWN, result(effect));
-        batch.release();
+        shared.release();
         assertEquals("other", stored(other).value().text());
     }
 
     @Test
     void closingFailsWaitingCallsWithoutEffect() throws Exception {
-        occupyLane();
+        occupyOutbox();
         var sends = Stream.of("a", "b").map(queue::send).toList();
         coracle.close();
 
@@ -216,25 +200,23 @@ class CombinedSendsTest {
                     Effect.NONE,
                     assertInstanceOf(ClosedException.class, failure(send)).effect());
         }
-        assertEquals(0, relay.count(BATCH));
+        assertEquals(0, relay.count(SHARED));
     }
 
     @Test
-    void closingDoesNotSendTheRestOfARejectedBatch() throws Exception {
-        Relay.Hold first = occupyLane();
-        queue.send(Message.of("invalid").priority(3));
-        var sends = IntStream.range(0, 90).mapToObj(index -> queue.send("x")).toList();
-        relay.hold(SINGLE);
+    void closingFailsDepartedCallsWithAnUnknownEffect() throws Exception {
+        Relay.Hold first = occupyOutbox();
+        Relay.Hold shared = relay.hold(SHARED);
+        var sends = Stream.of("a", "b").map(queue::send).toList();
         first.release();
-        eventually("the first call is repeated", () -> relay.count(SINGLE) >= 2);
+        result(shared.arrived());
         coracle.close();
 
-        long unknown = sends.stream()
-                .map(send -> send.handle((sent, error) -> error).join())
-                .filter(error -> error instanceof ClosedException closed && closed.effect() == Effect.UNKNOWN)
-                .count();
-        // On a slow machine, one repeat can have overtaken the held one.
-        assertTrue(unknown <= 1, unknown + " calls have an unknown effect");
+        for (var send : sends) {
+            assertEquals(
+                    Effect.UNKNOWN,
+                    assertInstanceOf(ClosedException.class, failure(send)).effect());
+        }
     }
 
     @Test
@@ -249,23 +231,19 @@ class CombinedSendsTest {
 
     @Test
     void aShortTimeoutEndsOnlyItsOwnCall() throws Exception {
-        Relay.Hold first = occupyLane();
+        Relay.Hold first = occupyOutbox();
         var patient = queue.send("patient");
-        relay.reject(".*(group=hasty|batch=true)", 429, ErrorCode.LIMIT_REACHED, "same_request");
-        var hasty = coracle.withTimeout(Duration.ofMillis(200))
-                .queue("q")
-                .async()
-                .send(Message.of("hasty").group("hasty"));
+        var hasty = coracle.withTimeout(Duration.ofMillis(200)).queue("q").async();
+        var error = assertInstanceOf(UnreachableException.class, failure(hasty.send("hasty")));
         first.release();
 
-        Throwable error = failure(hasty);
-        assertTrue(error instanceof ProblemException || error instanceof UnreachableException, error.toString());
+        assertEquals(Effect.NONE, error.effect());
         assertEquals("patient", stored(patient).value().text());
     }
 
     @Test
     void aCallbackThatBlocksDelaysNoOtherResult() throws Exception {
-        Relay.Hold first = occupyLane();
+        Relay.Hold first = occupyOutbox();
         var running = new CountDownLatch(20);
         var all = new CompletableFuture<Void>();
         for (int index = 0; index < 20; index++) {
@@ -280,12 +258,20 @@ class CombinedSendsTest {
         all.complete(null);
     }
 
-    /** Starts a send that stays in flight until it is released. */
-    private Relay.Hold occupyLane() throws Exception {
-        Relay.Hold hold = relay.hold(SINGLE);
-        queue.send("first");
-        result(hold.arrived());
-        return hold;
+    private Relay.Hold occupyOutbox() throws Exception {
+        return occupy(() -> queue.send("first"));
+    }
+
+    /** Starts enough calls to make later ones wait. They stay in flight, and the result releases one of them. */
+    private Relay.Hold occupy(Runnable send) throws Exception {
+        var holds = new ArrayList<Relay.Hold>();
+        while (holds.size() < MAX_IN_FLIGHT) {
+            Relay.Hold hold = relay.hold(SINGLE);
+            holds.add(hold);
+            send.run();
+            result(hold.arrived());
+        }
+        return holds.get(0);
     }
 
     private Thread startBlockingSend(String text, CompletableFuture<Effect> effect) throws Exception {

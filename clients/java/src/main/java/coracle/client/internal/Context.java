@@ -109,6 +109,17 @@ public record Context(Engine engine, Duration timeout, @Nullable String tracepar
         return start(cancellation -> send(call, cancellation).thenApply(response -> response.decode(decoder)));
     }
 
+    /** Like {@link #call}, for one message to the queue or topic at {@code path}. It may share a request. */
+    public <T> CompletableFuture<T> sendMessage(String path, Call call, Function<Map<?, ?>, T> decoder) {
+        return CallFuture.start(
+                scheduler().bursts(),
+                engine.calls(),
+                cancellation -> engine.combiner()
+                        .send(path, traced(call), timeout, cancellation)
+                        .thenApply(response -> response.decode(decoder)),
+                ignored -> {});
+    }
+
     /** Like {@link #call}, for a response that may have no body. */
     public <T> CompletableFuture<Optional<T>> callOptional(Call call, Function<Map<?, ?>, T> decoder) {
         return start(cancellation -> send(call, cancellation).thenApply(response -> response.decodeIfPresent(decoder)));

@@ -4,14 +4,13 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
-import coracle.client.generated.Model;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Scheduler;
-import coracle.client.internal.send.SendFormat;
-import coracle.client.internal.send.SendLanes;
 import coracle.client.internal.stream.LossChannels;
 import coracle.client.internal.transport.Credentials;
+import coracle.client.internal.transport.SendCombiner;
+import coracle.client.internal.transport.SharedRequests;
 import coracle.client.internal.transport.Tls;
 import coracle.client.internal.transport.Transport;
 import java.lang.System.Logger.Level;
@@ -34,8 +33,7 @@ public final class Engine {
     private final Scheduler scheduler;
     private final Transport transport;
     private final LossChannels losses;
-    private final SendLanes<Model.QueueSentItem> sends = new SendLanes<>(SendFormat.QUEUE);
-    private final SendLanes<Model.Published> publishes = new SendLanes<>(SendFormat.TOPIC);
+    private final SendCombiner combiner;
     private final Cancellation calls = new Cancellation();
     private final Cancellation background = new Cancellation();
     private final Map<CompletableFuture<?>, List<String>> cleanups = new ConcurrentHashMap<>();
@@ -43,9 +41,17 @@ public final class Engine {
     private final AtomicBoolean isClosing = new AtomicBoolean();
     private final CompletableFuture<Void> closed = new CompletableFuture<>();
 
-    public Engine(List<String> endpoints, Credentials credentials, Tls tls, Duration timeout, InstantSource wallClock) {
+    public Engine(
+            List<String> endpoints,
+            Credentials credentials,
+            Tls tls,
+            Duration timeout,
+            InstantSource wallClock,
+            boolean combinesSends) {
         scheduler = new Scheduler(wallClock);
         transport = new Transport(endpoints, credentials, tls, timeout, scheduler, background);
+        var shared = new SharedRequests(transport, timeout, background);
+        combiner = new SendCombiner(transport, scheduler, shared, calls, combinesSends);
         losses = new LossChannels(new Context(this, timeout, null));
     }
 
@@ -53,12 +59,8 @@ public final class Engine {
         return losses;
     }
 
-    public SendLanes<Model.QueueSentItem> sends() {
-        return sends;
-    }
-
-    public SendLanes<Model.Published> publishes() {
-        return publishes;
+    SendCombiner combiner() {
+        return combiner;
     }
 
     public Scheduler scheduler() {

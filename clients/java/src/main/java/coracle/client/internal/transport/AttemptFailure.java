@@ -174,7 +174,11 @@ public final class AttemptFailure extends RuntimeException {
                 total -> new UnreachableException(message, total, cause), Next.OTHER_NODE, effect, 0, Duration.ZERO);
     }
 
-    /** Returns this failure for an attempt that is worth repeating on its node, because the client has changed since. */
+    static AttemptFailure givingUp(Function<Effect, CoracleException> error, Effect effect) {
+        return new AttemptFailure(error, Next.GIVE_UP, effect, 0, Duration.ZERO);
+    }
+
+    /** Returns this failure for an attempt that is worth repeating on its node, because the next one will differ. */
     AttemptFailure toRepeat() {
         return new AttemptFailure(error, Next.SAME_NODE, effect, status, Duration.ZERO);
     }

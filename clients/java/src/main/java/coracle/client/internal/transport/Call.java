@@ -14,6 +14,8 @@ import java.util.Collection;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.StringJoiner;
 import org.jspecify.annotations.Nullable;
 
 /** One API request. It is built on one thread, and all its attempts share one idempotency key. */
@@ -229,18 +231,29 @@ public final class Call {
         return copy.waiting(duration);
     }
 
+    int bodyBytes() {
+        return body == null ? 0 : body.length;
+    }
+
+    /** Returns this call as part of a shared request. It has the same idempotency fingerprint as its own request. */
+    Map<String, Object> toCombinedSend() {
+        var fields = new LinkedHashMap<>(headers);
+        fields.put("Idempotency-Key", Objects.requireNonNull(idempotencyKey));
+        return Map.of("query", queryString(), "headers", fields, "base64", Objects.requireNonNull(body));
+    }
+
+    private String queryString() {
+        var parameters = new StringJoiner("&");
+        query.forEach((name, values) -> values.forEach(value -> parameters.add(name + "=" + value)));
+        return parameters.toString();
+    }
+
     HttpRequest toRequest(String endpoint, String base, @Nullable String token, ClusterId cluster, SendGate gate) {
-        var url = new StringBuilder(base).append(path);
-        char separator = '?';
-        for (var parameter : query.entrySet()) {
-            for (String value : parameter.getValue()) {
-                url.append(separator).append(parameter.getKey()).append('=').append(value);
-                separator = '&';
-            }
-        }
+        String parameters = queryString();
+        String url = base + path + (parameters.isEmpty() ? "" : "?" + parameters);
         var publisher =
                 body == null ? HttpRequest.BodyPublishers.noBody() : HttpRequest.BodyPublishers.ofByteArray(body);
-        var request = HttpRequest.newBuilder(URI.create(url.toString()))
+        var request = HttpRequest.newBuilder(URI.create(url))
                 .method(method, gate.guard(publisher))
                 .header("Coracle-Values", "base64");
         headers.forEach(request::header);

@@ -2,13 +2,10 @@ package coracle.client.internal.transport;
 
 import coracle.client.errors.InvalidException;
 import coracle.client.errors.ProblemException;
-import coracle.client.errors.ProtocolException;
-import coracle.client.errors.TlsException;
 import coracle.client.errors.UnreachableException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.internal.concurrent.Durations;
 import java.time.Duration;
-import java.util.LinkedHashMap;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -19,27 +16,6 @@ public final class Failures {
     /** Returns the error as the application should see it. */
     public static RuntimeException visible(RuntimeException error) {
         return error instanceof AttemptFailure failure ? failure.error() : error;
-    }
-
-    /** Copies the error of a shared request for one of its callers, who gives it a stack trace and may add to it. */
-    public static RuntimeException copy(RuntimeException error) {
-        if (error instanceof ProblemException problem) {
-            var document = new LinkedHashMap<>(problem.members());
-            document.put("code", problem.code());
-            document.put("retry", problem.retry());
-            document.put("detail", problem.detail());
-            return new ProblemException(problem.status(), document, problem.effect());
-        }
-        if (error instanceof UnreachableException outage) {
-            return new UnreachableException(outage.getMessage(), outage.effect(), outage.getCause());
-        }
-        if (error instanceof ProtocolException foreign) {
-            return new ProtocolException(foreign.getMessage(), foreign.effect());
-        }
-        if (error instanceof TlsException rejected) {
-            return new TlsException(rejected.getMessage(), rejected.getCause());
-        }
-        return error;
     }
 
     public static boolean hasCode(RuntimeException error, String... codes) {

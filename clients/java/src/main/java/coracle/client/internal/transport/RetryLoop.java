@@ -16,10 +16,16 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /** The attempts of one call. It decides when to give up, and whether the call may have taken effect. */
 final class RetryLoop {
+    /** Replaces a call's first attempt, which {@code alone} would make. */
+    interface FirstAttempt {
+        CompletableFuture<Response> make(Supplier<CompletableFuture<Response>> alone);
+    }
+
     private final Transport transport;
     private final Scheduler scheduler;
     private final IdempotencyKeys keys;
@@ -30,6 +36,7 @@ final class RetryLoop {
     private final AtomicBoolean mayReauthenticate = new AtomicBoolean(true);
     private final RetriedWait waits;
     private long endNanos;
+    private boolean isFirstAttempt = true;
     private boolean mayReplaceKey;
     private boolean mayHaveApplied;
     private int misconfigured;
@@ -51,7 +58,7 @@ final class RetryLoop {
         waits = new RetriedWait(call.waitTime());
     }
 
-    CompletableFuture<Response> run(Duration timeout) {
+    CompletableFuture<Response> run(Duration timeout, FirstAttempt first) {
         endNanos = System.nanoTime() + timeout.plus(call.idleTime()).toNanos();
         if (call.lacksIdempotencyKey()) {
             call.setIdempotencyKey(keys.next(scheduler.now()));
@@ -61,14 +68,18 @@ final class RetryLoop {
             if (cancellation.isCancelled()) {
                 throw withEffect(Objects.requireNonNull(cancellation.reason()), mayHaveApplied);
             }
-            Duration wait = waits.next();
-            Duration limit = Durations.min(Durations.min(Transport.ATTEMPT_TIMEOUT, timeout), left());
-            Call next = call.withWait(wait);
-            var extensible = new AttemptLimit(
-                    limit.plus(next.idleTime()), () -> Durations.min(Transport.ATTEMPT_TIMEOUT, left()));
-            var attempt = transport.attempt(next, kind, extensible, cancellation, mayReauthenticate);
+            var attempt = isFirstAttempt ? first.make(() -> attempt(timeout)) : attempt(timeout);
+            isFirstAttempt = false;
             return Futures.recover(attempt.thenApply(Optional::of), this::afterFailure);
         });
+    }
+
+    private CompletableFuture<Response> attempt(Duration timeout) {
+        Duration limit = Durations.min(Durations.min(Transport.ATTEMPT_TIMEOUT, timeout), left());
+        Call next = call.withWait(waits.next());
+        var extensible =
+                new AttemptLimit(limit.plus(next.idleTime()), () -> Durations.min(Transport.ATTEMPT_TIMEOUT, left()));
+        return transport.attempt(next, kind, extensible, cancellation, mayReauthenticate);
     }
 
     private CompletableFuture<Optional<Response>> afterFailure(RuntimeException error) {

@@ -13,6 +13,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /** Sends calls to the cluster, with authentication, retries and failover. */
@@ -146,12 +147,17 @@ public final class Transport {
 
     /** Retries a call until it has a final result, or {@code timeout} and its {@code wait} have passed. */
     public CompletableFuture<Response> send(Call call, Duration timeout, Cancellation cancellation) {
-        return new RetryLoop(this, scheduler, keys, call, Kind.CALL, cancellation).run(timeout);
+        return send(call, timeout, cancellation, Supplier::get);
+    }
+
+    CompletableFuture<Response> send(
+            Call call, Duration timeout, Cancellation cancellation, RetryLoop.FirstAttempt first) {
+        return new RetryLoop(this, scheduler, keys, call, Kind.CALL, cancellation).run(timeout, first);
     }
 
     /** Like {@link #send}, but the response has the {@link Response#lines} of a stream. */
     public CompletableFuture<Response> open(Call call, Duration timeout, Cancellation cancellation) {
-        return new RetryLoop(this, scheduler, keys, call, Kind.STREAM, cancellation).run(timeout);
+        return new RetryLoop(this, scheduler, keys, call, Kind.STREAM, cancellation).run(timeout, Supplier::get);
     }
 
     /**
