@@ -60,6 +60,8 @@ pub(crate) struct Shortage {
     purpose: Option<Purpose>,
     is_role_full: bool,
     has_acknowledged: bool,
+    /// The bytes that the entry has taken from the allowance without asking for them.
+    from_allowance: u64,
 }
 
 /// The bytes beyond the quota that count against its reserve.
@@ -111,12 +113,23 @@ impl Txn<'_> {
         bytes: usize,
         size: impl FnOnce(View<'_>) -> u64,
     ) -> Result<(), Rejection> {
-        let State { keys, settings, reserve_used, .. } = &*self.state;
-        let unused = self.state.allowance().saturating_sub(reserve_used.messaging);
+        let State { keys, settings, .. } = &*self.state;
         let lacks_space = keys.live_bytes.saturating_add(bytes as u64) > settings.quota_bytes;
 
-        let is_short = lacks_space && unused > 0 && size(self.view()) <= unused.min(settings.quota_bytes) / 2;
+        let is_short = lacks_space && self.fits_allowance(size);
         self.check_quota(if is_short { Purpose::ShortSend } else { Purpose::Send }, bytes)
+    }
+
+    /// Returns whether a queue or topic of this `size` is short enough for the allowance.
+    pub fn fits_allowance(&self, size: impl FnOnce(View<'_>) -> u64) -> bool {
+        let used = self.state.reserve_used.messaging + self.shortage.from_allowance;
+        let unused = self.state.allowance().saturating_sub(used);
+        unused > 0 && size(self.view()) <= unused.min(self.state.settings.quota_bytes) / 2
+    }
+
+    /// Charges new messages to the allowance in an entry that cannot be rejected. Their removal returns the bytes.
+    pub fn take_from_allowance(&mut self, bytes: u64) {
+        self.shortage.from_allowance += bytes;
     }
 
     /// Like [`Self::check_quota`] for [`Purpose::Drain`], but ignores the byte limits of roles.
@@ -211,7 +224,7 @@ impl Txn<'_> {
                 messaging,
                 before.messages,
                 after.messages,
-                if is_messaging { growth } else { 0 },
+                if is_messaging { growth } else { self.shortage.from_allowance },
             ),
             others: moved(others, before.others(), after.others(), if is_unasked { 0 } else { growth }),
         };
@@ -275,6 +288,12 @@ impl View<'_> {
     #[must_use]
     pub fn quota_bytes(self) -> u64 {
         self.state.settings.quota_bytes
+    }
+
+    /// Returns the bytes that count against the quota.
+    #[must_use]
+    pub fn live_bytes(self) -> u64 {
+        self.state.keys.live_bytes
     }
 
     /// Returns whether the quota has any space left, without its reserve.

@@ -19,6 +19,8 @@ const MAX_MESSAGES_FROM_RESERVE: usize = 100;
 /// and both for the results of jobs.
 const EXCESS_PERCENT_IF_NONE_READY: u64 = 50;
 const EXCESS_PERCENT_IF_EMPTY: u64 = 75;
+/// A queue that is short enough for the allowance goes on when such queues have stopped, perhaps full of dead letters.
+const EXCESS_PERCENT_IF_SHORT: u64 = 90;
 
 /// Why a queue cannot take a subscription's next message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,7 +136,7 @@ impl<'t, 'a> ForwardWriter<'t, 'a> {
     }
 
     /// Checks that the queue takes another message.
-    pub fn check(&self) -> Result<(), Obstacle> {
+    pub fn check(&self, found: &LocatedMessage) -> Result<(), Obstacle> {
         let QueueTxn { txn, config, head, .. } = &self.queue_txn;
         let may_use_reserve = self.had_none_ready && self.added < MAX_MESSAGES_FROM_RESERVE;
         match check_room(txn.view(), config, head) {
@@ -143,15 +145,34 @@ impl<'t, 'a> ForwardWriter<'t, 'a> {
             {
                 Ok(())
             }
+            Err(Obstacle::Quota(_)) if self.uses_allowance(found) => Ok(()),
             checked => checked,
         }
     }
 
+    /// Whether the quota is full, and a send of this message would get space from the allowance.
+    fn uses_allowance(&self, found: &LocatedMessage) -> bool {
+        let QueueTxn { txn, keys, config, head, .. } = &self.queue_txn;
+        let size =
+            |view: View<'_>| read::backlog_size(view, keys, config, head) + found.message.body.len() as u64;
+        !txn.view().is_below_quota()
+            && txn.view().has_excess_below(EXCESS_PERCENT_IF_SHORT)
+            && txn.fits_allowance(size)
+    }
+
     pub fn add(&mut self, found: &LocatedMessage) {
         let keeps_origin = self.queue_txn.txn.level().merges_forwarding();
+        let uses_allowance = self.uses_allowance(found);
+        let before = self.txn().view().live_bytes();
+
         let (id, body) = self.queue_txn.write_body(draft_of(found, keeps_origin), None);
         self.queue_txn.make_ready(id, &body, &DeliveryHistory::default());
         self.added += 1;
+
+        if uses_allowance {
+            let growth = self.txn().view().live_bytes().saturating_sub(before);
+            self.txn().take_from_allowance(growth);
+        }
     }
 
     pub fn finish(self) {
@@ -192,7 +213,7 @@ impl ForwardTarget<'_> {
     pub fn add(self, txn: &mut Txn<'_>, messages: &[LocatedMessage]) -> usize {
         let mut writer = ForwardWriter::open(txn, self.queue);
         for message in messages {
-            if writer.check().is_err() || writer.txn().view().is_at_byte_limit(self.principal) {
+            if writer.check(message).is_err() || writer.txn().view().is_at_byte_limit(self.principal) {
                 break;
             }
             writer.add(message);

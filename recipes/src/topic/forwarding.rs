@@ -34,6 +34,7 @@ use crate::queue::HeldBack;
 use crate::shared::{names, timer};
 use behind::{Behind, Replay};
 use feed::Feed;
+pub(super) use feed::on_message_removed;
 pub(crate) use feed::{check_invariants, on_queue_changed};
 
 const PROGRESS: u8 = b'x';
@@ -131,7 +132,7 @@ fn withdraw(txn: &mut Txn<'_>, name: &SubscriptionName) -> Option<Behind> {
     if behind::first(txn.view(), &behind.queue).is_some() {
         Feed::request_turn(txn, &behind.queue);
     } else {
-        Feed::set_wait(txn, &behind.queue, None);
+        Feed::set_wait(txn, &behind.queue, None, None);
     }
 
     resume_retention(txn, &spared_for(&behind.queue));

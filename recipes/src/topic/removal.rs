@@ -3,7 +3,7 @@
 use coracle_store::Txn;
 
 use super::log::{TopicHandle, TopicState};
-use super::unconsumed;
+use super::{forwarding, unconsumed};
 
 /// Why a message leaves its topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,5 +33,6 @@ pub(super) fn remove(
     if txn.level().counts_all_losses() || matches!(reason, Removal::Retention | Removal::Ttl) {
         unconsumed::count_removed(txn, topic, &message, reason);
     }
+    forwarding::on_message_removed(txn, message.position);
     true
 }

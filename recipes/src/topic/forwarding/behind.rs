@@ -92,6 +92,11 @@ pub(super) fn first(view: View<'_>, queue: &str) -> Option<(SubscriptionName, Me
     Some((name, passed))
 }
 
+/// Returns whether more than one subscription of a queue is behind.
+pub(super) fn has_several(view: View<'_>, queue: &str) -> bool {
+    view.forward_from_prefix(of_queue(queue)).nth(1).is_some()
+}
+
 /// Returns the queue of each subscription that is behind.
 pub(super) fn queues(view: View<'_>) -> impl Iterator<Item = Box<str>> {
     let all = view.forward_from_prefix(global_key(BY_NAME, &[]));

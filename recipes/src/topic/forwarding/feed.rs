@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | `q` queue | [`Feed`] | |
 //! | `p` wait, revision, queue | [`Feed`] | Those that have waited longest come first |
+//! | `B` position, queue | [`Feed`] | Those that a role holds back for that message |
 
 use std::collections::BTreeSet;
 use std::iter;
@@ -20,9 +21,11 @@ use crate::encoded;
 use crate::invariants::Checked;
 use crate::queue::{self, HeldBack, Obstacle, Occupancy};
 use crate::topic::log::{decoded, global_key, put};
+use crate::topic::position::MessagePosition;
 
 const BY_QUEUE: u8 = b'q';
 const BY_WAIT: u8 = b'p';
+const BY_BLOCKER: u8 = b'B';
 /// More feeds than can have a turn in one entry.
 const MAX_LISTED: usize = 512;
 
@@ -34,6 +37,9 @@ pub(super) struct Feed {
     pub wait: Wait,
     #[n(2)]
     since: Revision,
+    /// The message whose removal also ends the wait.
+    #[n(3)]
+    blocker: Option<MessagePosition>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -88,23 +94,26 @@ impl Feed {
     }
 
     /// Puts a feed behind the others with that wait, or deletes it.
-    pub fn set_wait(txn: &mut Txn<'_>, queue: &str, wait: Option<Wait>) {
+    pub fn set_wait(txn: &mut Txn<'_>, queue: &str, wait: Option<Wait>, blocker: Option<MessagePosition>) {
         let key = global_key(BY_QUEUE, queue.as_bytes());
         if let Some(record) = txn.take(&key, Cause::Command) {
-            txn.delete(&decoded::<Self>(&record.value).key_by_wait(), Cause::Command);
+            for key in decoded::<Self>(&record.value).index_keys() {
+                txn.delete(&key, Cause::Command);
+            }
         }
 
         if let Some(wait) = wait {
-            let feed = Self { queue: queue.into(), wait, since: txn.revision() };
-            put(txn, key, &feed);
-            put(txn, feed.key_by_wait(), &feed);
+            let feed = Self { queue: queue.into(), wait, since: txn.revision(), blocker };
+            for key in iter::once(key).chain(feed.index_keys()) {
+                put(txn, key, &feed);
+            }
         }
     }
 
     /// Gives a feed a turn, in which it finds out what it has to wait for.
     pub fn request_turn(txn: &mut Txn<'_>, queue: &str) {
         if Self::read(txn.view(), queue).is_none_or(|feed| feed.wait != Wait::Turn) {
-            Self::set_wait(txn, queue, Some(Wait::Turn));
+            Self::set_wait(txn, queue, Some(Wait::Turn), None);
         }
     }
 
@@ -120,15 +129,30 @@ impl Feed {
         matches!(self.wait, Wait::Queue | Wait::Role(_))
     }
 
-    fn key_by_wait(&self) -> Key {
-        self.wait.prefix().extended(&[&self.since.0.to_be_bytes(), self.queue.as_bytes()])
+    fn index_keys(&self) -> impl Iterator<Item = Key> + use<> {
+        let queue = self.queue.as_bytes();
+        let by_wait = self.wait.prefix().extended(&[&self.since.0.to_be_bytes(), queue]);
+        iter::once(by_wait).chain(self.blocker.map(|position| blocked_by(position).extended(&[queue])))
+    }
+}
+
+fn blocked_by(position: MessagePosition) -> Key {
+    global_key(BY_BLOCKER, &position.bytes())
+}
+
+/// Gives a turn to each feed that a role holds back for this message.
+pub(in crate::topic) fn on_message_removed(txn: &mut Txn<'_>, position: MessagePosition) {
+    let records = txn.view().forward_from_prefix(blocked_by(position));
+    let feeds: Vec<Feed> = records.map(|(_, record)| decoded(&record.value)).collect();
+    for feed in feeds {
+        Feed::request_turn(txn, &feed.queue);
     }
 }
 
 /// Tells a queue's feed, if it has one, that the queue may take a message that it has refused.
 pub(crate) fn on_queue_changed(txn: &mut Txn<'_>, queue: &str) {
     if Feed::read(txn.view(), queue).is_some_and(|feed| matches!(feed.wait, Wait::Queue | Wait::Quota(_))) {
-        Feed::set_wait(txn, queue, Some(Wait::Turn));
+        Feed::set_wait(txn, queue, Some(Wait::Turn), None);
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use coracle_store::{Millis, Revision, Timestamp, Txn, View};
 
 use super::behind::Behind;
-use super::feed::{self, Feed};
+use super::feed::{self, Feed, Wait};
 use super::{FORWARDING, Progress, name_of, publishes_after, resume_retention, spared_for, turn};
 use crate::shared::timer::ENTRY_COST_BUDGET;
 use crate::topic::log::global_key;
@@ -39,7 +39,8 @@ pub(super) fn advance(txn: &mut Txn<'_>) {
         for (name, behind) in subscriptions {
             behind.write(txn, &name);
         }
-        if Feed::read(txn.view(), &queue).is_none() {
+        // A role may hold the feed back for a message that is gone.
+        if Feed::read(txn.view(), &queue).is_none_or(|feed| matches!(feed.wait, Wait::Role(_))) {
             Feed::request_turn(txn, &queue);
         }
     }

@@ -39,6 +39,8 @@ struct Merge<'q> {
     stored: Option<(SubscriptionName, MessagePosition)>,
     /// The roles that were charged for the last message.
     roles: BTreeSet<Box<str>>,
+    /// The message that a role's limit has kept out of the queue.
+    blocker: Option<MessagePosition>,
     has_progressed: bool,
     scanned: usize,
     bytes: usize,
@@ -76,7 +78,9 @@ pub(super) fn take(
     };
 
     let mark = txn.history_mark();
-    Feed::set_wait(txn, queue, wait);
+    // If no other subscription waits behind the message, its removal is not worth a turn.
+    let blocker = merge.blocker.filter(|_| behind::has_several(txn.view(), queue));
+    Feed::set_wait(txn, queue, wait, blocker);
     resume_retention(txn, &spared_for(queue));
     txn.charge_roles(merge.roles.iter().map(|role| &**role), of_queue + txn.history_bytes(mark));
     merge.scanned
@@ -91,6 +95,7 @@ impl<'q> Merge<'q> {
             order: BTreeSet::new(),
             stored: behind::first(view, queue),
             roles: BTreeSet::new(),
+            blocker: None,
             has_progressed: false,
             scanned: 0,
             bytes: 0,
@@ -155,8 +160,8 @@ impl<'q> Merge<'q> {
         if !found.message.has_expired(writer.txn().now()) {
             let roles = matching.iter().flat_map(|place| self.sources[place.source].roles());
             let roles: BTreeSet<Box<str>> = roles.map(Into::into).collect();
-            writer.check()?;
-            check_roles(writer.txn().view(), &roles)?;
+            writer.check(found)?;
+            check_roles(writer.txn().view(), &roles).inspect_err(|_| self.blocker = Some(found.position))?;
 
             let mark = writer.txn().history_mark();
             writer.add(found);

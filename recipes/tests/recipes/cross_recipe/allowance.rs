@@ -1,7 +1,9 @@
 //! Tests that short queues and topics keep working while a backlog fills the quota.
 
 use coracle_recipes::queue::{self, Message, Nack, QueueReceiveOptions, Receipt, Receipts};
-use coracle_recipes::topic::{self, NewTopicMessage, Publish};
+use coracle_recipes::topic::{
+    self, NewTopicMessage, Publish, Retention, SettingsChange, Start, SubscriptionName,
+};
 use coracle_recipes::{Operation, Outcome};
 use coracle_store::limits::allowance_bytes;
 use coracle_store::{Action, Attach, ContentType, FeatureLevel, Settings};
@@ -35,6 +37,23 @@ fn publish(topic: &str) -> Operation {
         dead: None,
     }];
     topic::Operation::Publish(Publish { topic: topic.into(), messages, expect_last_seq: None }).into()
+}
+
+/// Forwards a topic that retains one message into the queue of the same name.
+fn forward(driver: &mut Driver, name: &str) {
+    let retention = Retention { max_messages: Some(1), ..Retention::default() };
+    driver.run(&topic::Operation::Configure(name.into(), Some(retention)).into()).unwrap();
+
+    let change = SettingsChange { forward_to: Some(name.into()), ..SettingsChange::default() };
+    let name = SubscriptionName { subject: name.into(), name: "s".into() };
+    driver.run(&topic::Operation::Declare { name, change, start: Start::New }.into()).unwrap();
+}
+
+/// Publishes to such a topic, and returns how many messages are then ready in its queue.
+fn pass(driver: &mut Driver, name: &str) -> u64 {
+    driver.run(&publish(name)).unwrap();
+    driver.wait(20);
+    queue::read(driver.store.view(), name).map_or(0, |queue| queue.ready)
 }
 
 /// Repeats an operation until it is rejected, and returns how often it succeeded.
@@ -105,4 +124,45 @@ fn further_backlogs_share_the_allowance_and_leave_the_reserve() {
     assert!(driver.store.live_bytes() <= QUOTA + allowance_bytes(QUOTA));
     driver.run(&queue::Operation::Configure("new".into(), Some(queue::Config::default())).into()).unwrap();
     driver.action(put("key", 1_000)).unwrap();
+}
+
+#[test]
+fn forwarded_jobs_return_only_the_allowance_that_they_took() {
+    let mut driver = cluster(FeatureLevel::NEWEST);
+    forward(&mut driver, "events");
+    fill(&mut driver, &send("stuck"));
+    driver.run(&publish("news")).unwrap();
+
+    for number in 0..5 {
+        for _ in 0..20 {
+            assert_eq!(pass(&mut driver, "events"), 1);
+            work(&mut driver, "events", false);
+        }
+        fill(&mut driver, &send(&format!("leaked-{number}")));
+    }
+    assert!(driver.store.live_bytes() <= QUOTA + allowance_bytes(QUOTA));
+}
+
+#[test]
+fn a_short_queue_takes_forwarded_messages_like_sent_ones() {
+    let mut driver = cluster(FeatureLevel::NEWEST);
+    forward(&mut driver, "events");
+    fill(&mut driver, &send("stuck"));
+    driver.run(&publish("news")).unwrap();
+
+    let ready: Vec<_> = (0..5).map(|_| pass(&mut driver, "events")).collect();
+    assert_eq!(ready, [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn forwarded_dead_letters_stop_only_their_own_queue() {
+    let mut driver = cluster(FeatureLevel::NEWEST);
+    forward(&mut driver, "failing");
+    forward(&mut driver, "events");
+    while pass(&mut driver, "failing") > 0 {
+        work(&mut driver, "failing", true);
+    }
+
+    assert_eq!(pass(&mut driver, "events"), 1);
+    driver.run(&send("busy")).unwrap();
 }

@@ -69,6 +69,39 @@ fn a_byte_limit_outlasts_the_token_that_set_up_the_forwarding() {
 }
 
 #[test]
+fn a_full_role_holds_a_queue_back_only_while_its_message_exists() {
+    for is_other_waiting in [false, true] {
+        let mut driver =
+            cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(50_000), ..RoleLimits::default() });
+        as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
+        forward(&mut driver, "other", "a.q");
+        try_publish(
+            &mut driver,
+            "a.full",
+            vec![NewTopicMessage { body: vec![0; 60_000].into(), ..draft(0) }],
+        )
+        .unwrap();
+
+        try_publish(&mut driver, "a.t", vec![NewTopicMessage { ttl: Some(Millis(1_000)), ..draft(9) }])
+            .unwrap();
+        driver.wait(20);
+        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
+        if is_other_waiting {
+            publish(&mut driver, "other", 0..2);
+            assert!(drain(&mut driver, "a.q").is_empty());
+        }
+
+        driver.wait(2_000);
+        if !is_other_waiting {
+            publish(&mut driver, "other", 0..2);
+        }
+        driver.wait(20);
+        assert_eq!(drain(&mut driver, "a.q"), [0, 1], "{is_other_waiting}");
+        assert_eq!(lost(&driver, "a.t"), 1);
+    }
+}
+
+#[test]
 fn a_write_rate_paces_the_forwarding_that_a_team_sets_up_or_replays() {
     for is_replay in [false, true] {
         let mut driver =
