@@ -289,6 +289,9 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
         return Err(Rejection::TooLarge.into());
     }
 
+    // A team that publishes at its whole write rate must not outrun its own forwarding.
+    txn.yield_to_automatic_writes();
+
     let before = log.bytes;
     let count = messages.len() as u64;
     let published = PublishSummary::of(&messages);

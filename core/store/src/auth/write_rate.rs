@@ -5,6 +5,9 @@
 //!
 //! A write is accepted while the role is less than [`BURST`] ahead of its rate, and is charged afterwards. A write of
 //! any size is therefore accepted eventually, and delays the writes that follow it.
+//!
+//! What the cluster writes on a role's behalf has an account of its own with the same rate. Other people can cause such
+//! writes, and must not be able to stop the role's locks and keys.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +40,24 @@ pub(crate) struct WriteDebt {
     /// The log time, in nanoseconds, at which the writes so far would have ended at exactly that rate.
     #[n(1)]
     paid_until: u64,
+    /// The same for the writes on its behalf.
+    #[n(2)]
+    automatic_until: Option<u64>,
+}
+
+impl WriteDebt {
+    /// The nanoseconds by which the role's own writes are ahead of its rate.
+    fn own(self, now: u64) -> u64 {
+        self.paid_until.saturating_sub(now)
+    }
+
+    fn automatic(self, now: u64) -> u64 {
+        self.automatic_until.unwrap_or(0).saturating_sub(now)
+    }
+
+    fn larger(self, now: u64) -> u64 {
+        self.own(now).max(self.automatic(now))
+    }
 }
 
 /// The debts by role name. A debt that is paid behaves like an absent one, and is not saved.
@@ -58,6 +79,8 @@ pub(crate) struct WriteRates {
     debts: WriteDebts,
     /// For the command that is being applied.
     treatment: Treatment,
+    /// Whether that command must also wait for the writes on behalf of its roles.
+    yields_to_automatic: bool,
 }
 
 impl WriteRates {
@@ -67,7 +90,7 @@ impl WriteRates {
 
     /// The unpaid debts, for the head row.
     pub fn unpaid(&self, now: Timestamp) -> Option<WriteDebts> {
-        let unpaid = self.debts.iter().filter(|(_, debt)| debt.paid_until > nanos(now));
+        let unpaid = self.debts.iter().filter(|(_, debt)| debt.larger(nanos(now)) > 0);
         Some(unpaid.map(|(role, debt)| (role.clone(), *debt)).collect())
             .filter(|it: &WriteDebts| !it.is_empty())
     }
@@ -84,17 +107,16 @@ impl WriteRates {
         }
     }
 
-    /// The nanoseconds by which a role is ahead of its rate.
-    fn ahead(&self, role: &str, rate: u64, now: u64) -> u64 {
-        let debt = self.debts.get(role).filter(|debt| debt.rate == rate);
-        debt.map_or(0, |debt| debt.paid_until.saturating_sub(now))
+    fn debt(&self, role: &str, rate: u64, now: u64) -> WriteDebt {
+        let debt = self.debts.get(role).filter(|debt| debt.rate == rate && debt.larger(now) > 0);
+        debt.copied().unwrap_or(WriteDebt { rate, paid_until: 0, automatic_until: None })
     }
 
     fn set(&mut self, role: &str, debt: WriteDebt, now: u64) {
         if let Some(known) = self.debts.get_mut(role) {
             *known = debt;
         } else {
-            self.debts.retain(|_, debt| debt.paid_until > now);
+            self.debts.retain(|_, debt| debt.larger(now) > 0);
             self.debts.insert(role.into(), debt);
         }
     }
@@ -108,6 +130,7 @@ impl State {
         principal: &Principal,
         action: &Action,
     ) {
+        self.write_rates.yields_to_automatic = false;
         self.write_rates.treatment = if self.policy.write_rates(principal).next().is_none() {
             Treatment::Unlimited
         } else if is_exempt(action, program) {
@@ -122,8 +145,10 @@ impl State {
         let Self { policy, write_rates: rates, now, .. } = self;
         let now = nanos(*now);
         let is_limited = rates.treatment == Treatment::Limited;
-        let roles =
-            policy.write_rates(principal).map(|(role, rate)| (rates.ahead(role, rate, now), role, rate));
+        let ahead = if rates.yields_to_automatic { WriteDebt::larger } else { WriteDebt::own };
+        let roles = policy
+            .write_rates(principal)
+            .map(|(role, rate)| (ahead(rates.debt(role, rate, now), now), role, rate));
         if let Some((ahead, role, rate)) = roles.max().filter(|(ahead, ..)| is_limited && *ahead >= BURST) {
             return Err(Denial::WriteRateExceeded {
                 role: role.into(),
@@ -133,10 +158,11 @@ impl State {
         }
 
         for (role, rate) in policy.write_rates(principal) {
-            let before = rates.ahead(role, rate, now);
+            let debt = rates.debt(role, rate, now);
+            let before = debt.own(now);
             let after = before.saturating_add(cost(bytes, rate));
             let ahead = if is_limited { after } else { after.min(MAX_EXEMPT_DEBT).max(before) };
-            rates.set(role, WriteDebt { rate, paid_until: now.saturating_add(ahead) }, now);
+            rates.set(role, WriteDebt { paid_until: now.saturating_add(ahead), ..debt }, now);
         }
         Ok(())
     }
@@ -153,7 +179,8 @@ impl View<'_> {
     #[must_use]
     pub fn role_may_write_at(self, role: &str) -> Option<Timestamp> {
         let State { policy, write_rates, now, .. } = self.state;
-        let ahead = policy.write_rate_of(role).map_or(0, |rate| write_rates.ahead(role, rate, nanos(*now)));
+        let debt = policy.write_rate_of(role).map(|rate| write_rates.debt(role, rate, nanos(*now)));
+        let ahead = debt.map_or(0, |debt| debt.automatic(nanos(*now)));
         let wait = Millis(ahead.saturating_sub(AUTOMATIC_BURST).div_ceil(NANOS_PER_MILLI));
         (!policy.is_role_full(role)).then(|| now.after(wait))
     }
@@ -165,9 +192,16 @@ impl Txn<'_> {
         let now = nanos(self.now());
         for role in roles {
             let Some(rate) = self.state.policy.write_rate_of(role) else { continue };
-            let ahead = self.state.write_rates.ahead(role, rate, now).saturating_add(cost(bytes, rate));
-            self.state.write_rates.set(role, WriteDebt { rate, paid_until: now.saturating_add(ahead) }, now);
+            let debt = self.state.write_rates.debt(role, rate, now);
+            let ahead = debt.automatic(now).saturating_add(cost(bytes, rate));
+            let automatic_until = Some(now.saturating_add(ahead));
+            self.state.write_rates.set(role, WriteDebt { automatic_until, ..debt }, now);
         }
+    }
+
+    /// Rejects this entry while the writes on behalf of the caller's roles are ahead of their rate, because it may add to them.
+    pub fn yield_to_automatic_writes(&mut self) {
+        self.state.write_rates.yields_to_automatic = true;
     }
 }
 

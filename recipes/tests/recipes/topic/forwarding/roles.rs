@@ -135,6 +135,30 @@ fn a_write_rate_paces_the_forwarding_that_a_team_sets_up_or_replays() {
 }
 
 #[test]
+fn a_backlog_of_forwarding_delays_only_the_publishes_of_its_team() {
+    let mut driver =
+        cluster(FeatureLevel::NEWEST, RoleLimits { write_rate: Some(10_000), ..RoleLimits::default() });
+    as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
+    publish_backlog(&mut driver);
+
+    for _ in 0..10 {
+        driver.wait(300);
+        driver.restart();
+        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
+        as_team(&mut driver, |driver| {
+            assert!(try_publish(driver, "a.t", vec![draft(50)]).is_err());
+            driver.action(crate::driver::put("a.key", 100)).unwrap();
+        });
+    }
+
+    for _ in 0..30 {
+        driver.wait(1_000);
+    }
+    as_team(&mut driver, |driver| publish(driver, "a.t", 50..51));
+    assert_eq!(drain(&mut driver, "a.q"), (0..51).collect::<Vec<_>>());
+}
+
+#[test]
 fn a_write_rate_also_paces_subscriptions_that_match_nothing() {
     let mut driver =
         cluster(FeatureLevel::NEWEST, RoleLimits { write_rate: Some(1_000), ..RoleLimits::default() });
