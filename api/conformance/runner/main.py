@@ -123,13 +123,8 @@ async def run_all(scenarios: list[Scenario], setup: Setup, jobs: int, verbose: b
 
     # Starting the longest scenarios first shortens the run.
     scenarios = sorted(scenarios, key=lambda scenario: -scenario.sleep_seconds)
-    batches = [[scenario for scenario in scenarios if not scenario.runs_alone]]
-    batches += [[scenario] for scenario in scenarios if scenario.runs_alone]
-    tasks: dict[str, asyncio.Task[str]] = {}
-    for batch in batches:
-        async with asyncio.TaskGroup() as group:
-            for scenario in batch:
-                tasks[scenario.name] = group.create_task(run_and_report(scenario))
+    async with asyncio.TaskGroup() as group:
+        tasks = {it.name: group.create_task(run_and_report(it)) for it in scenarios}
 
     counts = Counter(task.result() for task in tasks.values())
     failed = [name for name, task in tasks.items() if task.result() in ("FAIL", "ERROR")]

@@ -97,14 +97,10 @@ class Proxy:
         # Reading ahead detects a disconnect, which then cancels the request at the node too.
         responding: asyncio.Task[None] | None = None
         lingers = False
-        previous_path: str | None = None
         try:
             while True:
                 message = await wire.read_body(reader, await wire.read_head(reader))
                 exchange = Exchange(self._record(endpoint, message), writer)
-                exchange.request["previous_path"] = previous_path
-                previous_path = exchange.request["path"]
-
                 fault = self._take_fault(exchange.request)
                 responding = asyncio.create_task(self._handle(exchange, message, node_port, fault))
                 exchange.task = responding

@@ -74,7 +74,6 @@ class Scenario:
     duties: list[int] = field(default_factory=list)
     needs: list[str] = field(default_factory=list)
     cluster: str = "single"
-    runs_alone: bool = False
     steps: list[Step] = field(default_factory=list)
 
     @property
@@ -105,8 +104,6 @@ def load(path: Path) -> Scenario:
             scenario.needs = step.given.words
         elif step.verb == "cluster":
             scenario.cluster = step.given.words[0]
-        elif step.verb == "alone":
-            scenario.runs_alone = True
         else:
             scenario.steps.append(step)
     if not scenario.steps or not scenario.duties or not set(scenario.duties) <= set(DUTIES):

@@ -111,12 +111,9 @@ class Steps:
 
     async def do_start(self, given: Clause, _: Clause) -> Command:
         copies = given.take("copies", 1)
-        interval = given.take("interval", 0)
         first = self.driver.send(given.words[0], given.arguments())
 
         for _copy in range(copies - 1):
-            if interval:
-                await asyncio.sleep(interval)
             self.driver.send(given.words[0], given.arguments())
         return first
 
@@ -358,11 +355,11 @@ class Steps:
         )
 
     async def do_leader(self, given: Clause, _: Clause) -> None:
-        _take_down(await self._cluster.leader(), given.words[0])
+        _signal_node(await self._cluster.leader(), given.words[0])
 
     async def do_node(self, given: Clause, _: Clause) -> None:
         endpoint, signal_name = given.words
-        _take_down(self._cluster.nodes["abc".index(endpoint)], signal_name)
+        _signal_node(self._cluster.nodes["abc".index(endpoint)], signal_name)
 
     async def do_keep_writing(self, given: Clause, _: Clause) -> None:
         async def write() -> None:
@@ -415,9 +412,9 @@ class Steps:
             pause = min(pause * 1.5, 0.5)
 
 
-def _take_down(node: Node, signal_name: str) -> None:
+def _signal_node(node: Node, signal_name: str) -> None:
     assert node.process
-    node.is_up = False
+    node.is_up = signal_name == "CONT"
     node.process.send_signal(signal.Signals[f"SIG{signal_name}"])
 
 
