@@ -33,9 +33,6 @@ type transport struct {
 	// usualRenewals has one element per renewal in flight, apart from those that could not wait.
 	usualRenewals chan struct{}
 	retries       retrySlots
-	// callChecks and renewalChecks have one element per check of a connection. Callers cannot occupy the latter.
-	callChecks    chan struct{}
-	renewalChecks chan struct{}
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
@@ -46,8 +43,6 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 		routes:        newRoutes(endpoints, newTLSSettings(config), config.Logger),
 		hedges:        make(chan struct{}, maxHedges),
 		usualRenewals: make(chan struct{}, usualRenewals),
-		callChecks:    make(chan struct{}, maxChecks),
-		renewalChecks: make(chan struct{}, maxChecks),
 		credentials:   newCredentials(config),
 		timeout:       config.Timeout,
 		log:           config.Logger,

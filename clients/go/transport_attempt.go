@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -138,13 +139,13 @@ func (t *transport) roundTrip(
 	ctx context.Context, route *route, request *wire.Request, key, token string,
 ) (*http.Response, *failure) {
 	pool, err := route.pool()
+	var own *connection
+	if err == nil && t.routes.balancer.needsProof() {
+		own, err = t.connectionFor(ctx, request.Wait > 0 || request.IsStream)
+		pool = own.pool
+	}
 	if err != nil {
 		return nil, &failure{err: &TLSError{newBase(ErrTLS, err, "the TLS settings cannot be loaded")}}
-	}
-	lane := t.laneFor(ctx, request)
-	if lane != nil {
-		defer t.routes.returnLane(lane)
-		pool = lane.pool
 	}
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
@@ -188,10 +189,10 @@ func (t *transport) roundTrip(
 		head.Body.Close()
 		return nil, failed
 	}
+	if own != nil {
+		head.Body = notifyingBody{head.Body, sync.OnceFunc(func() { t.routes.keep(own, head) })}
+	}
 	if head.StatusCode/100 == 2 || head.StatusCode == http.StatusNotModified {
-		if lane != nil && isRenewal(request) {
-			t.routes.balancer.noteRenewed(lane)
-		}
 		return head, nil
 	}
 	defer head.Body.Close()

@@ -93,29 +93,32 @@ func (t *transport) whileResponsive(ctx context.Context, route *route) (_ contex
 
 // monitor probes a quiet node while requests are pending. If it is silent, they all move to a node that responds.
 func (t *transport) monitor(route *route) {
-	for t.routes.open.Err() == nil {
+	for round := 0; t.routes.open.Err() == nil; {
 		left, isPending := route.liveness.untilProbe()
 		if !isPending {
 			return
 		} else if left > 0 {
 			sleep(t.routes.open, left)
-		} else if t.routes.balancer.isChecking() {
-			t.probeChecked(route)
+		} else if t.routes.balancer.needsProof() {
+			t.probeProven(route, round)
+			round++
 		} else if t.leaveIfSilent(route) {
 			return
 		}
 	}
 }
 
-// probeChecked probes while connections are checked. That needs no verdict, because a response reports a further silent
-// member.
-func (t *transport) probeChecked(quiet *route) {
-	route := t.routes.current()
-	if lane := t.checkedLane(t.routes.open, route, false); lane != nil {
+// probeProven probes a proven connection, or else a new one. That needs no verdict, because a response reports a further
+// silent member.
+func (t *transport) probeProven(quiet *route, round int) {
+	ctx, cancel := context.WithTimeout(t.routes.open, probeInterval)
+	defer cancel()
+	if idle := t.routes.proven.take(); idle != nil && t.prove(ctx, idle) {
 		quiet.liveness.noteHeard()
-		t.routes.returnLane(lane)
+	} else {
+		t.startProbe(round)
 	}
-	sleep(t.routes.open, probeInterval)
+	<-ctx.Done()
 }
 
 func (t *transport) leaveIfSilent(route *route) bool {

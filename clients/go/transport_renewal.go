@@ -13,9 +13,9 @@ import (
 // node that responds. Without a limit, a client with many sessions would double the load on a node that is already slow.
 const maxHedges = 16
 
-// checkedAttempts is how often a renewal is sent to a single URL while a node is silent. A proxy that chooses a node for
-// each request defeats the check of connections.
-const checkedAttempts = 4
+// balancedAttempts is how often a renewal is sent to a single URL while a node is silent. A connection proves nothing
+// through a proxy that chooses a node for each request.
+const balancedAttempts = 4
 
 // usualRenewals is how many connections the renewals share while the cluster keeps up.
 const usualRenewals = 8
@@ -62,9 +62,8 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 	// A single URL may be a load balancer, where a new connection can reach another node.
 	limit := max(len(t.routes.endpoints), 2)
 	results := make(chan result, 2*limit)
-	isChecking := t.routes.balancer.isChecking
-	if isChecking() {
-		limit = checkedAttempts
+	if t.routes.balancer.needsProof() {
+		limit = balancedAttempts
 	}
 	attempts, cancel := context.WithCancel(ctx)
 	first := t.routes.current()
@@ -100,8 +99,7 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 		case r := <-results:
 			running--
 			if r.failed == nil || !r.failed.leavesNode {
-				// A failover would drop the connections that have passed their check.
-				if ctx.Err() == nil && !isChecking() {
+				if ctx.Err() == nil {
 					t.routes.replace(first, r.route)
 				}
 				if r.failed != nil {
@@ -113,10 +111,6 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 				t.routes.failOver(first)
 				return nil, r.failed.err
 			}
-			if isChecking() && !r.failed.isConnection {
-				// All attempts use the current route's lanes, so only a failover leads to another address.
-				t.routes.failOver(first)
-			}
 			if running == 0 {
 				beforeRetry()
 			}
@@ -124,7 +118,7 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 		if len(tried) == limit {
 			continue
 		}
-		if current := t.routes.current(); !isChecking() && !slices.Contains(tried, current) {
+		if current := t.routes.current(); !slices.Contains(tried, current) {
 			// Another call has failed over. Its connections are shared, and the other endpoints follow in turn.
 			first, limit = current, max(limit, min(len(tried)+len(t.routes.endpoints), cap(results)))
 			start(current)

@@ -15,6 +15,8 @@ import (
 // idleTimeout is short, so that the connections of a burst do not stay. The pool reuses its latest connection first.
 const idleTimeout = 10 * time.Second
 
+const maxIdle = 256
+
 // route is one period of using an endpoint. It has its own connections, so the next period resolves the name again and
 // cannot inherit a dead connection.
 type route struct {
@@ -32,10 +34,6 @@ type route struct {
 	isTrial atomic.Bool
 	// address is the position of the route's address among those of its host name. Each visit of a URL takes the next.
 	address atomic.Int64
-
-	mu sync.Mutex
-	// lanes are those that no attempt is using.
-	lanes []*lane
 }
 
 // routes keeps the client on one endpoint until it fails.
@@ -45,6 +43,7 @@ type routes struct {
 	affinity  affinity
 	contact   firstContact
 	balancer  balancer
+	proven    provenConnections
 	addresses addressBook
 	active    atomic.Pointer[route]
 	// silentAt has, for each endpoint, when its node was last judged silent.
@@ -61,6 +60,7 @@ type routes struct {
 func newRoutes(endpoints []*url.URL, tls *tlsSettings, log *slog.Logger) *routes {
 	r := &routes{endpoints: endpoints, tls: tls, sockets: map[*socket]struct{}{}}
 	r.affinity.log, r.affinity.sightings = log, make([]sighting, len(endpoints))
+	r.proven.idle = make(chan *connection, maxIdle)
 	r.silentAt = make([]atomic.Pointer[time.Time], len(endpoints))
 	r.open, r.stop = context.WithCancel(context.Background())
 	r.active.Store(r.newRoute(0, 0))
@@ -102,12 +102,7 @@ func (r *routes) failOver(failed *route) {
 	for next.index != failed.index && r.wasSilent(next.index) {
 		next = r.following(next)
 	}
-
-	renewed := failed.takeRenewedLanes()
 	r.replace(failed, next)
-	for _, kept := range renewed {
-		r.returnLane(kept)
-	}
 }
 
 func (r *routes) wasSilent(index int) bool {
@@ -126,6 +121,7 @@ func (r *routes) leaveSilent(silent, next *route) {
 
 // reconnect replaces a route's connections, and stays with its endpoint.
 func (r *routes) reconnect(old *route) {
+	r.proven.clear()
 	r.replace(old, r.newRoute(old.number, old.index))
 }
 
@@ -140,7 +136,6 @@ func (r *routes) discard(old *route) {
 	if old == r.active.Load() {
 		return
 	}
-	old.closeLanes()
 	if pool := old.connections.Load(); pool != nil {
 		pool.CloseIdleConnections()
 	}
@@ -151,7 +146,7 @@ func (r *route) pool() (*http.Transport, error) {
 	if pool := r.connections.Load(); pool != nil {
 		return pool, nil
 	}
-	pool, err := r.newPool(r.address.Load)
+	pool, err := r.newPool(&r.address)
 	if err != nil {
 		return nil, err
 	}
@@ -159,13 +154,13 @@ func (r *route) pool() (*http.Transport, error) {
 	return r.connections.Load(), nil
 }
 
-func (r *route) newPool(address func() int64) (*http.Transport, error) {
+func (r *route) newPool(address *atomic.Int64) (*http.Transport, error) {
 	pool := &http.Transport{
 		DialContext: func(ctx context.Context, _, target string) (net.Conn, error) {
-			return r.routes.dial(ctx, target, address())
+			return r.routes.dial(ctx, target, address.Load())
 		},
 		DisableCompression:  true,
-		MaxIdleConnsPerHost: 256,
+		MaxIdleConnsPerHost: maxIdle,
 		IdleConnTimeout:     idleTimeout,
 		TLSHandshakeTimeout: attemptTimeout,
 		Protocols:           new(http.Protocols),

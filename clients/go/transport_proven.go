@@ -1,0 +1,172 @@
+package coracle
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// proofLifetime is below idleTimeout, because a pool would replace a closed connection with an unproven one.
+	proofLifetime = 8 * time.Second
+	// proofPatience is how long an attempt waits for a proven connection, unless it is a wait or a stream.
+	proofPatience = 3 * time.Second
+	maxProbes     = 128
+)
+
+// connection is a pool that one request uses at a time, so that it has a single connection.
+type connection struct {
+	pool      *http.Transport
+	address   atomic.Int64
+	responded time.Time
+}
+
+// openProbe is a probe in flight on a new connection.
+type openProbe struct {
+	started time.Time
+	cancel  context.CancelFunc
+}
+
+// provenConnections has the connections that have responded since the silence began. They outlast a failover.
+type provenConnections struct {
+	idle chan *connection
+
+	mu     sync.Mutex
+	probes []*openProbe
+	// A probe from before overtaken is probably at the silent node, so it makes room for another at the limit.
+	overtaken time.Time
+}
+
+// take returns an idle connection, or nil.
+func (p *provenConnections) take() *connection {
+	for {
+		select {
+		case idle := <-p.idle:
+			if time.Since(idle.responded) < proofLifetime {
+				return idle
+			}
+		default:
+			return nil
+		}
+	}
+}
+
+func (p *provenConnections) clear() {
+	for idle := p.take(); idle != nil; idle = p.take() {
+		idle.pool.CloseIdleConnections()
+	}
+}
+
+// newConnection skips that many addresses after the current one.
+func (r *routes) newConnection(skipped int) (_ *connection, err error) {
+	route := r.active.Load()
+	created := new(connection)
+	created.address.Store(route.address.Load() + int64(skipped))
+	created.pool, err = route.newPool(&created.address)
+	return created, err
+}
+
+// keep offers a connection to all attempts if its whole response, which may be nil, is proof of a working node.
+func (r *routes) keep(used *connection, head *http.Response) bool {
+	if head == nil || head.StatusCode == http.StatusGone || head.StatusCode >= http.StatusInternalServerError {
+		used.pool.CloseIdleConnections()
+		return false
+	}
+
+	used.responded = time.Now()
+	r.active.Load().address.Store(used.address.Load())
+	select {
+	case r.proven.idle <- used:
+	default:
+		used.pool.CloseIdleConnections()
+	}
+	return true
+}
+
+// connectionFor returns the first proven connection from any source, or else a new one. A wait or stream has no limit
+// on its patience, because it would stay at a silent node for its whole length.
+func (t *transport) connectionFor(ctx context.Context, isLong bool) (*connection, error) {
+	if idle := t.routes.proven.take(); idle != nil {
+		return idle, nil
+	}
+
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	if !isLong {
+		defer time.AfterFunc(proofPatience, giveUp).Stop()
+	}
+	go t.probeUntil(ctx, giveUp)
+
+	select {
+	case idle := <-t.routes.proven.idle:
+		return idle, nil
+	case <-ctx.Done():
+		return t.routes.newConnection(0)
+	}
+}
+
+// probeUntil probes new connections at growing intervals, until ctx is done or no proof is needed.
+func (t *transport) probeUntil(ctx context.Context, giveUp func()) {
+	defer giveUp()
+	for sent := 0; ctx.Err() == nil && t.routes.balancer.needsProof(); {
+		delay := searchInterval
+		if t.startProbe(sent) {
+			delay <<= min(sent, 3)
+			sent++
+		}
+		sleep(ctx, delay)
+	}
+}
+
+// startProbe probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it.
+func (t *transport) startProbe(skipped int) bool {
+	p := &t.routes.proven
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.probes) == maxProbes {
+		if p.probes[0].started.After(p.overtaken) {
+			return false
+		}
+		p.probes[0].cancel()
+		p.probes = p.probes[1:]
+	}
+
+	ctx, cancel := context.WithTimeout(t.routes.open, attemptTimeout)
+	probe := &openProbe{time.Now(), cancel}
+	p.probes = append(p.probes, probe)
+	go func() {
+		defer cancel()
+		created, err := t.routes.newConnection(skipped)
+		isProven := err == nil && t.prove(ctx, created)
+
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.probes = slices.DeleteFunc(p.probes, func(other *openProbe) bool { return other == probe })
+		if isProven {
+			p.overtaken = probe.started.Add(-searchInterval)
+		}
+	}()
+	return true
+}
+
+func (t *transport) prove(ctx context.Context, probed *connection) bool {
+	return t.routes.keep(probed, t.probePool(ctx, t.routes.active.Load(), probed.pool))
+}
+
+// notifyingBody calls atEnd once the response has been read to its end.
+type notifyingBody struct {
+	io.ReadCloser
+	atEnd func()
+}
+
+func (b notifyingBody) Read(buffer []byte) (int, error) {
+	count, err := b.ReadCloser.Read(buffer)
+	if err == io.EOF {
+		b.atEnd()
+	}
+	return count, err
+}
