@@ -96,14 +96,14 @@ def test_a_resolver_downloads_only_the_change(coracle, requests, monkeypatch):
 
 
 def test_a_resolver_polls_a_server_whose_watch_ignores_protect(coracle, requests, monkeypatch):
-    exchange = socket_wire._SocketWire.exchange
+    exchange = socket_wire.SocketWire.exchange
 
     async def hide_cluster(wire, attempt):
         response = await exchange(wire, attempt)
         response.headers.pop("coracle-cluster", None)
         return response
 
-    monkeypatch.setattr(socket_wire._SocketWire, "exchange", hide_cluster)
+    monkeypatch.setattr(socket_wire.SocketWire, "exchange", hide_cluster)
     with coracle.service("web").resolver() as resolver:
         register(coracle, "a")
         until(lambda: resolver.instances)

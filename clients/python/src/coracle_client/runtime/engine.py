@@ -56,7 +56,7 @@ class Engine:
         """Lets the threads of a forked child agree on the engine that replaces this one."""
         background_wire = BackgroundWire()
         self.background = Background(background_wire.close)
-        routes, keys = Routes(config), IdempotencyKeys()
+        routes, keys = Routes(config, self.background, self.closed), IdempotencyKeys()
         routes.monitor = Liveness(routes, self.background, self.closed).monitor
         credentials = Credentials(config, routes, self.background, background_wire)
         self.caller = Transport(wire, routes, keys, credentials, config.timeout, self.closed)
@@ -115,6 +115,7 @@ class Engine:
             await self.wait(self.background.stop(CLOSE_TIMEOUT), timeout=2 * CLOSE_TIMEOUT)
             self.background.join()
         finally:
+            self.caller.routes.balancer.close_idle()
             await self.caller.wire.close()
         expiring, self.expiring_sessions = self.expiring_sessions, []
         if expiring and may_raise:
@@ -148,6 +149,7 @@ class Core:
         if not (engine := self._latest).is_orphaned:
             engine.closed.set()
             engine.background.stop(CLOSE_TIMEOUT)
+            engine.caller.routes.balancer.close_idle()
             run(engine.caller.wire.close())
 
     async def send(self, request: Request) -> Response:

@@ -198,6 +198,6 @@ class AiohttpWire:
 
     async def _close_failed_pools(self) -> None:
         for route, pool in list(self._pools.items()):
-            if route.is_over and not pool.users and route in self._pools:
+            if route.has_failed and not pool.users and route in self._pools:
                 del self._pools[route]
                 await pool.session.close()

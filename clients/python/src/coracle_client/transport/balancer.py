@@ -1,84 +1,82 @@
 """Keeps a client with a single URL away from a silent node behind it.
 
 The client cannot tell which node has an unanswered request. So when a member falls silent, it
-repeats all open attempts. For a while, it then sends requests only on connections that have just
-responded to a probe. A *lane* is a twin of a route that one attempt uses at a time, so that its
-request gets the connection that its probe has left idle.
+repeats all open attempts. For a while, it then uses connections that have responded since, which
+cannot lead to that member. Each belongs to a *pinned* route, which one request uses at a time.
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import math
 import re
+from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
 
 from ..clock import now
-from ..errors import CoracleError, UnreachableError
-from ..runtime.signal import Signal
+from ..errors import ClosedError, CoracleError, UnreachableError
+from ..runtime.background import Background
+from ..runtime.signal import Signal, any_set
 from ..runtime.threads import Mutex
 from .endpoints import Route
-from .renewal_slots import RenewalSlots
 from .response import Response
-from .socket_wire import BackgroundWire, BlockingWire
-from .wire import Attempt, Wire
+from .socket_wire import BackgroundWire, SocketWire
+from .wire import ATTEMPT_TIMEOUT, Attempt, Wire
 
-_CHECK_PERIOD = 30.0
-"""How long connections are checked after the last sign of a silent node."""
-_CHECK_PAUSE = 10.0
-"""How long checks are skipped after they have proved too slow to tell the nodes apart."""
-_MIN_PATIENCE = 0.1
-_MAX_PATIENCE = 1.0
-_MAX_CHECKS = 32
-"""More checks at once would delay each other, time out, and open ever more connections."""
-_RENEWAL_PROOF = 1.0
-"""How long a lane's successful renewal replaces the check for the next one.
-
-Otherwise `_MAX_CHECKS` would limit a client to 32 renewals per round trip.
-"""
+_PROOF_PERIOD = 30.0
+"""How long attempts need proven connections after the last sign of a silent node."""
+_PROOF_LIFETIME = 8.0
+_PROOF_PATIENCE = 3.0
+"""How long an attempt waits for a proven connection, unless it is a wait or a stream."""
+_MAX_PROBES = 128
+SEARCH_INTERVAL = 0.2
+"""The time between the first probes on new connections."""
 _SEARCH_WIDTH = 8
 _SEARCH_PAUSE = 10.0
 """A search this soon after another means that the URL is slow or down as a whole."""
 _AGE = re.compile(r";\s*ms=([0-9]{1,10})\s*(;|$)")
-_RENEWAL = re.compile(r"[^?]*/renew(\?|$)")
 
 
 class Balancer:
-    def __init__(self, current: Callable[[], Route], restart: Callable[[], None] | None) -> None:
+    def __init__(
+        self,
+        current: Callable[[], Route],
+        restart: Callable[[], None] | None,
+        background: Background,
+        closed: Signal,
+    ) -> None:
         """`restart` repeats all open attempts. A client with several URLs has none."""
-        self._current = current
-        self._restart = restart
+        self._current, self._restart = current, restart
+        self._background, self._closed = background, closed
         self._mutex = Mutex()
         self._restarted = -math.inf
-        self._checks_until = -math.inf
-        self._paused_until = -math.inf
+        self._proof_until = -math.inf
         self._searched = -math.inf
-        self._patience = _MIN_PATIENCE
-        self._succeeded = -math.inf
-        """When a check or a renewal last succeeded on a lane."""
-        self._slots: dict[tuple[Wire, bool], RenewalSlots] = {}
-        """The checks on each event loop, for renewals and for other attempts.
-
-        Blocking calls are limited by their threads.
-        """
+        self._idle = {False: deque[Route](), True: deque[Route]()}
+        """The proven connections of aiohttp, and of the socket wires. They outlast a failover."""
+        self._waiting = {False: deque[Signal](), True: deque[Signal]()}
+        self._probes: dict[Signal, float] = {}
+        """What cancels each probe on a new connection, and when that probe started."""
+        self._overtaken = -math.inf
+        """An earlier probe is probably at the silent node, so it makes room at the limit."""
+        self._tasks: set[asyncio.Task[None]] = set()
 
     @property
-    def is_checking(self) -> bool:
-        return self._paused_until <= now() < self._checks_until
+    def needs_proof(self) -> bool:
+        return now() < self._proof_until
 
     def note_silence(self, since: float) -> None:
-        """Starts or prolongs the checks, and repeats the attempts that may predate the silence."""
+        """Starts or prolongs the need for proof, and repeats the attempts from before `since`."""
         if self._restart is None:
             return
         with self._mutex:
-            is_known = now() < self._checks_until and self._restarted > since
-            if now() >= self._checks_until:
-                self._patience = _MIN_PATIENCE
-            self._checks_until = now() + _CHECK_PERIOD
+            is_known = self.needs_proof and self._restarted > since
+            self._proof_until = now() + _PROOF_PERIOD
             if is_known:
                 return
             self._restarted = now()
-            self._paused_until = -math.inf
+        self.close_idle()
         self._restart()
 
     def start_search(self) -> int:
@@ -88,96 +86,104 @@ class Balancer:
         return 1 if now() < previous + _SEARCH_PAUSE else _SEARCH_WIDTH
 
     async def exchange(self, wire: Wire, attempt: Attempt, *, is_wait: bool) -> Response:
-        if self.is_checking:
-            response = await self._exchange_checked(wire, attempt, is_wait)
+        route, end = attempt.route, now() + attempt.timeout
+        pinned = response = None
+        if self.needs_proof:
+            # A wait or stream would stay at a silent node for its whole length.
+            give_up = end if is_wait or attempt.is_stream else min(end, now() + _PROOF_PATIENCE)
+            attempt.route = pinned = await self._acquire(wire, give_up, attempt.aborts)
+            attempt.timeout = end - now()
+            attempt.connect_timeout = min(attempt.connect_timeout, attempt.timeout)
         else:
-            attempt.route.close_lanes()
+            self.close_idle()
+
+        try:
+            if pinned and (attempt.timeout <= 0 or any_set(attempt.aborts)):
+                raise UnreachableError(f"no connection to {route.endpoint} has responded")
             response = await wire.exchange(attempt)
+        finally:
+            attempt.route = route
+            if pinned:
+                self._keep(wire, pinned, response)
         if not response.stream:
             self._note_report(response)
         return response
 
-    async def _exchange_checked(self, wire: Wire, attempt: Attempt, is_wait: bool) -> Response:
-        route = attempt.route
-        end = now() + attempt.timeout
-        # Each wire has its own connection for a lane, so only one wire may rely on a renewal.
-        is_renewal = isinstance(wire, BackgroundWire) and bool(_RENEWAL.match(attempt.target))
-        slots = self._slots.setdefault((wire, is_renewal), RenewalSlots(_MAX_CHECKS))
-        async with (
-            nullcontext(True)
-            if isinstance(wire, BlockingWire)
-            else slots.turn(attempt.timeout, attempt.aborts, deadline=now())
-        ) as has_slot:
-            owner = self._current()  # The client may have failed over meanwhile.
-            lane = owner.take_renewed_lane(now() - _RENEWAL_PROOF) if is_renewal else None
-            if has_slot and not lane:
-                lane = await self.checked_lane(wire, owner, end, attempt.aborts, is_wait)
-
-        try:
-            attempt.route = lane or route
-            attempt.timeout = end - now()
-            attempt.connect_timeout = min(attempt.connect_timeout, attempt.timeout)
-            if attempt.timeout <= 0:
-                raise UnreachableError(f"no connection to {route.endpoint} has responded")
-            response = await wire.exchange(attempt)
-            if lane and is_renewal and response.status < 300:
-                lane.last_renewal = now()
-                self._succeeded = now()
-                owner = self._current()
-            return response
-        finally:
-            attempt.route = route
-            if lane:
-                owner.return_lane(lane)
-
-    async def checked_lane(
-        self, wire: Wire, route: Route, end: float, aborts: Sequence[Signal], is_wait: bool = False
-    ) -> Route | None:
-        """Returns a lane that has just responded, unless a probe fails or all are too slow.
-
-        No probe is too slow for a wait or stream, which would stay long at a silent node.
-        """
-        lane: Route | None = None
-        patience = self._patience
-        began = now()
-        while self.is_checking:
-            if lane:
-                lane = route.new_lane(lane.address + 1)
-            else:
-                lane = route.take_lane(began - _RENEWAL_PROOF)
-            started = now()
-            response = None
+    async def _acquire(self, wire: Wire, end: float, aborts: Sequence[Signal]) -> Route:
+        """Returns the first proven connection from any source, or else a new one."""
+        sent, due = 0, now()
+        while not (proven := self.take(wire)) and now() < end:
+            if any_set(aborts) or not self.needs_proof:
+                break
+            self._waiting[isinstance(wire, SocketWire)].append(woken := Signal())
+            # A probe outlasts its attempt, but must not delay the end of a closed client.
+            abort = woken if self._closed.is_set else self._closed
+            if now() >= due and self.start_probe(wire, sent, abort):
+                due = now() + SEARCH_INTERVAL * 2 ** min(sent, 3)
+                sent += 1
             try:
-                response = await self.probe(wire, lane, min(patience, end - started), aborts)
+                await wire.wait((woken, *aborts), max(min(due, end) - now(), SEARCH_INTERVAL))
             finally:
-                lane.has_failed = response is None
+                woken.set()
+        return proven or self._current().pinned(0)
 
-            took = now() - started
-            if response:
-                # It falls only gradually, because a busy node responds to some checks at once.
-                needed = max(3 * took, 0.9 * self._patience, _MIN_PATIENCE)
-                self._patience = min(needed, _MAX_PATIENCE)
-                self._succeeded = now()
-                route.address = lane.address
-                return lane
-            # A wire may end a connection attempt somewhat before the timeout.
-            if took < 0.8 * patience or now() >= end:
-                return None
+    def start_probe(self, wire: Wire, skipped: int, abort: Signal) -> bool:
+        """Probes a new connection in the background, unless too many probes are in flight."""
+        cancel, started = Signal(), now()
+        with self._mutex:
+            if len(self._probes) >= _MAX_PROBES:
+                if self._probes[oldest := next(iter(self._probes))] > self._overtaken:
+                    return False
+                del self._probes[oldest]
+                oldest.set()
+            self._probes[cancel] = started
 
-            is_last = patience > _MAX_PATIENCE and not is_wait
-            patience = self._note_timeout(patience, began, is_last)
-            if is_last:
-                return None
+        async def run(via: Wire) -> None:
+            pinned = self._current().pinned(skipped)
+            if await self.prove(via, pinned, ATTEMPT_TIMEOUT, [cancel, abort]):
+                self._overtaken = started - SEARCH_INTERVAL
+            with self._mutex:
+                self._probes.pop(cancel, None)
+
+        if isinstance(wire, SocketWire):
+            with contextlib.suppress(ClosedError, RuntimeError):  # The interpreter is exiting.
+                self._background.spawn(lambda: run(BackgroundWire()))
+        else:
+            self._tasks.add(task := asyncio.create_task(run(wire)))
+            task.add_done_callback(self._tasks.remove)
+        return True
+
+    async def prove(self, wire: Wire, pinned: Route, limit: float, aborts: list[Signal]) -> bool:
+        return self._keep(wire, pinned, await self.probe(wire, pinned, limit, aborts))
+
+    def take(self, wire: Wire) -> Route | None:
+        idle = self._idle[isinstance(wire, SocketWire)]
+        with contextlib.suppress(IndexError):
+            while now() - (pinned := idle.popleft()).last_response >= _PROOF_LIFETIME:
+                pinned.close()
+            return pinned
         return None
 
-    def _note_timeout(self, limit: float, began: float, is_last: bool) -> float:
-        """Returns the limit for the next check of an attempt that `began` at that time."""
-        if self._succeeded < began:
-            # The whole URL may be slow, which all attempts learn together.
-            self._patience = min(self._patience * 4 / 3, _MAX_PATIENCE)
-            if is_last:
-                self._paused_until = now() + _CHECK_PAUSE
-        return max(limit * 4 / 3, self._patience)
+    def _keep(self, wire: Wire, pinned: Route, response: Response | None) -> bool:
+        """Offers a connection to all attempts if its response is proof of a working node."""
+        if not response or response.stream or response.status == 410 or response.status >= 500:
+            pinned.close()
+            return False
+
+        pinned.last_response = now()
+        self._current().address = pinned.address
+        self._idle[isinstance(wire, SocketWire)].append(pinned)
+        with contextlib.suppress(IndexError):
+            while (first := self._waiting[isinstance(wire, SocketWire)].popleft()).is_set:
+                pass
+            first.set()
+        return True
+
+    def close_idle(self) -> None:
+        for idle in self._idle.values():
+            while idle:
+                with contextlib.suppress(IndexError):  # Another thread has taken the last one.
+                    idle.pop().close()
 
     async def probe(
         self, wire: Wire, route: Route, timeout: float, aborts: Sequence[Signal] = ()

@@ -34,7 +34,7 @@ class Connection:
     """Every operation raises `TimeoutError` at `deadline`, or when one of `aborts` is set."""
 
     def __init__(self, route: Route, waiter: Waiter) -> None:
-        self.route, self._waiter = route, waiter
+        self.route, self.waiter = route, waiter
         self.deadline = self.idle_since = 0.0
         self.aborts: Sequence[Signal] = ()
         self.reminders: Sequence[Reminder] = ()
@@ -54,7 +54,7 @@ class Connection:
 
     def is_reusable(self) -> bool:
         """Checks an idle connection, so that a write is not sent to one that the node closed."""
-        if self.route.is_over:
+        if self.route.has_failed:
             return False
         if self._tls and (
             self._incoming.pending or self._tls_generation != self.route.tls.generation
@@ -72,7 +72,7 @@ class Connection:
         self._tls_generation = self.route.tls.generation
         lookup = self.route.lookup()
         if not lookup.done.is_set:
-            await self._waiter.wait((lookup.done, *self.aborts), end - now())
+            await self.waiter.wait((lookup.done, *self.aborts), end - now())
         addresses = lookup.addresses(self.route.address)
         for index, address in enumerate(addresses):
             remaining = len(addresses) - index
@@ -174,7 +174,7 @@ class Connection:
                     reminder.callback()
                     continue
                 left = min(left, reminder.due - now())
-            is_ready = await self._waiter.wait_for_socket(self, is_write, max(left, 0.0))
+            is_ready = await self.waiter.wait_for_socket(self, is_write, max(left, 0.0))
         if any_set(self.aborts):
             raise TimeoutError
 

@@ -8,15 +8,18 @@ import math
 import re
 import socket
 import sys
-from collections.abc import Callable
+from collections import deque
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from ..errors import InvalidError
 from ..runtime.signal import Signal
 from ..runtime.threads import start_os_thread, unpatched
 from .tls import TlsContexts
+
+if TYPE_CHECKING:
+    from .connection import Connection
 
 Address = tuple[socket.AddressFamily, Any]
 
@@ -110,11 +113,8 @@ class Route:
         self.has_failed = False
         self.address = 0
         """The position of its address among those of the host name."""
-        self.lanes: list[Route] = []
-        """The lanes that no attempt is using."""
-        self.is_lane = False
-        self.owner: Route | None = None
-        """The route with which an idle lane ends. A lane that is in use outlasts a failover."""
+        self.own_idle: deque[Connection] | None = None
+        """Where a pinned route keeps its idle socket, so that any thread can use it."""
         self.last_renewal = -math.inf
         """When a renewal last succeeded here."""
         self.last_response = -math.inf
@@ -128,11 +128,6 @@ class Route:
         """Ends all attempts and streams once the node is judged silent."""
         self._lookup: Lookup | None = None
 
-    @property
-    def is_over(self) -> bool:
-        """Whether its connections are of no further use."""
-        return self.has_failed or (self.owner is not None and self.owner.has_failed)
-
     def twin(self) -> Route:
         """Returns a route to the same addresses, whose connections outlast a failover."""
         twin = Route(self.number, self.endpoint, self.tls)
@@ -140,46 +135,17 @@ class Route:
         twin.address = self.address
         return twin
 
-    def new_lane(self, address: int) -> Route:
-        lane = self.twin()
-        lane.address = address
-        lane.is_lane = True
-        return lane
+    def pinned(self, skipped: int) -> Route:
+        """Returns a twin for a single connection, which skips that many addresses."""
+        pinned = self.twin()
+        pinned.address += skipped
+        pinned.own_idle = deque()
+        return pinned
 
-    def take_lane(self, since: float) -> Route:
-        """Returns a lane to check. Those that have renewed after `since` are left to renewals."""
-        idle = self._take_last(lambda lane: lane.last_renewal <= since)
-        return idle or self.new_lane(self.address)
-
-    def take_renewed_lane(self, since: float) -> Route | None:
-        """Returns a lane whose last request was a renewal that succeeded after `since`."""
-        return self._take_last(lambda lane: lane.last_renewal > since)
-
-    def _take_last(self, is_suitable: Callable[[Route], bool]) -> Route | None:
-        for lane in self.lanes[::-1]:
-            if is_suitable(lane):
-                with contextlib.suppress(ValueError):  # Another thread has taken it.
-                    self.lanes.remove(lane)
-                    lane.owner = None
-                    lane.last_renewal = -math.inf
-                    return lane
-        return None
-
-    def return_lane(self, lane: Route) -> None:
-        lane.owner = self
-        self.lanes.append(lane)
-
-    def pass_renewed_lanes(self, successor: Route) -> None:
-        """Keeps the lanes that have renewed, because a failure elsewhere says nothing of them."""
-        for lane in self.lanes[:]:
-            if lane.last_renewal > -math.inf:
-                with contextlib.suppress(ValueError):  # Another thread has taken it.
-                    self.lanes.remove(lane)
-                    successor.return_lane(lane)
-
-    def close_lanes(self) -> None:
-        while self.lanes:
-            self.take_lane(math.inf).has_failed = True
+    def close(self) -> None:
+        self.has_failed = True
+        while self.own_idle:
+            self.own_idle.pop().close()
 
     def lookup(self) -> Lookup:
         if self._lookup is None:

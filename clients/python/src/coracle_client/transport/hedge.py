@@ -90,9 +90,7 @@ async def _send(
         if len(attempts) == _MAX_ATTEMPTS or now() >= end or first.done() or any_set(aborts):
             return
         if now() - route.last_renewal >= delay:
-            # A failover would drop the connections that have passed their check.
-            if not routes.balancer.is_checking:
-                routes.fail_over(route)
+            routes.fail_over(route)
         elif may_postpone:
             # The node is responding to other renewals, so it or this process is only busy.
             # More requests and new connections would make that worse.

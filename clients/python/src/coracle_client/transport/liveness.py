@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
+import itertools
 
 from ..clock import now
 from ..errors import ClosedError
@@ -16,14 +16,13 @@ from ..runtime.background import Background, log
 from ..runtime.signal import Signal, wait_async
 from ..runtime.threads import Mutex
 from .affinity import Cluster
+from .balancer import SEARCH_INTERVAL
 from .endpoints import Route
 from .response import Response
 from .routes import PROBE_INTERVAL, Routes
 from .socket_wire import BackgroundWire
 
 _PROBE_TIMEOUT = 6.0
-_SEARCH_INTERVAL = 0.2
-"""The time between the probes on new connections to a single URL."""
 _VERDICT_DELAY = 0.2
 """Lets responses that arrive together count together, as after a pause of this process."""
 _VERDICT_FACTOR = 6
@@ -57,26 +56,29 @@ class Liveness:
     async def _monitor(self, route: Route) -> None:
         # Probes have their own connections, because a pool holds those of only one route.
         wire, twin = BackgroundWire(), route.twin()
+        rounds = itertools.count()
         try:
             while self._is_needed(route):
                 due = route.last_heard + PROBE_INTERVAL
                 if now() < due:
                     await wait_async((self._closed,), min(due - now(), PROBE_INTERVAL))
-                elif self._routes.balancer.is_checking:
-                    await self._probe_checked(route, wire)
+                elif self._routes.balancer.needs_proof:
+                    await self._probe_proven(route, wire, next(rounds))
                 else:
                     twin.address = route.address
                     await self._leave_if_silent(route, twin, wire)
         finally:
             await wire.close()
 
-    async def _probe_checked(self, quiet: Route, wire: BackgroundWire) -> None:
+    async def _probe_proven(self, quiet: Route, wire: BackgroundWire, skipped: int) -> None:
         """This needs no verdict, because a response reports a further silent member."""
-        route = self._routes.current
-        if lane := await self._routes.balancer.checked_lane(wire, route, math.inf, (self._closed,)):
+        balancer, end = self._routes.balancer, now() + PROBE_INTERVAL
+        idle = balancer.take(wire)
+        if idle and await balancer.prove(wire, idle, PROBE_INTERVAL, [self._closed]):
             quiet.last_heard = now()
-            route.return_lane(lane)
-        await wait_async((self._closed,), PROBE_INTERVAL)
+        else:
+            balancer.start_probe(wire, skipped, self._closed)
+        await wait_async((self._closed,), end - now())
 
     async def _leave_if_silent(self, route: Route, twin: Route, wire: BackgroundWire) -> None:
         started = now()
@@ -102,7 +104,7 @@ class Liveness:
 
         async def probe_other(step: int, other: Route) -> None:
             if self._routes.is_single_url:
-                await asyncio.sleep(step * _SEARCH_INTERVAL)
+                await asyncio.sleep(step * SEARCH_INTERVAL)
             sent = now()
             if (response := await self._probe(others_wire, other)) and self._is_peer(response):
                 await asyncio.sleep(self._verdict_delay(now() - sent))

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from ..clock import now
 from ..config import Config
 from ..errors import UnreachableError
-from ..runtime.background import log
+from ..runtime.background import Background, log
 from ..runtime.signal import Signal
 from ..runtime.threads import Mutex
 from .affinity import Affinity, Cluster
@@ -33,14 +33,14 @@ class ClusterSwitchedError(UnreachableError):
 class Routes:
     """Stays with one endpoint until it fails, and then moves to the next."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, background: Background, closed: Signal) -> None:
         self.endpoints = config.endpoints
         self.affinity = Affinity([repr(it) for it in self.endpoints])
         self.tls = TlsContexts(config)
         self._current = Route(0, self.endpoints[0], self.tls)
         self.is_single_url = len(self.endpoints) == 1
         self.balancer = Balancer(
-            lambda: self._current, self._restart if self.is_single_url else None
+            lambda: self._current, self._restart if self.is_single_url else None, background, closed
         )
         self._mutex = Mutex()
         self._paused_until: dict[Endpoint, float] = {}
@@ -71,7 +71,6 @@ class Routes:
                 avoided, others = self._avoided_until, self.alternatives(failed)
                 usable = (it for it in others if avoided.get(it.endpoint, -math.inf) <= now())
                 self._current = next(usable, None) or self._after(failed, len(self.endpoints))
-                failed.pass_renewed_lanes(self._current)
                 failed.has_failed = True
 
     def alternatives(self, route: Route, width: int = 1) -> list[Route]:
@@ -140,12 +139,8 @@ class Routes:
         slow = Reminder(now() + PROBE_INTERVAL, lambda: self.add_pending(route, ticket))
         attempt.reminders += (slow,)
         attempt.aborts = (*attempt.aborts, route.silenced)
-        is_long = is_wait or attempt.is_stream
         try:
-            if is_long and self.balancer.is_checking:
-                # Its checks do not give up, so only the probe's can show that all are too slow.
-                self.add_pending(route, ticket)
-            response = await self.balancer.exchange(wire, attempt, is_wait=is_long)
+            response = await self.balancer.exchange(wire, attempt, is_wait=is_wait)
         except UnreachableError as error:
             if now() >= self._contact_due:
                 self._warn_of_no_contact(str(error))

@@ -60,7 +60,7 @@ class _Body:
         self._connection.close()
 
 
-class _SocketWire(ABC):
+class SocketWire(ABC):
     """A connection pool. A response that trickles in cannot pass the attempt's timeout."""
 
     def __init__(self) -> None:
@@ -77,7 +77,8 @@ class _SocketWire(ABC):
 
     async def exchange(self, attempt: Attempt) -> Response:
         start, parser = now(), ResponseParser()
-        connection = self._take(attempt.route)
+        idle = self._idle if attempt.route.own_idle is None else attempt.route.own_idle
+        connection = self._take(attempt.route, idle)
         connection.aborts, connection.reminders = attempt.aborts, attempt.reminders
         is_kept = may_have_sent = False
         try:
@@ -112,7 +113,7 @@ class _SocketWire(ABC):
             if is_sent and parser.leaves_connection_usable and not any_set(attempt.aborts):
                 is_kept = True
                 connection.idle_since = now()
-                self._idle.append(connection)
+                idle.append(connection)
                 self._trim(self._max_idle)
             return Response(head.status, headers, b"".join(parts))
         except _FAILURES as error:
@@ -122,23 +123,14 @@ class _SocketWire(ABC):
                 connection.close()
         raise failed
 
-    def _take(self, route: Route) -> Connection:
-        """Closes the connections of other routes that it finds first, except beside a lane.
-
-        A lane that has renewed is used without a check, so it must keep its connection.
-        """
-        for connection in reversed(self._idle.copy()):
-            other = connection.route
-            if other is not route and (route.is_lane or other.is_lane) and not other.is_over:
-                continue
-
-            try:
-                self._idle.remove(connection)
-            except ValueError:
-                continue  # Another thread has taken it.
-            if other is route and connection.is_reusable():
-                return connection
-            connection.close()
+    def _take(self, route: Route, idle: deque[Connection]) -> Connection:
+        """Closes the connections of other routes that it finds first."""
+        with contextlib.suppress(IndexError):
+            while connection := idle.pop():
+                if connection.route is route and connection.is_reusable():
+                    connection.waiter = self
+                    return connection
+                connection.close()
         return Connection(route, self)
 
     def _trim(self, size: int) -> None:
@@ -149,7 +141,7 @@ class _SocketWire(ABC):
                 self._idle.popleft().close()
 
 
-class BlockingWire(_SocketWire):
+class BlockingWire(SocketWire):
     """Its coroutines block the calling thread or greenlet, and never suspend."""
 
     async def wait(self, signals: Sequence[Signal], timeout: float) -> None:
@@ -176,7 +168,7 @@ class BlockingWire(_SocketWire):
         self._trim(0)
 
 
-class BackgroundWire(_SocketWire):
+class BackgroundWire(SocketWire):
     """Only the keep-alive thread may use it. It can be used again after `close`."""
 
     async def wait(self, signals: Sequence[Signal], timeout: float) -> None:

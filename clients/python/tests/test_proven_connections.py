@@ -1,4 +1,4 @@
-"""The connections of a client that checks them, because a node behind its single URL is silent."""
+"""The connections of a client while a node behind its single URL is silent."""
 
 import asyncio
 import threading
@@ -40,44 +40,34 @@ def server():
         thread.join()
 
 
-@pytest.mark.parametrize("other", ["checked", "unchecked", "failover"])
-def test_renewals_keep_their_checked_connections(server, monkeypatch, other):
-    monkeypatch.setattr(balancer, "_RENEWAL_PROOF", DEADLINE)
-    monkeypatch.setattr(balancer, "_MIN_PATIENCE", DEADLINE)
-    monkeypatch.setattr(balancer, "_MAX_PATIENCE", DEADLINE)
+@pytest.mark.parametrize("other", ["call", "failover"])
+def test_renewals_keep_their_proven_connections(server, monkeypatch, other):
+    for name in "_PROOF_LIFETIME", "_PROOF_PATIENCE", "SEARCH_INTERVAL":
+        monkeypatch.setattr(balancer, name, DEADLINE)
     wire = BackgroundWire()
 
     def attempt(target):
         return Attempt(routes.current, "GET", target, {"Host": "a"}, None, DEADLINE, DEADLINE, ())
 
-    async def renew(count):
-        attempts = [attempt(RENEWAL) for _ in range(count)]
-        await asyncio.gather(*(routes.exchange(wire, it) for it in attempts))
-
     async def interfere():
-        if other == "checked":
+        if other == "call":
             await routes.exchange(wire, attempt("/other"))
-        elif other == "unchecked":
-            await wire.exchange(attempt("/other"))
         else:
             routes.fail_over(routes.current)
 
     async def main():
         routes.balancer.note_silence(now())
-        await renew(4)
+        await routes.exchange(wire, attempt(RENEWAL))
         for _ in range(2):
             await interfere()
-            await renew(1)
-        await renew(4)
+            await routes.exchange(wire, attempt(RENEWAL))
         await wire.close()
 
     with Coracle(f"http://127.0.0.1:{server.server_port}") as client:
         routes = client._core.engine.keepalive.routes
         asyncio.run(main())
 
-    checked = {connection for path, connection in server.requests if path == "/livez"}
-    renewals = [connection for path, connection in server.requests if path == RENEWAL]
-    assert len(renewals) == 10
-    assert len(checked) <= 5
-    assert set(renewals) <= checked
-    assert set(renewals[4:]) == set(renewals[:4])
+    paths = [path for path, _ in server.requests]
+    assert paths.count("/livez") == 1
+    assert paths.count(RENEWAL) == 3
+    assert len({connection for _, connection in server.requests}) == 1
