@@ -83,8 +83,8 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
   let exchange: Exchange;
   try {
     const request = toRequest(call, token, cluster);
-    const { balancer, pool } = route;
-    exchange = balancer?.isChecking ? balancer.sendChecked(route, request, Boolean(call.wait)) : pool.send(request);
+    const { balancer } = route;
+    exchange = balancer?.needsProof ? balancer.send(request, Boolean(call.wait)) : route.pool.send(request);
   } catch (error) {
     const type = error instanceof TlsError ? 'tls' : 'invalid';
     const detail = error instanceof CoracleError ? error.message : `cannot send the request: ${messageOf(error)}`;

@@ -2,46 +2,36 @@
  * Keeps a client with a single URL away from a silent node behind it (ADR 0069).
  *
  * The client cannot tell which node has an unanswered request. So when a member falls silent, it repeats all open
- * attempts. For a while, it then sends requests only on connections that have just responded to a probe.
+ * attempts. For a while, it then uses connections that have responded since, which cannot lead to that member.
  */
 
 import { platform } from '#platform';
 import { onAbort } from '../abort.js';
+import type { Signals } from '../abort.js';
 import { now } from '../clock.js';
 import type { Exchange, HttpRequest, HttpResponse, Pool } from '../platform/platform.js';
 import { header } from './call.js';
 import type { Route } from './endpoints.js';
-import { RenewalSlots } from './renewal-slots.js';
 
-/** How long connections are checked after the last sign of a silent node. */
-const CHECK_PERIOD = 30_000;
-/** How long checks are skipped after they have proved too slow to tell the nodes apart. */
-const CHECK_PAUSE = 10_000;
-const MIN_PATIENCE = 100;
-const MAX_PATIENCE = 1000;
-/** More checks at once would delay each other, time out, and open ever more connections. */
-const MAX_CHECKS = 32;
-/**
- * How long a lane's successful renewal replaces the check for the next one. Otherwise `MAX_CHECKS` would limit a client
- * to 32 renewals per round trip.
- */
-const RENEWAL_PROOF = 1000;
+/** How long attempts need proven connections after the last sign of a silent node. */
+const PROOF_PERIOD = 30_000;
+/** A pool closes a connection that is idle for longer, and would replace it with an unproven one. */
+const PROOF_LIFETIME = 8000;
+/** How long an attempt waits for a proven connection, unless it is a wait or a stream. */
+const PROOF_PATIENCE = 3000;
+const MAX_PROBES = 128;
+export const PROBE_TIMEOUT = 6000;
+/** The time between the first probes on new connections. */
+export const SEARCH_INTERVAL = 200;
 const SEARCH_WIDTH = 8;
 /** A search this soon after another means that the URL is slow or down as a whole. */
 const SEARCH_PAUSE = 10_000;
 
-/** A pool that one attempt uses at a time, so that its request gets the connection that its probe has left idle. */
-export interface Lane {
-  readonly route: Route;
+/** A pool that one request uses at a time, so that it has a single connection. */
+export interface Connection {
   readonly pool: Pool;
   readonly address: number;
   readonly tlsVersion: number;
-  /** When its last request succeeded, if that was a renewal. */
-  readonly renewed?: number | undefined;
-}
-
-function isRenewal(request: HttpRequest): boolean {
-  return /\/renew(\?|$)/.test(request.target);
 }
 
 /** Sends a request that needs neither credentials nor a leader. */
@@ -49,16 +39,16 @@ export function sendProbe(pool: Pool): Exchange {
   return pool.send({ method: 'GET', target: '/livez', headers: {}, body: undefined, stream: false, background: true });
 }
 
-async function probeWithin(pool: Pool, patience: number, signal: AbortSignal): Promise<HttpResponse | undefined> {
+async function probeWithin(pool: Pool, limit: number, signals: Signals): Promise<HttpResponse | undefined> {
   const probe = sendProbe(pool);
   let isOver = false;
   const cancel = (): void => {
     if (!isOver) probe.cancel();
   };
   // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.
-  const timer = setTimeout(() => void platform.nextTurn().then(cancel), patience);
+  const timer = setTimeout(() => void platform.nextTurn().then(cancel), limit);
   platform.unref(timer);
-  const stopListening = onAbort([signal], cancel);
+  const stopListening = onAbort(signals, cancel);
 
   const response = await probe.response.catch(() => undefined);
   isOver = true;
@@ -72,24 +62,24 @@ export class Balancer {
   readonly busyRoutes = new Set<() => void>();
   readonly #reconnect: () => void;
   readonly #current: () => Route;
-  readonly #callChecks = new RenewalSlots(MAX_CHECKS);
-  /** Renewals have their own slots, so that the caller cannot occupy them. */
-  readonly #renewalChecks = new RenewalSlots(MAX_CHECKS);
+  /** The proven connections, which outlast a failover, with the time of their last response. */
+  readonly #idle = new Map<Connection, number>();
+  readonly #waiting = new Set<(proven: Connection) => void>();
+  /** What cancels each probe on a new connection, and when that probe started. */
+  readonly #probes = new Map<AbortController, number>();
+  /** An earlier probe is probably at the silent node, so it makes room for another at the limit. */
+  #overtaken = -Infinity;
   #restarted = -Infinity;
-  #checksUntil = -Infinity;
-  #pausedUntil = -Infinity;
+  #proofUntil = -Infinity;
   #searched = -Infinity;
-  #patience = MIN_PATIENCE;
-  /** When a check or a renewal last succeeded on a lane. */
-  #succeeded = -Infinity;
 
   constructor(current: () => Route, reconnect: () => void) {
     this.#current = current;
     this.#reconnect = reconnect;
   }
 
-  get isChecking(): boolean {
-    return now() < this.#checksUntil && now() >= this.#pausedUntil;
+  get needsProof(): boolean {
+    return now() < this.#proofUntil;
   }
 
   /** Acts on `Coracle-Silent: ID; ms=N`. */
@@ -98,15 +88,14 @@ export class Balancer {
     if (age !== undefined) this.noteSilence(now() - Number(age));
   }
 
-  /** Starts or prolongs the checks. Repeats all open attempts, unless they were checked after the silence began. */
+  /** Starts or prolongs the need for proof. Repeats all open attempts, unless that was done after the silence began. */
   noteSilence(since: number): void {
-    const isKnown = now() < this.#checksUntil && this.#restarted > since;
-    if (now() >= this.#checksUntil) this.#patience = MIN_PATIENCE;
-    this.#checksUntil = now() + CHECK_PERIOD;
+    const isKnown = this.needsProof && this.#restarted > since;
+    this.#proofUntil = now() + PROOF_PERIOD;
     if (isKnown) return;
 
     this.#restarted = now();
-    this.#pausedUntil = -Infinity;
+    this.closeIdle();
     this.#reconnect();
     for (const abandon of this.busyRoutes) abandon();
   }
@@ -118,28 +107,23 @@ export class Balancer {
     return now() < previous + SEARCH_PAUSE ? 1 : SEARCH_WIDTH;
   }
 
-  /** Sends a request on a connection that has just responded, or else on the route's own pool. */
-  sendChecked(route: Route, request: HttpRequest, isWait: boolean): Exchange {
+  /** Sends a request on a proven connection, or else on a new one. */
+  send(request: HttpRequest, isWait: boolean): Exchange {
     const cancelled = new AbortController();
     let exchange: Exchange | undefined;
     const send = async (): Promise<HttpResponse> => {
-      const lane = await this.#laneFor(request, cancelled.signal, isWait);
-      let renewed: number | undefined;
+      // A wait or stream would stay at a silent node for its whole length.
+      const end = isWait || request.stream ? Infinity : now() + PROOF_PATIENCE;
+      const proven = this.#take() ?? (await this.#awaitProven(end, cancelled.signal));
+      const connection = proven ?? this.#current().newConnection(0);
+      let response: HttpResponse | undefined;
       try {
         cancelled.signal.throwIfAborted();
-        exchange = (lane ?? route).pool.send(request);
-        const response = await exchange.response;
-        if (lane && isRenewal(request) && response.status < 300) {
-          renewed = now();
-          this.#succeeded = renewed;
-        }
+        exchange = connection.pool.send(request);
+        response = await exchange.response;
         return response;
       } finally {
-        if (lane) {
-          // A lane that has renewed outlasts a failover.
-          const owner = renewed === undefined ? lane.route : this.#current();
-          owner.returnLane({ ...lane, renewed });
-        }
+        this.#keep(connection, response);
       }
     };
 
@@ -154,59 +138,89 @@ export class Balancer {
     };
   }
 
-  async #laneFor(request: HttpRequest, signal: AbortSignal, isWait: boolean): Promise<Lane | undefined> {
-    const slots = isRenewal(request) ? this.#renewalChecks : this.#callChecks;
-    let leave: (() => void) | undefined;
-    await new Promise<void>((admit) => {
-      leave = slots.take({ deadline: now(), patience: Infinity }, admit);
+  /** Probes at growing intervals, and returns the first proven connection from any source. */
+  #awaitProven(end: number, signal: AbortSignal): Promise<Connection | undefined> {
+    return new Promise((resolve) => {
+      let timer: ReturnType<typeof setTimeout> | undefined;
+      const finish = (proven?: Connection): void => {
+        clearTimeout(timer);
+        this.#waiting.delete(finish);
+        resolve(proven);
+      };
+      const probe = (sent: number): void => {
+        if (now() >= end || !this.needsProof) finish();
+        else if (this.startProbe(sent)) later(SEARCH_INTERVAL * 2 ** Math.min(sent, 3), sent + 1);
+        else later(SEARCH_INTERVAL, sent);
+      };
+      const later = (delay: number, sent: number): void => {
+        timer = setTimeout(probe, Math.max(Math.min(delay, end - now()), 0), sent);
+        platform.unref(timer);
+      };
+
+      this.#waiting.add(finish);
+      onAbort([signal], () => finish());
+      probe(0);
     });
-
-    try {
-      if (signal.aborted || !this.isChecking) return undefined;
-      const route = this.#current();
-      const renewedLane = isRenewal(request) ? route.takeRenewedLane(now() - RENEWAL_PROOF) : undefined;
-      return renewedLane ?? (await this.checkedLane(route, signal, isWait || request.stream));
-    } finally {
-      leave?.();
-    }
   }
 
-  /**
-   * Returns a lane that has just responded. Gives up if a probe fails, or all are too slow. No probe is too slow for a
-   * wait or stream, which would stay at a silent node for its whole length.
-   */
-  async checkedLane(route: Route, signal: AbortSignal, isWait = false): Promise<Lane | undefined> {
-    const began = now();
-    let patience = this.#patience;
-    for (let lane = route.takeLane(began - RENEWAL_PROOF); ; lane = route.newLane(lane.address + 1)) {
-      const started = now();
-      const response = await probeWithin(lane.pool, patience, signal);
-      const took = now() - started;
-      if (response) {
-        // It falls only gradually, because a busy node responds to some checks at once.
-        this.#patience = Math.min(Math.max(3 * took, 0.9 * this.#patience, MIN_PATIENCE), MAX_PATIENCE);
-        this.#succeeded = now();
-        route.preferAddress(lane.address);
-        this.noteReport(response);
-        return lane;
-      }
-
-      lane.pool.retire();
-      // A timer can fire somewhat early.
-      if (signal.aborted || took < patience / 2) return undefined;
-      const isLast = patience > MAX_PATIENCE && !isWait;
-      patience = this.#noteTimeout(patience, began, isLast);
-      if (isLast || !this.isChecking) return undefined;
+  /** Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it. */
+  startProbe(skipped: number): boolean {
+    const [oldest] = this.#probes;
+    if (oldest && this.#probes.size >= MAX_PROBES) {
+      if (oldest[1] > this.#overtaken) return false;
+      this.#probes.delete(oldest[0]);
+      oldest[0].abort();
     }
+
+    const controller = new AbortController();
+    const started = now();
+    this.#probes.set(controller, started);
+    void this.#prove(this.#current().newConnection(skipped), PROBE_TIMEOUT, controller.signal).then((isProven) => {
+      this.#probes.delete(controller);
+      if (isProven) this.#overtaken = started - SEARCH_INTERVAL;
+    });
+    return true;
   }
 
-  /** Returns the limit for the next check of an attempt that `began` at that time. */
-  #noteTimeout(limit: number, began: number, isLast: boolean): number {
-    if (this.#succeeded < began) {
-      // The whole URL may be slow, which all attempts learn together.
-      this.#patience = Math.min((this.#patience * 4) / 3, MAX_PATIENCE);
-      if (isLast) this.#pausedUntil = now() + CHECK_PAUSE;
+  /** Returns whether an idle connection responds to a probe within `limit`. */
+  async probeIdle(limit: number): Promise<boolean> {
+    const idle = this.#take();
+    return idle !== undefined && (await this.#prove(idle, limit));
+  }
+
+  async #prove(connection: Connection, limit: number, signal?: AbortSignal): Promise<boolean> {
+    const response = await probeWithin(connection.pool, limit, [signal, this.#current().network.closed]);
+    if (response) this.noteReport(response);
+    return this.#keep(connection, response);
+  }
+
+  #take(): Connection | undefined {
+    const { version } = this.#current().network.connector;
+    for (const [idle, responded] of this.#idle) {
+      this.#idle.delete(idle);
+      if (now() - responded < PROOF_LIFETIME && idle.tlsVersion === version) return idle;
+      idle.pool.retire();
     }
-    return Math.max((limit * 4) / 3, this.#patience);
+    return undefined;
+  }
+
+  /** Offers a connection to all attempts if its response is proof of a working node. */
+  #keep(connection: Connection, response: HttpResponse | undefined): boolean {
+    const isClosed = this.#current().network.closed.aborted;
+    if (!response || response.chunks || response.status === 410 || response.status >= 500 || isClosed) {
+      connection.pool.retire();
+      return false;
+    }
+
+    this.#current().preferAddress(connection.address);
+    const [first] = this.#waiting;
+    if (first) first(connection);
+    else this.#idle.set(connection, now());
+    return true;
+  }
+
+  closeIdle(): void {
+    for (const idle of this.#idle.keys()) idle.pool.retire();
+    this.#idle.clear();
   }
 }

@@ -5,7 +5,7 @@ import { warn } from '../log.js';
 import type { Connector, Pool } from '../platform/platform.js';
 import type { Affinity } from './affinity.js';
 import { Balancer } from './balancer.js';
-import type { Lane } from './balancer.js';
+import type { Connection } from './balancer.js';
 import type { FirstContact } from './first-contact.js';
 import { Liveness } from './liveness.js';
 import type { Alternatives } from './liveness.js';
@@ -33,8 +33,6 @@ export class Route {
   readonly endpoint: string;
   readonly liveness: Liveness;
   readonly balancer: Balancer | undefined;
-  /** The lanes that no attempt is using. */
-  readonly #lanes: Lane[] = [];
   /** The position of its address among those of the host name. Each visit of a URL takes the next one. */
   #address: number;
   #silence: { readonly responses: number; readonly since: number } | undefined;
@@ -70,40 +68,11 @@ export class Route {
     this.#pool = undefined;
   }
 
-  newLane(address: number): Lane {
+  /** Returns a connection that skips that many addresses. */
+  newConnection(skipped: number): Connection {
     const { connector } = this.network;
-    return { route: this, pool: connector.createPool(this.endpoint, address), address, tlsVersion: connector.version };
-  }
-
-  /** Returns a lane to check. It leaves those that have renewed after `since` to the next renewals. */
-  takeLane(since: number): Lane {
-    const index = this.#lanes.findLastIndex(({ renewed = -Infinity }) => renewed <= since);
-    const lane = index < 0 ? undefined : this.#lanes.splice(index, 1)[0];
-    if (lane?.tlsVersion === this.network.connector.version) return lane;
-    lane?.pool.retire();
-    return this.newLane(this.#address);
-  }
-
-  /** Returns a lane whose last request was a renewal that succeeded after `since`. */
-  takeRenewedLane(since: number): Lane | undefined {
-    const { version } = this.network.connector;
-    const index = this.#lanes.findIndex(
-      ({ renewed = -Infinity, tlsVersion }) => renewed > since && tlsVersion === version,
-    );
-    return index < 0 ? undefined : this.#lanes.splice(index, 1)[0];
-  }
-
-  returnLane(lane: Lane): void {
-    if (this.#isRetired) lane.pool.retire();
-    else this.#lanes.push({ ...lane, route: this });
-  }
-
-  /** Gives `next` the lanes that have renewed. A failure elsewhere says nothing of them, and they are slow to replace. */
-  passRenewedLanes(next: Route): void {
-    for (const lane of this.#lanes.splice(0)) {
-      if (lane.renewed === undefined) lane.pool.retire();
-      else next.returnLane(lane);
-    }
+    const address = this.#address + skipped;
+    return { pool: connector.createPool(this.endpoint, address), address, tlsVersion: connector.version };
   }
 
   /**
@@ -119,7 +88,6 @@ export class Route {
 
   retire(): void {
     this.#isRetired = true;
-    for (const lane of this.#lanes.splice(0)) lane.pool.retire();
     this.#pool?.retire();
   }
 }
@@ -155,12 +123,8 @@ export class Endpoints implements Alternatives {
 
   /** Stops using `route`. Calls that fail together on one route cause only one failover. */
   failOver(route: Route): void {
-    if (route === this.#current) {
-      route.passRenewedLanes(this.next);
-      this.#switchTo(this.next);
-    } else if (route === this.#next) {
-      this.#replaceNext(route);
-    }
+    if (route === this.#current) this.#switchTo(this.next);
+    else if (route === this.#next) this.#replaceNext(route);
   }
 
   candidates(suspect: Route): Route[] {
@@ -199,5 +163,6 @@ export class Endpoints implements Alternatives {
   close(): void {
     this.#current.retire();
     this.#next.retire();
+    this.balancer?.closeIdle();
   }
 }

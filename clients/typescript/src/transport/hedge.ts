@@ -11,8 +11,8 @@ const SUPERSEDED = new ClosedError('the renewal is no longer needed');
 
 /** Without a limit, many sessions would double the load on a cluster that is already slow. */
 const MAX_HEDGES = 16;
-/** The limit while a node behind a single URL is silent. A proxy that chooses a node per request defeats the checks. */
-const CHECKED_ATTEMPTS = 4;
+/** The limit while a node behind a single URL is silent. A proxy that chooses a node per request defeats the proof. */
+const BALANCED_ATTEMPTS = 4;
 
 export interface Hedged {
   /** The first reply or final rejection, or else the last failure. It is `undefined` after `cancel`. */
@@ -42,7 +42,7 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
   const start = async (route: Route): Promise<void> => {
     running++;
     started++;
-    if (started === 1 || (route.balancer?.isChecking && started < CHECKED_ATTEMPTS)) hedgeLater();
+    if (started === 1 || (route.balancer?.needsProof && started < BALANCED_ATTEMPTS)) hedgeLater();
     const outcome = await transport.attempt(call, { route, timeout, signals }).catch(() => undefined);
     running--;
     if (outcome?.ok && route !== first) endpoints.failOver(first);
@@ -50,15 +50,13 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
   };
   const hedge = (): void => {
     // One successful hedge causes a failover, after which all late renewals follow it.
-    const isChecking = endpoints.balancer?.isChecking ?? false;
-    if (endpoints.current !== first && !isChecking) {
+    if (endpoints.current !== first) {
       void start(endpoints.current);
     } else if (transport.hedges >= MAX_HEDGES) {
       hedgeLater();
     } else {
       transport.hedges++;
-      // A failover would drop the connections that have passed their check.
-      void start(isChecking ? endpoints.current : endpoints.next).finally(() => transport.hedges--);
+      void start(endpoints.next).finally(() => transport.hedges--);
     }
   };
   const hedgeLater = (): void => {

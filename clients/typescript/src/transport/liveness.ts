@@ -4,7 +4,7 @@ import { platform } from '#platform';
 import { now, sleep } from '../clock.js';
 import type { Exchange, HttpResponse } from '../platform/platform.js';
 import { CLUSTER_HEADER, areDifferentClusters } from './affinity.js';
-import { sendProbe } from './balancer.js';
+import { PROBE_TIMEOUT, SEARCH_INTERVAL, sendProbe } from './balancer.js';
 import type { Balancer } from './balancer.js';
 import { header } from './call.js';
 import type { Route } from './endpoints.js';
@@ -16,16 +16,11 @@ const VERDICT_DELAY = 200;
 /** Slow responses vary widely, so a single URL gets this multiple of the time that the other probe took. */
 const VERDICT_FACTOR = 6;
 const MAX_VERDICT_DELAY = 2000;
-/** How long the probes of one round may take. */
-const ROUND = 6000;
-/** The time between the probes on new connections to a single URL. */
-const SEARCH_INTERVAL = 200;
 
 /** What a verdict needs from the choice of endpoints. */
 export interface Alternatives {
   /** Only a client with a single URL has one. */
   readonly balancer: Balancer | undefined;
-  readonly current: Route;
   /** Returns a new route to each other endpoint, or to the only one, which may be a load balancer. */
   candidates(suspect: Route): Route[];
   leaveSilent(silent: Route, next: Route): void;
@@ -75,10 +70,10 @@ export class Liveness {
   async #monitor(): Promise<void> {
     const { balancer, network } = this.#route;
     balancer?.busyRoutes.add(this.#abandon);
-    while (this.#pending.size > 0) {
+    for (let round = 0; this.#pending.size > 0;) {
       const left = this.#quietSince + PROBE_INTERVAL - now();
       if (left > 0) await sleep(left, [network.closed], true);
-      else if (balancer?.isChecking) await this.#probeChecked(balancer);
+      else if (balancer?.needsProof) await this.#probeProven(balancer, round++);
       else await this.#leaveIfSilent();
     }
     balancer?.busyRoutes.delete(this.#abandon);
@@ -86,14 +81,11 @@ export class Liveness {
   }
 
   /** This needs no verdict, because a response reports a further silent member. */
-  async #probeChecked(balancer: Balancer): Promise<void> {
-    const route = this.#alternatives.current;
-    const lane = await balancer.checkedLane(route, route.network.closed);
-    if (lane) {
-      this.noteResponse();
-      route.returnLane(lane);
-    }
-    await sleep(PROBE_INTERVAL, [route.network.closed], true);
+  async #probeProven(balancer: Balancer, skipped: number): Promise<void> {
+    const end = now() + PROBE_INTERVAL;
+    if (await balancer.probeIdle(PROBE_INTERVAL)) this.noteResponse();
+    else balancer.startProbe(skipped);
+    await sleep(Math.max(end - now(), 0), [this.#route.network.closed], true);
   }
 
   async #leaveIfSilent(): Promise<void> {
@@ -159,7 +151,7 @@ export class Liveness {
           () => undefined,
         );
       }
-      await pause(ROUND - PROBE_INTERVAL, found.signal);
+      await pause(PROBE_TIMEOUT - PROBE_INTERVAL, found.signal);
     }
     if (responsive) {
       await pause(this.#verdictDelay(took));
