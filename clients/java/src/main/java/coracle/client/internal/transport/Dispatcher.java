@@ -6,26 +6,26 @@ import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
+import java.util.Collections;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import org.jspecify.annotations.Nullable;
 
 /** Chooses the address and the connections for each exchange, and sends the probes that this takes. */
 final class Dispatcher {
-    /** More checks at once would delay each other, time out, and open ever more connections. */
-    private static final int MAX_CHECKS = 32;
+    /** The time between the first probes on new connections to a single URL. */
+    static final Duration SEARCH_INTERVAL = Duration.ofMillis(200);
 
-    /** Where an exchange goes. If the pool {@code isLane}, the exchange has to release it too. */
-    record Target(ConnectionPool pool, String url, boolean isLane) {
-        void release() {
-            if (isLane) {
-                pool.release();
-            }
-        }
-    }
+    /** How long an attempt waits for a proven connection, unless it is a wait or a stream. */
+    private static final Duration PROOF_PATIENCE = Duration.ofSeconds(3);
 
-    /** An attempt that has been looking for a lane since {@code beganNanos}. */
-    private record Attempt(
-            Routes.Lease lease, boolean isRenewal, boolean isWait, long beganNanos, Cancellation cancellation) {}
+    private static final int MAX_PROBES = 128;
+
+    /** Where an exchange goes. If it {@code isOwn}, the exchange has a connection to itself, and must {@link #finish}. */
+    record Target(ConnectionPool pool, String url, long address, boolean isOwn) {}
 
     private final Scheduler scheduler;
     private final Routes routes;
@@ -33,9 +33,10 @@ final class Dispatcher {
     private final Addresses addresses;
     private final Affinity affinity;
     private final Cancellation background;
-    private final RenewalSlots callChecks;
-    /** Renewals have their own slots, so that the caller cannot occupy them. */
-    private final RenewalSlots renewalChecks;
+    /** What cancels each probe on a new connection, and when that probe started. */
+    private final Map<Cancellation, Long> probes = Collections.synchronizedMap(new LinkedHashMap<>());
+    /** An earlier probe is probably at the silent node, so it makes room for another at the limit. */
+    private volatile long overtakenNanos = System.nanoTime();
 
     Dispatcher(
             Scheduler scheduler,
@@ -50,86 +51,94 @@ final class Dispatcher {
         this.addresses = addresses;
         this.affinity = affinity;
         this.background = background;
-        callChecks = new RenewalSlots(scheduler, MAX_CHECKS);
-        renewalChecks = new RenewalSlots(scheduler, MAX_CHECKS);
     }
 
-    /** While a node is silent, returns a lane that has just responded, unless a probe fails or all are too slow. */
-    CompletableFuture<Target> choose(Routes.Lease lease, boolean isRenewal, boolean isWait, Cancellation cancellation) {
-        if (!balancer.isChecking()) {
-            routes.retireLanes();
+    /** While a node is silent, returns the first proven connection from any source, or else a new one. */
+    CompletableFuture<Target> choose(Routes.Lease lease, boolean isWait, Cancellation cancellation) {
+        if (!balancer.needsProof()) {
             return locate(lease, false);
         }
 
-        var admitted = cancellation.bind(new CompletableFuture<Void>());
-        var checked = new Cancellation();
-        (isRenewal ? renewalChecks : callChecks).acquire(scheduler.now(), checked, () -> admitted.complete(null));
-        return admitted.thenCompose(ignored -> {
-                    var attempt = new Attempt(lease, isRenewal, isWait, System.nanoTime(), cancellation);
-                    return check(attempt, routes.address(), balancer.patience());
-                })
-                .whenComplete((target, error) -> checked.cancel(new CancellationException("the check has ended")));
+        var proven = cancellation.bind(routes.proven().await());
+        // A wait or stream would stay at a silent node for its whole length.
+        if (!isWait && !proven.isDone()) {
+            scheduler.after(PROOF_PATIENCE, () -> proven.complete(Optional.empty()));
+        }
+        probeUntil(proven, lease, 0);
+        return proven.thenCompose(found ->
+                found.map(CompletableFuture::completedFuture).orElseGet(() -> locate(routes.leaseOwn(lease, 0), true)));
     }
 
-    void noteRenewed(Target target) {
-        if (target.isLane()) {
-            balancer.noteSucceeded();
-            routes.noteRenewed(target);
+    private void probeUntil(CompletableFuture<Optional<Target>> proven, Routes.Lease lease, int sent) {
+        if (proven.isDone() || !balancer.needsProof()) {
+            proven.complete(Optional.empty());
+            return;
         }
+
+        boolean isSent = startProbe(lease, sent);
+        Duration delay = SEARCH_INTERVAL.multipliedBy(isSent ? 1L << Math.min(sent, 3) : 1);
+        scheduler.after(delay, () -> scheduler.execute(() -> probeUntil(proven, lease, isSent ? sent + 1 : sent)));
     }
 
-    /** Gives up a lane whose node sends requests elsewhere, because it would still pass its checks. */
-    void noteRejected(Target target) {
-        if (target.isLane()) {
-            routes.retire(target.pool()::equals);
-        }
-    }
-
-    private CompletableFuture<Target> check(Attempt attempt, long address, Duration limit) {
-        Routes.Lease lease = attempt.lease();
-        if (!balancer.isChecking()) {
-            return locate(lease, false);
-        }
-
-        // This precedes every check, which could otherwise take a renewal's connection from a shared lane.
-        Target renewed = attempt.isRenewal() ? routes.leaseRenewedLane() : null;
-        if (renewed != null) {
-            return completedFuture(renewed);
-        }
-
-        Routes.Lease lane = routes.leaseLane(lease, attempt.isRenewal(), address);
+    /** Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it. */
+    boolean startProbe(Routes.Lease attempt, int skipped) {
+        var replaced = new Cancellation();
         long started = System.nanoTime();
-        lane.pool().acquire();
+        synchronized (probes) {
+            if (probes.size() >= MAX_PROBES) {
+                Cancellation oldest = probes.keySet().iterator().next();
+                if (probes.get(oldest) - overtakenNanos > 0) {
+                    return false;
+                }
+                probes.remove(oldest);
+                scheduler.execute(() -> oldest.cancel(new CancellationException("a later probe has responded")));
+            }
+            probes.put(replaced, started);
+        }
 
-        return Futures.then(
-                probe(lane, limit, attempt.cancellation()),
-                response -> {
-                    balancer.notePassed(System.nanoTime() - started);
-                    routes.preferAddress(lane);
-                    return locate(lane, true);
-                },
-                error -> {
-                    lane.pool().release();
-                    attempt.cancellation().check();
-                    if (System.nanoTime() - started < limit.toNanos()) {
-                        return locate(lease, false);
+        var target = Futures.attempt(() -> locate(routes.leaseOwn(attempt, skipped), true));
+        background
+                .orElse(replaced, either -> prove(attempt, target, Transport.ATTEMPT_TIMEOUT, either))
+                .thenAccept(isProven -> {
+                    probes.remove(replaced);
+                    if (isProven) {
+                        overtakenNanos = started - SEARCH_INTERVAL.toNanos();
                     }
-
-                    return balancer.noteTimeout(limit, attempt.beganNanos(), attempt.isWait())
-                            .map(longer -> check(attempt, address + 1, longer))
-                            .orElseGet(() -> locate(lease, false));
                 });
+        return true;
     }
 
-    private CompletableFuture<Target> locate(Routes.Lease lease, boolean isLane) {
+    /** Probes a connection, and returns whether that has proved it. */
+    CompletableFuture<Boolean> prove(
+            Routes.Lease attempt, CompletableFuture<Target> target, Duration limit, Cancellation cancellation) {
+        attempt.pool().acquire();
+        return probe(attempt, target, limit, cancellation).handle((response, error) -> finish(target, response));
+    }
+
+    /** Offers an exchange's own connection to all attempts if its response is proof of a working node. */
+    boolean finish(CompletableFuture<Target> target, @Nullable Response response) {
+        boolean isProof =
+                response != null && response.lines() == null && response.status() != 410 && response.status() < 500;
+        target.thenAccept(used -> {
+            if (used.isOwn() && isProof) {
+                routes.preferAddress(used.address());
+                routes.proven().offer(used);
+            } else if (used.isOwn()) {
+                routes.proven().drop(used);
+            }
+        });
+        return isProof;
+    }
+
+    private CompletableFuture<Target> locate(Routes.Lease lease, boolean isOwn) {
         return addresses
                 .locate(lease, url -> works(lease, url))
-                .thenApply(url -> new Target(lease.pool(), url, isLane));
+                .thenApply(url -> new Target(lease.pool(), url, lease.address(), isOwn));
     }
 
     private CompletableFuture<Boolean> works(Routes.Lease lease, String url) {
         lease.pool().acquire();
-        var target = completedFuture(new Target(lease.pool(), url, false));
+        var target = completedFuture(new Target(lease.pool(), url, lease.address(), false));
         return probe(lease, target, Transport.ATTEMPT_TIMEOUT, background).thenApply(this::isFromCluster);
     }
 

@@ -64,7 +64,6 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
         }
         startTimer(scheduler, limit, limit.timeout());
         var started = target.thenCompose(chosen -> {
-            ended.onCancel(reason -> chosen.release());
             ended.check();
             return send(chosen.pool(), call.toRequest(endpoint, chosen.url(), token, cluster, gate));
         });

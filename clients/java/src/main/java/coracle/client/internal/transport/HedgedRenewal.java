@@ -86,7 +86,7 @@ final class HedgedRenewal<T> {
         if (number < MAX_ATTEMPTS) {
             Runnable cancelTimer = scheduler.after(delay, () -> {
                 if (!result.isDone()) {
-                    transport.leaveSlow(route);
+                    transport.routes().failOver(route);
                     if (number == 1) {
                         transport.hedgeSlots().acquire(deadline, losers, () -> start(2));
                     } else {

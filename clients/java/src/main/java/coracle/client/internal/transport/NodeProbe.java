@@ -1,5 +1,7 @@
 package coracle.client.internal.transport;
 
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
 import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
@@ -9,6 +11,7 @@ import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
 
 /**
  * Probes a quiet node, and leaves it if another node responds while it does not. Silence alone is no reason to move: if
@@ -22,9 +25,6 @@ final class NodeProbe {
     private static final int VERDICT_FACTOR = 6;
 
     private static final Duration MAX_VERDICT_DELAY = Duration.ofSeconds(2);
-
-    /** The time between the probes on new connections to a single URL. */
-    private static final Duration SEARCH_INTERVAL = Duration.ofMillis(200);
 
     private final Scheduler scheduler;
     private final Routes routes;
@@ -47,8 +47,8 @@ final class NodeProbe {
 
     /** Returns whether the client has left the node, and the caller must end the route's exchanges. */
     CompletableFuture<Boolean> run(Cancellation cancellation) {
-        if (balancer.isChecking()) {
-            return check(cancellation);
+        if (balancer.needsProof()) {
+            return probeProven(cancellation);
         }
         send(suspect).thenRun(this::stay);
         scheduler.sleep(Liveness.PROBE_INTERVAL, ended).thenRunAsync(this::probeOthers, scheduler);
@@ -63,13 +63,16 @@ final class NodeProbe {
     }
 
     /** This needs no verdict, because a response reports a further silent member. */
-    private CompletableFuture<Boolean> check(Cancellation cancellation) {
-        return dispatcher
-                .choose(suspect, false, false, cancellation)
-                .thenAccept(Dispatcher.Target::release)
+    private CompletableFuture<Boolean> probeProven(Cancellation cancellation) {
+        var pause = scheduler.sleep(Liveness.PROBE_INTERVAL, cancellation);
+        int skipped = ThreadLocalRandom.current().nextInt(8);
+        return routes.proven()
+                .take()
+                .map(idle -> dispatcher.prove(suspect, completedFuture(idle), Liveness.PROBE_INTERVAL, cancellation))
+                .orElse(completedFuture(false))
+                .thenApply(isProven -> isProven || dispatcher.startProbe(suspect, skipped))
                 .whenComplete((ignored, error) -> suspect.pool().release())
-                .thenCompose(ignored -> scheduler.sleep(Liveness.PROBE_INTERVAL, cancellation))
-                .thenApply(ignored -> false);
+                .thenCombine(pause, (ignored, slept) -> false);
     }
 
     private void probeOthers() {
@@ -79,7 +82,7 @@ final class NodeProbe {
         }
 
         int width = routes.size() == 1 ? balancer.startSearch() : routes.size() - 1;
-        Duration interval = routes.size() == 1 ? SEARCH_INTERVAL : Duration.ZERO;
+        Duration interval = routes.size() == 1 ? Dispatcher.SEARCH_INTERVAL : Duration.ZERO;
         for (int skipped = 0; skipped < width; skipped++) {
             int steps = skipped + 1;
             scheduler.sleep(interval.multipliedBy(skipped), ended).thenRunAsync(() -> probeOther(steps), scheduler);

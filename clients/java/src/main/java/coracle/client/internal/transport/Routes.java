@@ -3,6 +3,7 @@ package coracle.client.internal.transport;
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
 import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -37,8 +38,7 @@ public final class Routes {
     /** Renewals have their own pool, so that a large response to another call cannot delay them. */
     private final Map<Boolean, ConnectionPool> poolsByIsRenewal = new HashMap<>();
 
-    private final Lanes callLanes;
-    private final Lanes renewalLanes;
+    private final ProvenConnections proven;
 
     private long generation;
     private long address;
@@ -49,13 +49,12 @@ public final class Routes {
 
     private boolean isClosed;
 
-    Routes(List<String> endpoints, Supplier<ConnectionPool> newPool, Supplier<Liveness> newLiveness) {
+    Routes(Scheduler timers, List<String> endpoints, Supplier<ConnectionPool> newPool, Supplier<Liveness> newLiveness) {
         this.newLiveness = newLiveness;
         liveness = newLiveness.get();
         this.endpoints = endpoints;
         this.newPool = newPool;
-        callLanes = new Lanes(newPool);
-        renewalLanes = new Lanes(newPool);
+        proven = new ProvenConnections(timers, newPool);
     }
 
     int size() {
@@ -75,17 +74,13 @@ public final class Routes {
     }
 
     synchronized Lease lease(boolean isRenewal) {
-        checkOpen();
+        if (isClosed) {
+            throw new ClosedException("the client is closed", Effect.NONE);
+        }
         Route route = current();
         ConnectionPool pool = poolsByIsRenewal.computeIfAbsent(isRenewal, ignored -> newPool.get());
         pool.acquire();
         return new Lease(route, pool, liveness, responses, address);
-    }
-
-    private void checkOpen() {
-        if (isClosed) {
-            throw new ClosedException("the client is closed", Effect.NONE);
-        }
     }
 
     /** Leases a new connection to a later endpoint. A single URL is its own alternative, as it may be a load balancer. */
@@ -99,34 +94,17 @@ public final class Routes {
         return new Lease(routeAt(number), pool, newLiveness.get(), 0, position);
     }
 
-    synchronized Lease leaseLane(Lease attempt, boolean isRenewal, long position) {
-        checkOpen();
-        ConnectionPool lane = (isRenewal ? renewalLanes : callLanes).acquire();
-        return new Lease(attempt.route(), lane, attempt.liveness(), attempt.responses(), position);
+    ProvenConnections proven() {
+        return proven;
     }
 
-    synchronized void noteRenewed(Dispatcher.Target lane) {
-        renewalLanes.noteRenewed(lane);
+    /** Leases a new connection that may become a proven one. It skips that many addresses. */
+    synchronized Lease leaseOwn(Lease attempt, int skipped) {
+        return new Lease(attempt.route(), proven.acquirePool(), attempt.liveness(), 0, address + skipped);
     }
 
-    /** Returns a lane on which a renewal has just succeeded, or null. */
-    synchronized Dispatcher.@Nullable Target leaseRenewedLane() {
-        return renewalLanes.acquireRenewed();
-    }
-
-    synchronized void retireLanes() {
-        callLanes.retire(pool -> true);
-        renewalLanes.retire(pool -> true);
-    }
-
-    synchronized long address() {
-        return address;
-    }
-
-    synchronized void preferAddress(Lease responsive) {
-        if (responsive.route().generation() == generation) {
-            address = responsive.address();
-        }
+    synchronized void preferAddress(long position) {
+        address = position;
     }
 
     synchronized void noteResponse(Route route) {
@@ -174,7 +152,7 @@ public final class Routes {
         address = size() == 1 ? address + 1 : generation / size();
         liveness = newLiveness.get();
         silentSinceNanos = null;
-        retireUnlessRenewalLane(ConnectionPool::hasConnected);
+        retireShared(ConnectionPool::hasConnected);
     }
 
     private Duration sinceSilent(String endpoint) {
@@ -184,19 +162,17 @@ public final class Routes {
 
     synchronized void close() {
         isClosed = true;
-        retire(pool -> true);
+        proven.close();
+        retireShared(pool -> true);
     }
 
     /** Makes later requests use new connections instead of these pools. */
     synchronized void retire(Predicate<ConnectionPool> which) {
-        renewalLanes.retire(which);
-        retireUnlessRenewalLane(which);
+        proven.retire(which);
+        retireShared(which);
     }
 
-    /** Renewals keep their lanes in a failover. A failure elsewhere says nothing of them, and they are slow to replace. */
-    private void retireUnlessRenewalLane(Predicate<ConnectionPool> which) {
-        callLanes.retire(which);
-
+    private void retireShared(Predicate<ConnectionPool> which) {
         var retired = poolsByIsRenewal.values().stream().filter(which).toList();
         poolsByIsRenewal.values().removeAll(retired);
         retired.forEach(ConnectionPool::retire);

@@ -74,6 +74,7 @@ public final class Transport {
         firstContact = new FirstContact(scheduler, endpoints);
         var addresses = new Addresses(scheduler);
         routes = new Routes(
+                scheduler,
                 endpoints,
                 () -> new ConnectionPool(scheduler, this.tls.context(), addresses),
                 () -> new Liveness(scheduler, endpoints.size() == 1, this::probe));
@@ -105,13 +106,6 @@ public final class Transport {
 
     private CompletableFuture<Boolean> probe(Routes.Lease suspect) {
         return new NodeProbe(scheduler, routes, balancer, dispatcher, suspect).run(background);
-    }
-
-    /** Leaves a route with a slow renewal, unless that would drop connections that have passed their check. */
-    void leaveSlow(Routes.Route route) {
-        if (!balancer.isChecking()) {
-            routes.failOver(route);
-        }
     }
 
     RenewalSlots usualSlots() {
@@ -194,19 +188,17 @@ public final class Transport {
         Runnable forget = balancer.restart().onCancel(reason -> exchange.abandon());
         exchange.ended().onCancel(reason -> forget.run());
         boolean isWait = kind == Kind.STREAM || !call.waitTime().isZero();
-        var target = dispatcher.choose(lease, kind == Kind.RENEWAL, isWait, exchange.ended());
+        var target = dispatcher.choose(lease, isWait, exchange.ended());
         Runnable detach = call.idleTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
         return Futures.then(
                 exchange.start(target, token, expected, scheduler, limit, cancellation)
-                        .whenComplete((response, error) -> detach.run()),
+                        .whenComplete((response, error) -> {
+                            detach.run();
+                            exchange.ended().onCancel(reason -> dispatcher.finish(target, response));
+                        }),
                 response -> {
                     noteResponse(response);
                     AttemptFailure failure = check(response, expected);
-                    if (failure == null && kind == Kind.RENEWAL && response.status() < 300) {
-                        target.thenAccept(dispatcher::noteRenewed);
-                    } else if (failure != null && failure.leavesEndpoint()) {
-                        target.thenAccept(dispatcher::noteRejected);
-                    }
                     return failure == null ? completedFuture(response) : fail(lease, failure);
                 },
                 error -> {
