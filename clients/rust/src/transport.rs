@@ -224,12 +224,21 @@ impl Transport {
         let sent = BootInstant::now();
         let deadline = AttemptDeadline::after(timeout);
         let exchange = async {
-            let response = self.send_authenticated(route, call, request).await?;
-            if call.has_large_response && response.status().is_success() {
+            let mut response = self.send_authenticated(route, call, request).await?;
+            let status = response.status();
+            let connection = response.extensions_mut().remove();
+            let whole = if call.has_large_response && status.is_success() {
                 self.read_large_response(route, response, &deadline).await
             } else {
                 read_response(response).await
+            };
+
+            if let Some(connection) = connection
+                && matches!(whole, Ok(_) | Err(AttemptError::Problem { .. }))
+            {
+                self.routes.keep(connection, status);
             }
+            whole
         };
         let received = self.attempt(route, call, &deadline, Box::pin(exchange)).await;
         Ok(received.map(|(status, headers, body)| ApiResponse { status, headers, body, sent }))
@@ -260,12 +269,9 @@ impl Transport {
         route: Route,
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, AttemptError> {
-        let is_checking = self.routes.balancer().is_checking();
-        let sent = if is_checking {
-            Box::pin(self.routes.send_checked(request)).await
-        } else {
-            request.send().await
-        };
+        let needs_proof = self.routes.balancer().needs_proof();
+        let sent =
+            if needs_proof { Box::pin(self.routes.send_proven(request)).await } else { request.send().await };
 
         let error = match sent {
             Ok(response) => {

@@ -1,121 +1,74 @@
 //! Keeps a client with a single URL away from a silent node behind it (ADR 0069).
 //!
 //! The client cannot tell which node has an unanswered request. So when a member falls silent, it repeats all open
-//! attempts. For a while, it then sends requests only on connections that have just responded to a probe.
+//! attempts. For a while, it then uses connections that have responded since, which cannot lead to that member.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_api::Span;
-use reqwest::Url;
+use futures::FutureExt;
 use reqwest::header::HeaderMap;
-use tokio::sync::{Semaphore, watch};
+use reqwest::{StatusCode, Url};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::liveness::probe;
-use super::{Route, Routes};
+use super::Routes;
+use super::liveness::{PROBE_INTERVAL, PROBE_TIMEOUT, SEARCH_INTERVAL, probe};
 
-/// How long connections are checked after the last sign of a silent node.
-const CHECK_PERIOD: Duration = Duration::from_secs(30);
-/// How long checks are skipped after they have proved too slow to tell the nodes apart.
-const CHECK_PAUSE: Duration = Duration::from_secs(10);
-const MIN_PATIENCE: Duration = Duration::from_millis(100);
-const MAX_PATIENCE: Duration = Duration::from_secs(1);
+/// How long attempts need proven connections after the last sign of a silent node.
+const PROOF_PERIOD: Duration = Duration::from_secs(30);
+/// A pool closes a connection that is idle for longer, and would replace it with an unproven one.
+const PROOF_LIFETIME: Duration = Duration::from_secs(8);
+/// How long an attempt waits for a proven connection, unless it is a wait or a stream.
+const PROOF_PATIENCE: Duration = Duration::from_secs(3);
+const MAX_PROBES: usize = 128;
 /// How many new connections may look for a node that responds.
 const SEARCH_WIDTH: u32 = 8;
 /// A search this soon after another means that the URL is slow or down as a whole.
 const SEARCH_PAUSE: Duration = Duration::from_secs(10);
 
-/// More checks at once would delay each other, time out, and open ever more connections.
-const MAX_CHECKS: usize = 32;
-/// How long a lane's successful renewal replaces the check for the next one. Otherwise [`MAX_CHECKS`] would limit a client
-/// to 32 renewals per round trip.
-const RENEWAL_PROOF: Duration = Duration::from_secs(1);
-
-/// Limits the checks in flight. Renewals have their own slots, so that the caller cannot occupy them.
-pub(super) struct CheckSlots {
-    calls: Semaphore,
-    renewals: Semaphore,
-}
-
-impl Default for CheckSlots {
-    fn default() -> Self {
-        Self { calls: Semaphore::new(MAX_CHECKS), renewals: Semaphore::new(MAX_CHECKS) }
-    }
+/// A pool that one request uses at a time, so that it has a single connection.
+#[derive(Clone)]
+pub(super) struct Connection {
+    pool: reqwest::Client,
+    address: usize,
 }
 
 /// What is known about silent nodes behind a single URL.
+#[derive(Default)]
 pub(super) struct Balancer {
     /// Ends the attempts on all routes since `restarted`.
     pub(super) is_silent: watch::Sender<bool>,
     restarted: Option<Instant>,
-    checks_until: Option<Instant>,
-    paused: Option<Instant>,
+    proof_until: Option<Instant>,
     /// When a member fell silent, according to a response that has not been acted on.
     reported: Option<Instant>,
     searched: Option<Instant>,
-    /// How long a check may take.
-    patience: Duration,
-    /// When a check or a renewal last succeeded on a lane.
-    succeeded: Option<Instant>,
-}
-
-impl Default for Balancer {
-    fn default() -> Self {
-        Self {
-            is_silent: watch::Sender::new(false),
-            restarted: None,
-            checks_until: None,
-            paused: None,
-            reported: None,
-            searched: None,
-            patience: MIN_PATIENCE,
-            succeeded: None,
-        }
-    }
+    /// The proven connections, which outlast a failover, with the time of their last response.
+    idle: VecDeque<(Connection, Instant)>,
+    /// The probes on new connections, with the time at which each started.
+    probes: VecDeque<(JoinHandle<()>, Instant)>,
+    /// When the latest successful probe started. One from well before is probably at the silent node.
+    overtaken: Option<Instant>,
 }
 
 impl Balancer {
-    pub(super) fn is_checking(&self) -> bool {
-        self.checks_until.is_some_and(|until| Instant::now() < until)
-            && self.paused.is_none_or(|at| at.elapsed() >= CHECK_PAUSE)
+    pub(super) fn needs_proof(&self) -> bool {
+        self.proof_until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// Lowers the patience only gradually, because a busy node responds to some checks at once.
-    fn note_passed(&mut self, took: Duration) {
-        self.patience = (3 * took).max(self.patience * 9 / 10).clamp(MIN_PATIENCE, MAX_PATIENCE);
-        self.succeeded = Some(Instant::now());
-    }
-
-    /// Returns the limit for the next check of an attempt that `began` at that time.
-    fn note_timeout(&mut self, limit: Duration, began: Instant, is_last: bool) -> Duration {
-        if self.succeeded < Some(began) {
-            // The whole URL may be slow, which all attempts learn together.
-            self.patience = (self.patience * 4 / 3).min(MAX_PATIENCE);
-            if is_last {
-                self.paused = Some(Instant::now());
-            }
-        }
-        (limit * 4 / 3).max(self.patience)
+    pub(super) fn disconnect(&mut self) {
+        self.idle.clear();
+        self.probes.drain(..).for_each(|(probe, _)| probe.abort());
     }
 
     /// Starts a search for a node that responds, and returns how many connections it may open.
     pub(super) fn start_search(&mut self) -> u32 {
         let previous = self.searched.replace(Instant::now());
         if previous.is_some_and(|at| at.elapsed() < SEARCH_PAUSE) { 1 } else { SEARCH_WIDTH }
-    }
-}
-
-/// A pool that one attempt uses at a time, so that its request gets the connection that its probe has left idle.
-pub(super) struct Lane {
-    pub(super) pool: reqwest::Client,
-    pub(super) address: usize,
-    /// When its last request succeeded, if that was a renewal.
-    renewed: Option<Instant>,
-}
-
-impl Lane {
-    pub(super) fn has_just_renewed(&self) -> bool {
-        self.renewed.is_some_and(|at| at.elapsed() < RENEWAL_PROOF)
     }
 }
 
@@ -136,91 +89,124 @@ impl Routes {
         }
     }
 
-    /// Starts or prolongs the checks. Repeats all open attempts, unless they were checked after the silence began.
+    /// Starts or prolongs the need for proof. Repeats all open attempts, unless that was done after the silence began.
     pub(super) fn note_silence(&self, since: Instant) {
         let now = Instant::now();
         let mut balancer = self.balancer();
-        let is_known = balancer.checks_until > Some(now) && balancer.restarted.is_some_and(|at| at > since);
-        if balancer.checks_until <= Some(now) {
-            balancer.patience = MIN_PATIENCE;
-        }
-        balancer.checks_until = Some(now + CHECK_PERIOD);
+        let is_known = balancer.needs_proof() && balancer.restarted > Some(since);
+        balancer.proof_until = Some(now + PROOF_PERIOD);
         if is_known {
             return;
         }
 
         balancer.restarted = Some(now);
-        balancer.paused = None;
+        balancer.idle.clear();
         let is_silent = std::mem::replace(&mut balancer.is_silent, watch::Sender::new(false));
         drop(balancer);
-        self.close_lanes();
         self.fail_over(self.in_use());
         tracing::warn!(url = self.endpoints[0], "a node is silent, so all requests move to new connections");
         is_silent.send_replace(true);
     }
 
-    /// Sends a request on a connection that has just responded, or else on its own pool.
-    pub(super) async fn send_checked(
-        &self,
+    /// Sends a request on the first proven connection from any source, or else on a new one. The response's extensions
+    /// have that [`Connection`], to [keep](Self::keep) once the body has been read.
+    pub(super) async fn send_proven(
+        self: &Arc<Self>,
         request: reqwest::RequestBuilder,
     ) -> reqwest::Result<reqwest::Response> {
-        let (pool, request) = request.build_split();
+        let (shared_pool, request) = request.build_split();
         let request = request?;
-        let is_renewal = request.url().path().ends_with("/renew");
-        let is_wait = is_wait(request.url());
-        let slots = if is_renewal { &self.check_slots.renewals } else { &self.check_slots.calls };
-        let slot = slots.acquire().await;
-
-        // The client may have failed over meanwhile.
-        let route = self.in_use();
-        let checked = match is_renewal.then(|| self.take_renewed_lane()).flatten() {
-            Some(lane) => Some(lane),
-            None => self.checked_lane(route, is_wait).await,
+        let proven = tokio::select! {
+            biased;
+            idle = self.next_idle() => Some(idle),
+            () = self.keep_probing() => None,
+            // A wait or stream would stay at a silent node for its whole length.
+            () = sleep(PROOF_PATIENCE), if !is_wait(request.url()) => None,
         };
-        drop(slot);
-        let Some(mut lane) = checked else { return pool.execute(request).await };
-        // Another task returns the lane's connection to the pool.
-        sleep(Duration::from_millis(1)).await;
+        let Some(connection) = proven.or_else(|| self.new_connection(0)) else {
+            return shared_pool.execute(request).await;
+        };
 
-        let response = lane.pool.execute(request).await?;
-        lane.renewed = (is_renewal && response.status().is_success()).then(Instant::now);
-        if lane.renewed.is_some() {
-            self.balancer().succeeded = lane.renewed;
-        }
-        self.return_lane(route, lane);
+        // Another task returns the connection to its pool after the previous response.
+        sleep(Duration::from_millis(1)).await;
+        let mut response = connection.pool.execute(request).await?;
+        response.extensions_mut().insert(connection);
         Ok(response)
     }
 
-    /// Returns a lane that has just responded. Gives up if a probe fails, or all are too slow. No probe is too slow for a
-    /// wait or stream, which would stay at a silent node for its whole length.
-    pub(super) async fn checked_lane(&self, route: Route, is_wait: bool) -> Option<Lane> {
-        if !self.balancer().is_checking() {
-            return None;
+    /// Offers a connection to all attempts if its whole response is proof of a working node.
+    pub(super) fn keep(&self, connection: Connection, status: StatusCode) -> bool {
+        let is_proof = status != StatusCode::GONE && !status.is_server_error();
+        if is_proof {
+            self.prefer_address(self.in_use(), connection.address);
+            self.balancer().idle.push_back((connection, Instant::now()));
+            self.offers.add_permits(1);
         }
+        is_proof
+    }
 
-        let mut lane = self.take_lane()?;
-        let mut patience = self.balancer().patience;
-        let began = Instant::now();
+    async fn next_idle(&self) -> Connection {
         loop {
-            let started = Instant::now();
-            if let Ok(response) = timeout(patience, probe(&lane.pool, self.endpoint(route))).await {
-                self.record_report(&response?.1);
-                self.balancer().note_passed(started.elapsed());
-                self.prefer_address(route, lane.address);
-                return Some(Lane { renewed: None, ..lane });
+            if let Ok(offer) = self.offers.acquire().await {
+                offer.forget();
             }
-
-            let is_last = patience > MAX_PATIENCE && !is_wait;
-            patience = self.balancer().note_timeout(patience, began, is_last);
-            if is_last || !self.balancer().is_checking() {
-                return None;
+            if let Some((idle, responded)) = self.balancer().idle.pop_front()
+                && responded.elapsed() < PROOF_LIFETIME
+            {
+                return idle;
             }
-            lane = self.new_lane(lane.address + 1)?;
         }
     }
 
-    pub(super) fn new_lane(&self, address: usize) -> Option<Lane> {
-        Some(Lane { pool: self.new_pool(address).ok()?, address, renewed: None })
+    /// Probes new connections at growing intervals, for as long as proof is needed.
+    async fn keep_probing(self: &Arc<Self>) {
+        let mut sent = 0;
+        while self.balancer().needs_proof() {
+            let is_sent = self.start_probe(sent);
+            sleep(SEARCH_INTERVAL * if is_sent { 1 << sent.min(3) } else { 1 }).await;
+            sent += usize::from(is_sent);
+        }
+    }
+
+    /// Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it.
+    pub(super) fn start_probe(self: &Arc<Self>, skipped: usize) -> bool {
+        let mut balancer = self.balancer();
+        let Balancer { probes, overtaken, .. } = &mut *balancer;
+        probes.retain(|(probe, _)| !probe.is_finished());
+        if probes.len() >= MAX_PROBES {
+            let oldest = probes.pop_front_if(|(_, started)| Some(*started + SEARCH_INTERVAL) <= *overtaken);
+            let Some((probe, _)) = oldest else { return false };
+            probe.abort();
+        }
+
+        let routes = Arc::clone(self);
+        let started = Instant::now();
+        let probe = tokio::spawn(async move {
+            if routes.prove(routes.new_connection(skipped), PROBE_TIMEOUT).await == Some(true) {
+                routes.balancer().overtaken = Some(started);
+            }
+        });
+        probes.push_back((probe, started));
+        true
+    }
+
+    /// Returns whether there is an idle connection that responds to a probe.
+    pub(super) async fn probe_idle(&self) -> bool {
+        self.prove(self.next_idle().now_or_never(), PROBE_INTERVAL).await == Some(true)
+    }
+
+    async fn prove(&self, connection: Option<Connection>, limit: Duration) -> Option<bool> {
+        let connection = connection?;
+        let (status, headers) = timeout(limit, probe(&connection.pool, &self.endpoints[0])).await.ok()??;
+        self.record_report(&headers);
+        self.act_on_report();
+        Some(self.keep(connection, status))
+    }
+
+    /// Returns a connection that skips that many addresses after the current one.
+    fn new_connection(&self, skipped: usize) -> Option<Connection> {
+        let address = self.address(self.in_use()) + skipped;
+        Some(Connection { pool: self.new_pool(address).ok()?, address })
     }
 }
 

@@ -45,11 +45,7 @@ impl Transport {
                     }
                 }
                 () = sleep_until(next), if begun < MAX_ATTEMPTS && left >= hedge_delay => {
-                    // A failover would drop the connections that have passed their check.
-                    let is_checking = self.routes.balancer().is_checking();
-                    if !is_checking {
-                        self.routes.fail_over(route);
-                    }
+                    self.routes.fail_over(route);
                     route = self.routes.in_use();
                     next = Instant::now() + hedge_delay;
                     begun += 1;

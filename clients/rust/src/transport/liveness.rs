@@ -19,14 +19,14 @@ use super::{ClusterAffinity, Route, Routes, Transport};
 /// nodes are probed too.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for any node to respond to its probe, before starting over.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Lets responses that arrive together count together, as after a pause of this process.
 const VERDICT_DELAY: Duration = Duration::from_millis(200);
 /// Slow responses vary widely, so a single URL gets this multiple of the time that the other probe took.
 const VERDICT_FACTOR: u32 = 6;
 const MAX_VERDICT_DELAY: Duration = Duration::from_secs(2);
-/// The time between the probes on new connections to a single URL.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(200);
+/// The time between the first probes on new connections to a single URL.
+pub(super) const SEARCH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What is known about the node of one route.
 #[derive(Debug)]
@@ -162,6 +162,7 @@ impl Monitor {
     async fn run(mut self) {
         let node = Arc::clone(&self.node);
         let mut own_pool = None;
+        let mut skipped = 0;
         loop {
             let idle = node.idle.notified();
             let Some(due) = self.next_probe() else { return };
@@ -171,12 +172,15 @@ impl Monitor {
             }
 
             let started = Instant::now();
-            let is_checking = self.routes.balancer().is_checking();
-            if is_checking {
-                tokio::select! {
-                    () = idle => {}
-                    () = self.check() => sleep_until(started + PROBE_INTERVAL).await,
+            if self.routes.balancer().needs_proof() {
+                // This needs no verdict, because a response reports a further silent member.
+                if self.routes.probe_idle().await {
+                    node.note_heard();
+                } else {
+                    self.routes.start_probe(skipped);
+                    skipped += 1;
                 }
+                sleep_until(started + PROBE_INTERVAL).await;
                 continue;
             }
 
@@ -202,16 +206,6 @@ impl Monitor {
                 return;
             }
             sleep_until(started + PROBE_INTERVAL).await;
-        }
-    }
-
-    /// Probes while connections are checked. That needs no verdict, because a response reports a further silent member.
-    async fn check(&self) {
-        let route = self.routes.in_use();
-        if let Some(lane) = self.routes.checked_lane(route, false).await {
-            self.node.note_heard();
-            self.routes.return_lane(route, lane);
-            self.routes.act_on_report();
         }
     }
 

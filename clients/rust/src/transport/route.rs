@@ -10,12 +10,13 @@ use coracle_tls::Refusal;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use crate::Error;
 use crate::call::ApiCall;
-use crate::transport::balancer::{Balancer, CheckSlots, Lane};
+use crate::transport::balancer::Balancer;
 use crate::transport::dns::{DnsResolver, RotatedResolver};
 use crate::transport::liveness::Liveness;
 use crate::transport::tls::ReloadableTls;
@@ -54,7 +55,8 @@ pub(crate) struct Routes {
     /// The endpoint that was last judged silent, and when.
     last_silent: Mutex<Option<(usize, Instant)>>,
     balancer: Mutex<Balancer>,
-    pub(super) check_slots: CheckSlots,
+    /// Has a permit for each connection that was offered to the balancer, so that attempts get them in turn.
+    pub(super) offers: Semaphore,
 }
 
 /// The current route. Its connection pools are created on first use.
@@ -65,10 +67,8 @@ struct CurrentRoute {
     /// Renewals have their own pool, because long polls can use all streams of an HTTP/2 connection, and unread watches
     /// can fill its flow-control window.
     renewals: Option<reqwest::Client>,
-    /// The lanes that no attempt is using.
-    lanes: Vec<Lane>,
-    /// The position of the address at which a check last succeeded.
-    checked_address: Option<usize>,
+    /// The position of its address, if that differs from the default.
+    address: Option<usize>,
     liveness: Option<Arc<Liveness>>,
     last_finished: Option<Instant>,
     /// The start of the first attempt that was abandoned after `last_finished`.
@@ -119,7 +119,7 @@ impl Routes {
             current: Mutex::default(),
             last_silent: Mutex::default(),
             balancer: Mutex::default(),
-            check_slots: CheckSlots::default(),
+            offers: Semaphore::new(0),
         }
     }
 
@@ -137,43 +137,15 @@ impl Routes {
     }
 
     fn address_in(&self, current: &CurrentRoute, route: Route) -> usize {
-        current.checked_address.filter(|_| current.route == route).unwrap_or(route.0 / self.endpoints.len())
+        current.address.filter(|_| current.route == route).unwrap_or(route.0 / self.endpoints.len())
     }
 
     pub(super) fn prefer_address(&self, route: Route, address: usize) {
         let mut current = self.current();
         if current.route == route && self.address_in(&current, route) != address {
-            current.checked_address = Some(address);
+            current.address = Some(address);
             current.calls = None;
             current.renewals = None;
-        }
-    }
-
-    /// Returns a lane to check. It leaves those that have just renewed to the next renewals.
-    pub(super) fn take_lane(&self) -> Option<Lane> {
-        let idle = self.take_last_lane(|lane| !lane.has_just_renewed());
-        idle.or_else(|| self.new_lane(self.address(self.in_use())))
-    }
-
-    /// Returns a lane on which a renewal has just succeeded.
-    pub(super) fn take_renewed_lane(&self) -> Option<Lane> {
-        self.take_last_lane(Lane::has_just_renewed)
-    }
-
-    fn take_last_lane(&self, is_suitable: impl Fn(&Lane) -> bool) -> Option<Lane> {
-        let mut current = self.current();
-        let index = current.lanes.iter().rposition(is_suitable)?;
-        Some(current.lanes.remove(index))
-    }
-
-    pub(super) fn close_lanes(&self) {
-        self.current().lanes.clear();
-    }
-
-    pub(super) fn return_lane(&self, route: Route, lane: Lane) {
-        let mut current = self.current();
-        if current.route == route || lane.has_just_renewed() {
-            current.lanes.push(lane);
         }
     }
 
@@ -213,10 +185,7 @@ impl Routes {
         if current.route == route {
             let is_avoided = avoided == Some(route.next().index(self.endpoints.len()));
             let route = if is_avoided { route.next().next() } else { route.next() };
-
-            // A failure elsewhere says nothing of lanes that have just renewed, and they are slow to replace.
-            let lanes = current.lanes.drain(..).filter(Lane::has_just_renewed).collect();
-            *current = CurrentRoute { route, lanes, ..CurrentRoute::default() };
+            *current = CurrentRoute { route, ..CurrentRoute::default() };
         }
     }
 
@@ -245,6 +214,7 @@ impl Routes {
 
     /// Drops the idle connections. Calls in progress continue.
     pub(crate) fn disconnect(&self) {
+        self.balancer().disconnect();
         let mut current = self.current();
         *current = CurrentRoute { route: current.route, ..CurrentRoute::default() };
     }
