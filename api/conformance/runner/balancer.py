@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import ssl
 from collections.abc import Callable
 
 from . import names
@@ -33,6 +34,12 @@ class Balancer:
     async def listen_as(self, endpoint: str, port: int, target_port: int) -> None:
         """Forwards an endpoint's address of the host name to a port on loopback."""
         await self.listen(lambda: ("127.0.0.1", target_port), names.ADDRESSES[endpoint], port)
+
+    async def listen_with_tls(self, endpoint: str, port: int, context: ssl.SSLContext) -> None:
+        """Only completes handshakes at an endpoint's address of the host name."""
+        address = names.ADDRESSES[endpoint]
+        server = await asyncio.start_server(lambda _, it: it.close(), address, port, ssl=context)
+        self._servers.append(server)
 
     async def close(self) -> None:
         for server in self._servers:

@@ -72,6 +72,13 @@ class Cluster:
             await asyncio.sleep(0.1)
         raise ClusterError("the cluster elected no leader")
 
+    def untrusted_tls(self) -> ssl.SSLContext:
+        """Returns a server's settings with a certificate that no client accepts."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        other = self._directory / "other"
+        context.load_cert_chain(other / "ann.pem", other / "ann.key")
+        return context
+
     async def backup(self) -> None:
         await self._run("snapshot", "save", "backup.snap", "--url", self.url())
 

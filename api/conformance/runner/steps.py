@@ -43,6 +43,7 @@ class Steps:
         self._directory = directory
         self._driver_command = setup.driver_command
         self._balancer = Balancer()
+        self._name_port = 0
         self._writers: list[asyncio.Task[None]] = []
         self._variables: dict[str, Any] = {
             "dir": str(directory),
@@ -223,14 +224,20 @@ class Steps:
         return f"http://127.0.0.1:{await self._balancer.listen(lambda: next(targets))}"
 
     async def do_name(self, given: Clause, _: Clause) -> str:
-        port = self._cluster.ports.reserve()
+        self._name_port = port = self._cluster.ports.reserve()
         for address, word in zip(names.ADDRESSES, given.words, strict=False):
-            if word != "refused":
+            if word == "untrusted":
+                await self._balancer.listen_with_tls(address, port, self._cluster.untrusted_tls())
+            elif word != "refused":
                 await self._balancer.listen_as(address, port, self._port(word))
 
         names.publish(self._directory, list(names.ADDRESSES)[: len(given.words)])
         self._driver_command = names.resolving(self._directory, self._setup.driver_command)
         return f"{'https' if self._cluster.is_tls else 'http'}://{names.HOST}:{port}"
+
+    async def do_listen(self, given: Clause, _: Clause) -> None:
+        address, endpoint = given.words
+        await self._balancer.listen_as(address, self._name_port, self._port(endpoint))
 
     async def do_records(self, given: Clause, _: Clause) -> None:
         names.publish(self._directory, given.words)
