@@ -115,7 +115,7 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 			return failed.final(false)
 		}
 		if !s.hasConnected && (!failed.isRetryable || time.Since(started)+delay > c.transport.timeout ||
-			failed.isMisconfigured && attempt >= len(c.transport.routes.endpoints)) {
+			failed.isMisconfigured && attempt >= c.transport.routes.cycleLength()) {
 			return failed.final(false)
 		}
 		if s.hasConnected && !handler.reconnecting(failed.final(false)) {

@@ -109,7 +109,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		}
 		if misconfigured++; !failed.isMisconfigured {
 			misconfigured = 0
-		} else if misconfigured == len(t.routes.endpoints) {
+		} else if misconfigured >= t.routes.cycleLength() {
 			return nil, failed.final(isUnknown)
 		}
 		left := time.Until(deadline)

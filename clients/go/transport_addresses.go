@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -15,16 +16,21 @@ const fallbackDelay = 300 * time.Millisecond
 // addressBook keeps the addresses of each host name in the order in which they were first seen. Name servers shuffle
 // their records, but a position must keep its meaning.
 type addressBook struct {
+	// resolver is nil, except in tests.
+	resolver *net.Resolver
+
 	mu    sync.Mutex
 	known map[string][]string
+	// most is the greatest number of addresses that a name has had.
+	most atomic.Int64
 }
 
-// update replaces the addresses of host, and returns them in the book's order.
-func (b *addressBook) update(host string, found []string) []string {
+// update replaces the addresses of a host and port, and returns them in the book's order.
+func (b *addressBook) update(target string, found []string) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var ordered []string
-	for _, address := range slices.Concat(b.known[host], found) {
+	for _, address := range slices.Concat(b.known[target], found) {
 		if slices.Contains(found, address) && !slices.Contains(ordered, address) {
 			ordered = append(ordered, address)
 		}
@@ -33,34 +39,46 @@ func (b *addressBook) update(host string, found []string) []string {
 	if b.known == nil {
 		b.known = map[string][]string{}
 	}
-	b.known[host] = ordered
+	b.known[target] = ordered
+	b.most.Store(max(b.most.Load(), int64(len(ordered))))
 	return ordered
 }
 
-// dial resolves a host name, and tries its addresses in turn, beginning with the one at position first.
-func (b *addressBook) dial(ctx context.Context, target string, first int64) (net.Conn, error) {
+// dial resolves a host name, and tries its addresses in turn, beginning with the one at position. It then moves position
+// to the address that has connected.
+func (b *addressBook) dial(ctx context.Context, target string, position *atomic.Int64) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	host, port, err := net.SplitHostPort(target)
 	if err != nil {
 		return nil, err
 	}
-	found, err := net.DefaultResolver.LookupHost(ctx, host)
+	// Unlike LookupHost, this merges concurrent lookups.
+	records, err := cmp.Or(b.resolver, net.DefaultResolver).LookupIPAddr(ctx, host)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
 
-	addresses := b.update(host, found)
+	var found []string
+	for _, record := range records {
+		found = append(found, net.JoinHostPort(record.String(), port))
+	}
+	addresses := b.update(target, found)
+	first := position.Load()
 	skipped := first % int64(max(len(addresses), 1))
-	return dialInTurn(ctx, slices.Concat(addresses[skipped:], addresses[:skipped]), port)
+	conn, err := dialInTurn(ctx, slices.Concat(addresses[skipped:], addresses[:skipped]))
+	if err == nil {
+		position.CompareAndSwap(first, int64(max(slices.Index(addresses, conn.RemoteAddr().String()), 0)))
+	}
+	return conn, err
 }
 
 // dialInTurn returns the first connection that opens. The caller must then cancel ctx, which ends the others.
-func dialInTurn(ctx context.Context, addresses []string, port string) (net.Conn, error) {
+func dialInTurn(ctx context.Context, addresses []string) (net.Conn, error) {
 	opened := make(chan net.Conn)
 	failures := make(chan error, len(addresses))
 	try := func(address string) {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(address, port))
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		if err != nil {
 			failures <- err
 			return

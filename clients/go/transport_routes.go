@@ -34,6 +34,8 @@ type route struct {
 	isTrial atomic.Bool
 	// address is the position of the route's address among those of its host name. Each visit of a URL takes the next.
 	address atomic.Int64
+	// isBroken is set once a connection has broken after the address had responded. That is no reason to leave it.
+	isBroken atomic.Bool
 }
 
 // routes keeps the client on one endpoint until it fails.
@@ -92,7 +94,19 @@ func (r *routes) current() *route {
 
 // following returns a new route to the endpoint after that of previous.
 func (r *routes) following(previous *route) *route {
-	return r.newRoute(previous.number+1, (previous.index+1)%len(r.endpoints))
+	next := r.newRoute(previous.number+1, (previous.index+1)%len(r.endpoints))
+	if r.isSingleURL() {
+		next.address.Store(previous.address.Load())
+		if !previous.isBroken.Load() {
+			next.address.Add(1)
+		}
+	}
+	return next
+}
+
+// cycleLength returns how many failovers it takes to try every known address of every URL.
+func (r *routes) cycleLength() int {
+	return len(r.endpoints) * int(max(r.addresses.most.Load(), 1))
 }
 
 // failOver leaves a route. Several calls that fail on the same route move the client only once.
@@ -157,7 +171,7 @@ func (r *route) pool() (*http.Transport, error) {
 func (r *route) newPool(address *atomic.Int64) (*http.Transport, error) {
 	pool := &http.Transport{
 		DialContext: func(ctx context.Context, _, target string) (net.Conn, error) {
-			return r.routes.dial(ctx, target, address.Load())
+			return r.routes.dial(ctx, target, address)
 		},
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: maxIdle,
@@ -190,7 +204,7 @@ func (s *socket) Close() error {
 	return s.Conn.Close()
 }
 
-func (r *routes) dial(ctx context.Context, target string, address int64) (net.Conn, error) {
+func (r *routes) dial(ctx context.Context, target string, address *atomic.Int64) (net.Conn, error) {
 	conn, err := r.addresses.dial(ctx, target, address)
 	if err != nil {
 		return nil, err
