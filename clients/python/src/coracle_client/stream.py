@@ -80,6 +80,7 @@ class Reader(Generic[U]):
         self._backoff = Backoff()
         self._error: CoracleError | None = None
         self._is_established, self._is_reading = has_worked, False
+        self._tls_failures = 0
         self._copy = copy
         self.outage: CoracleError | None = None
         """Why the stream is reconnecting, until its next frame."""
@@ -162,9 +163,11 @@ class Reader(Generic[U]):
             return self._handler.recover_from_restore()
         if is_transient(error):
             return True
+        if isinstance(error, TlsError):
+            self._tls_failures += 1
+            return self._is_established or self._tls_failures < self._transport.routes.cycle_length
         # The node may still count the broken connection toward its limit.
-        is_passing = isinstance(error, TlsError) or has_code(error, codes.LIMIT_REACHED)
-        return self._is_established and is_passing
+        return self._is_established and has_code(error, codes.LIMIT_REACHED)
 
     async def _read_frames(self, deadline: float) -> None:
         if self._switched is not self._affinity.switched:

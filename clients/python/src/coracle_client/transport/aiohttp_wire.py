@@ -8,7 +8,7 @@ import io
 import math
 import socket
 from collections.abc import Awaitable, Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
@@ -112,13 +112,25 @@ class _Resolver(AbstractResolver):
         """A lookup ends by itself."""
 
 
+class _Connector(aiohttp.TCPConnector):
+    def __init__(self, route: Route) -> None:
+        super().__init__(limit=0, use_dns_cache=False, resolver=_Resolver(route))
+        self._route = route
+
+    async def connect(self, *args: Any, **kwargs: Any) -> aiohttp.connector.Connection:
+        connection = await super().connect(*args, **kwargs)
+        if connection.transport:
+            self._route.note_connected(connection.transport.get_extra_info("peername"))
+        return connection
+
+
 class _Pool:
     """The connections of one route."""
 
     def __init__(self, route: Route) -> None:
         self.users = 0
         self.session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0, use_dns_cache=False, resolver=_Resolver(route)),
+            connector=_Connector(route),
             cookie_jar=aiohttp.DummyCookieJar(),
             skip_auto_headers=("Accept-Encoding", "Content-Type"),
             middlewares=(_send_once,),

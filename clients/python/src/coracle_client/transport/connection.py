@@ -19,6 +19,8 @@ from .wire import Reminder
 T = TypeVar("T")
 
 _READ_SIZE = 1 << 16
+_ADDRESS_TIMEOUT = 1.5
+"""The next address is tried before the endpoint could be judged silent."""
 _DUE = operator.attrgetter("due")
 
 
@@ -76,9 +78,11 @@ class Connection:
         addresses = lookup.addresses(self.route.address)
         for index, address in enumerate(addresses):
             remaining = len(addresses) - index
-            self.deadline = now() + (end - now()) / remaining
+            share = min((end - now()) / remaining, _ADDRESS_TIMEOUT)
+            self.deadline = end if remaining == 1 else now() + share
             try:
                 await self._connect_to(address)
+                self.route.note_connected(address[1])
                 break
             except OSError:
                 if remaining == 1:

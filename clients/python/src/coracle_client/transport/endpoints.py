@@ -113,6 +113,8 @@ class Route:
         self.has_failed = False
         self.address = 0
         """The position of its address among those of the host name."""
+        self.is_broken = False
+        """Whether a connection broke after the address had responded. The next route keeps it."""
         self.own_idle: deque[Connection] | None = None
         """Where a pinned route keeps its idle socket, so that any thread can use it."""
         self.last_renewal = -math.inf
@@ -141,6 +143,12 @@ class Route:
         pinned.address += skipped
         pinned.own_idle = deque()
         return pinned
+
+    def note_connected(self, peer: object) -> None:
+        """Makes later connections begin with this socket address."""
+        for position, (_, address) in enumerate(self.endpoint.known_addresses):
+            if address == peer:
+                self.address = position
 
     def close(self) -> None:
         self.has_failed = True

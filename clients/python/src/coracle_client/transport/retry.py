@@ -161,7 +161,7 @@ class Transport:
                 request.may_have_applied |= effect == "unknown"
                 if any_set(aborts):
                     break
-                has_untried = 0 < tls_failures < len(self.routes.endpoints)
+                has_untried = 0 < tls_failures < self.routes.cycle_length
                 may_pass = has_untried if isinstance(error, TlsError) else is_transient(error)
                 # The last pause is shortened, so that one more attempt fits before the deadline.
                 latest = deadline - now() - min(_LAST_ATTEMPT, self.timeout / 4)

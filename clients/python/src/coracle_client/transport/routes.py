@@ -57,6 +57,11 @@ class Routes:
             self.fail_over(route)
         return self._current
 
+    @property
+    def cycle_length(self) -> int:
+        """How many failovers it takes to try every known address of every URL."""
+        return len(self.endpoints) * max(len(it.known_addresses) or 1 for it in self.endpoints)
+
     def pause(self, route: Route, delay: float) -> float:
         """Records one endpoint's `Retry-After`. Returns how long the current one needs instead."""
         start = now()
@@ -114,6 +119,7 @@ class Routes:
         # Each visit of a URL takes its next address.
         following.address = number // len(self.endpoints)
         if self.is_single_url:
+            following.address = route.address + steps - route.is_broken
             following.silenced = route.silenced
         return following
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
@@ -87,6 +88,7 @@ def failure(route: Route, error: BaseException, *, may_have_sent: bool) -> Corac
         # Parser errors quote the response, which may echo the request's credentials.
         detail = f"the HTTP response is incomplete or invalid ({type(error).__name__})"
     if may_have_sent:
+        route.is_broken = route.last_response > -math.inf and not isinstance(error, TimeoutError)
         return UnreachableError(f"no complete response from {route.endpoint}: {detail}", "unknown")
     return UnreachableError(
         f"cannot connect to {route.endpoint}: {detail}; check the URL and that the node is running"
