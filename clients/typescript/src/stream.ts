@@ -241,6 +241,7 @@ async function* connections<U>(
       const ended = yield* updates(connection, reader, buffering, signals);
       if (!ended || now() - outcome.sent > 1000) backoff.reset();
       if (!ended) continue;
+      if (lines.hasBroken) route.noteBroken();
       failure = ended;
       // A token can expire during a stream. The next connection shows whether another one is accepted.
       isFinal = failure.action === 'stop' && failure.problem?.status !== 401;
@@ -249,7 +250,7 @@ async function* connections<U>(
       // Once a stream has worked, only the cluster can end it. It may still count the old connection to a limit.
       const isRotating = failure.problem?.status === 401 && transport.rejections.mayPass;
       const isPassing = isRotating || (hasConnected && (!failure.problem || failure.problem.code === 'limit_reached'));
-      const isMisconfigured = failure.type === 'tls' && failures >= transport.endpointCount;
+      const isMisconfigured = failure.type === 'tls' && failures >= transport.endpoints.cycleLength;
       isFinal = !isPassing && (failure.action === 'stop' || isMisconfigured);
     }
     buffering.hasSynced = false;

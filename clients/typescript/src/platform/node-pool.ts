@@ -5,7 +5,7 @@ import http from 'node:http';
 import https from 'node:https';
 import type { LookupFunction } from 'node:net';
 import type { SecureContext } from 'node:tls';
-import type { Exchange, HttpRequest, HttpResponse, Pool } from './platform.js';
+import type { AddressChoice, Exchange, HttpRequest, HttpResponse, Pool } from './platform.js';
 
 const EMPTY = new Uint8Array();
 /** An agent closes the connections that have been idle for its `timeout`, so those of a burst do not stay. */
@@ -17,8 +17,10 @@ export class NodePool implements Pool {
   readonly #host: string;
   readonly #port: string;
   readonly #prefix: string;
+  readonly #address: AddressChoice;
 
-  constructor(url: URL, secureContext: SecureContext | undefined, lookup: LookupFunction) {
+  constructor(url: URL, secureContext: SecureContext | undefined, lookup: LookupFunction, address: AddressChoice) {
+    this.#address = address;
     this.#isSecure = secureContext !== undefined;
     const options = { ...AGENT, lookup };
     this.#agent = secureContext ? new https.Agent({ ...options, secureContext }) : new http.Agent(options);
@@ -42,8 +44,12 @@ export class NodePool implements Pool {
     let received = 0;
     request.on('socket', (socket) => {
       if (background) socket.unref();
+      const onConnect = (): void => {
+        isConnected = true;
+        this.#address.connected = socket.remoteAddress;
+      };
       if (request.reusedSocket) isConnected = true;
-      else socket.once(this.#isSecure ? 'secureConnect' : 'connect', () => (isConnected = true));
+      else socket.once(this.#isSecure ? 'secureConnect' : 'connect', onConnect);
     });
     const response = new Promise<HttpResponse>((resolve, reject) => {
       request.on('error', reject);

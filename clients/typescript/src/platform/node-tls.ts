@@ -10,7 +10,7 @@ import type { CredentialFiles } from '../transport/credential-files.js';
 import { AddressBook } from './node-addresses.js';
 import { certificates, privateKey } from './node-pem.js';
 import { NodePool } from './node-pool.js';
-import type { Connector, Pool } from './platform.js';
+import type { AddressChoice, Connector, Pool } from './platform.js';
 
 interface Source {
   /** Names the file or option in errors. */
@@ -53,17 +53,21 @@ export class NodeConnector implements Connector {
     this.#files = files;
   }
 
+  get mostAddresses(): number {
+    return this.#addresses.most;
+  }
+
   /** Reads the files each time, so that new connections after a failover use renewed certificates. */
-  createPool(endpoint: string, address: number): Pool {
+  createPool(endpoint: string, address: AddressChoice): Pool {
     const lookup = this.#addresses.lookupFrom(address);
     const url = new URL(endpoint);
-    if (url.protocol !== 'https:') return new NodePool(url, undefined, lookup);
+    if (url.protocol !== 'https:') return new NodePool(url, undefined, lookup, address);
     this.reload();
     if (!this.#loaded) {
       const sources = this.#read();
       this.#loaded = { sources, context: secureContext(sources) };
     }
-    return new NodePool(url, this.#loaded.context, lookup);
+    return new NodePool(url, this.#loaded.context, lookup, address);
   }
 
   reload(): void {

@@ -42,12 +42,21 @@ export interface Pool {
   retire(): void;
 }
 
+/** Where connections begin among the addresses of a host name. */
+export interface AddressChoice {
+  readonly position: number;
+  /** The address that last connected, which is tried before the one at `position`. */
+  connected?: string | undefined;
+}
+
 /** Opens the connections of one client, with its TLS settings. */
 export interface Connector {
   /** Increases when the TLS files have changed. A pool keeps the contents that it was created with. */
   readonly version: number;
-  /** Its connections try the host name's addresses in turn from position `address`, if the runtime allows that. */
-  createPool(endpoint: string, address: number): Pool;
+  /** The greatest number of addresses that a host name has had, or 1. */
+  readonly mostAddresses: number;
+  /** Its connections try the host name's addresses in turn from `address`, if the runtime allows that. */
+  createPool(endpoint: string, address: AddressChoice): Pool;
   /** Reads the TLS files again. If they are unusable, the old contents stay. */
   reload(): void;
 }

@@ -87,6 +87,7 @@ export const platform: Platform = {
 
   createConnector: (tls) => ({
     version: 0,
+    mostAddresses: 1,
     createPool(endpoint) {
       if (Object.values(tls).some(Boolean)) throw needsNode('the tls option');
       return createPool(endpoint);

@@ -156,7 +156,9 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       cancel();
     });
     exchange.response.then(onResponse, (error: unknown) => {
-      if (!hasFinished) finish(networkFailure(error, route.endpoint, effect()));
+      if (hasFinished) return;
+      if (exchange.maybeSent()) route.noteBroken();
+      finish(networkFailure(error, route.endpoint, effect()));
     });
   });
 }

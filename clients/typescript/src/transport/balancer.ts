@@ -9,7 +9,7 @@ import { platform } from '#platform';
 import { onAbort } from '../abort.js';
 import type { Signals } from '../abort.js';
 import { now } from '../clock.js';
-import type { Exchange, HttpRequest, HttpResponse, Pool } from '../platform/platform.js';
+import type { AddressChoice, Exchange, HttpRequest, HttpResponse, Pool } from '../platform/platform.js';
 import { header } from './call.js';
 import type { Route } from './endpoints.js';
 
@@ -30,7 +30,7 @@ const SEARCH_PAUSE = 10_000;
 /** A pool that one request uses at a time, so that it has a single connection. */
 export interface Connection {
   readonly pool: Pool;
-  readonly address: number;
+  readonly address: AddressChoice;
   readonly tlsVersion: number;
 }
 

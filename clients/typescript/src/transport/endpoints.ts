@@ -2,7 +2,7 @@
 
 import { now } from '../clock.js';
 import { warn } from '../log.js';
-import type { Connector, Pool } from '../platform/platform.js';
+import type { AddressChoice, Connector, Pool } from '../platform/platform.js';
 import type { Affinity } from './affinity.js';
 import { Balancer } from './balancer.js';
 import type { Connection } from './balancer.js';
@@ -33,8 +33,10 @@ export class Route {
   readonly endpoint: string;
   readonly liveness: Liveness;
   readonly balancer: Balancer | undefined;
-  /** The position of its address among those of the host name. Each visit of a URL takes the next one. */
-  #address: number;
+  /** Whether a connection has broken after the address had responded. That is no reason to leave it. */
+  isBroken = false;
+  /** Each visit of a URL takes the next address of its host name. */
+  #address: AddressChoice;
   #silence: { readonly responses: number; readonly since: number } | undefined;
   #pool: Pool | undefined;
   #tlsVersion = 0;
@@ -45,7 +47,7 @@ export class Route {
     this.network = network;
     this.number = number;
     this.balancer = alternatives.balancer;
-    this.#address = Math.floor(number / network.urls.length);
+    this.#address = { position: Math.floor(number / network.urls.length) };
     this.index = number % network.urls.length;
     this.endpoint = network.urls[this.index] ?? '';
   }
@@ -61,7 +63,15 @@ export class Route {
     return this.#pool;
   }
 
-  preferAddress(address: number): void {
+  get address(): AddressChoice {
+    return this.#address;
+  }
+
+  noteBroken(): void {
+    this.isBroken = this.liveness.responses > 0;
+  }
+
+  preferAddress(address: AddressChoice): void {
     if (address === this.#address) return;
     this.#address = address;
     this.#pool?.retire();
@@ -71,7 +81,7 @@ export class Route {
   /** Returns a connection that skips that many addresses. */
   newConnection(skipped: number): Connection {
     const { connector } = this.network;
-    const address = this.#address + skipped;
+    const address = skipped === 0 ? this.#address : { position: this.#address.position + skipped };
     return { pool: connector.createPool(this.endpoint, address), address, tlsVersion: connector.version };
   }
 
@@ -112,6 +122,11 @@ export class Endpoints implements Alternatives {
     return this.#current;
   }
 
+  /** How many failovers it takes to try every known address of every URL. */
+  get cycleLength(): number {
+    return this.#network.urls.length * this.#network.connector.mostAddresses;
+  }
+
   /** The route that follows a failover. Late renewals try it early. */
   get next(): Route {
     // While the others elect a leader, their errors must not lead back to the frozen one.
@@ -123,6 +138,7 @@ export class Endpoints implements Alternatives {
 
   /** Stops using `route`. Calls that fail together on one route cause only one failover. */
   failOver(route: Route): void {
+    if (route === this.#current && route.isBroken && this.balancer) this.next.preferAddress(route.address);
     if (route === this.#current) this.#switchTo(this.next);
     else if (route === this.#next) this.#replaceNext(route);
   }
@@ -146,7 +162,9 @@ export class Endpoints implements Alternatives {
   }
 
   #after(route: Route, skipped = 0): Route {
-    return new Route(this.#network, route.number + 1 + skipped, this);
+    const following = new Route(this.#network, route.number + 1 + skipped, this);
+    if (this.balancer) following.preferAddress({ position: route.address.position + 1 + skipped });
+    return following;
   }
 
   #switchTo(route: Route): void {

@@ -40,6 +40,8 @@ function concat(parts: readonly Uint8Array[]): Uint8Array {
 export class Lines {
   /** Why the connection has ended. */
   reason: string | undefined;
+  /** Whether a read has failed before any time limit. */
+  hasBroken = false;
   /** Is called instead of waiting for a proxy that holds back the stream. Unset it once the stream has caught up. */
   onBuffered: (() => void) | undefined;
   readonly #stream: OpenStream;
@@ -88,6 +90,7 @@ export class Lines {
     const stopSuspecting = onBuffered && suspectBuffering(this.#route, onBuffered);
     const stopTracking = liveness.track(() => end(`${endpoint} is silent, and another node responds`));
     const next = await this.#stream.chunks.next().catch((error: unknown) => {
+      this.hasBroken = this.reason === undefined;
       this.reason ??= messageOf(error);
     });
     clearTimeout(timer);

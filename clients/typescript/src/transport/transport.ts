@@ -30,7 +30,6 @@ const MAX_FAILOVER_DELAY = 1000;
 
 export class Transport {
   readonly endpoints: Endpoints;
-  readonly endpointCount: number;
   readonly timeout: number;
   readonly attemptTimeout: number;
   /** How many renewals are being sent to a second node. */
@@ -58,7 +57,6 @@ export class Transport {
     const { affinity, closed } = this;
     this.#network = { urls, connector, affinity, contact: new FirstContact(urls, closed), closed };
     this.endpoints = new Endpoints(this.#network);
-    this.endpointCount = settings.endpoints.length;
     this.timeout = settings.timeout;
     this.attemptTimeout = settings.attemptTimeout;
     this.#credentials = new Credentials(settings.auth, this.files);
@@ -107,10 +105,11 @@ export class Transport {
         if (effect === 'unknown') call.mayHaveApplied = true;
 
         tlsFailures = outcome.type === 'tls' ? tlsFailures + 1 : 0;
+        const hasTriedAll = tlsFailures >= this.endpoints.cycleLength;
         const isFinal = call.mayHaveApplied ? kind === 'once' : call.hasFallback;
         // An acknowledgement or release that gave up during a rotation would repeat work, or leave a lock held.
         const awaitsCredentials = call.background && problem?.status === 401 && this.rejections.mayPass;
-        if ((outcome.action === 'stop' && !awaitsCredentials) || isFinal || tlsFailures >= this.endpointCount) {
+        if ((outcome.action === 'stop' && !awaitsCredentials) || isFinal || hasTriedAll) {
           throw toError(outcome, effect);
         }
         const delay = backoff.next(outcome.retryAfter);
@@ -186,7 +185,7 @@ export class Transport {
     // The last attempt of a call may be at another endpoint than the one that is avoided.
     const { conflict = '' } = this.affinity;
     const detail = failure.detail.includes(conflict) ? failure.detail : `${failure.detail}; ${conflict}`;
-    const maxDelay = this.endpointCount > 1 ? MAX_FAILOVER_DELAY : Infinity;
+    const maxDelay = this.#network.urls.length > 1 ? MAX_FAILOVER_DELAY : Infinity;
     return { ...failure, detail, retryAfter: Math.min(failure.retryAfter ?? 0, maxDelay) };
   }
 
