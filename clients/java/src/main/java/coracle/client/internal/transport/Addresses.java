@@ -12,6 +12,7 @@ import java.net.UnknownHostException;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Function;
 
 /**
@@ -30,8 +31,16 @@ final class Addresses {
     private final Map<Position, CompletableFuture<String>> urls = new ConcurrentHashMap<>();
     private final Map<String, String> names = new ConcurrentHashMap<>();
 
+    /** A name is resolved only for its second position, so that one is always worth trying. */
+    private final AtomicInteger most = new AtomicInteger(2);
+
     Addresses(Scheduler scheduler) {
         this.scheduler = scheduler;
+    }
+
+    /** Returns the greatest number of addresses that a host name has had. */
+    int most() {
+        return most.get();
     }
 
     /** Returns the host name that an address stands for, or else {@code host}. */
@@ -72,6 +81,7 @@ final class Addresses {
         } catch (UnknownHostException reportedByTheRequest) {
             return endpoint;
         }
+        most.accumulateAndGet(found.length, Math::max);
         int index = (int) (position % found.length);
         if (index == 0 || isProxied(url)) {
             return endpoint;

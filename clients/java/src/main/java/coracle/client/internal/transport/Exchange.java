@@ -204,6 +204,9 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     @Override
     public void onError(Throwable error) {
+        if (!hasEnded.get()) {
+            lease.liveness().noteBroken();
+        }
         bodyEnd.completeExceptionally(error);
         end("the stream's connection failed: " + error);
         if (!response.isDone()) {

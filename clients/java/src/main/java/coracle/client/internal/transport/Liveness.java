@@ -22,7 +22,9 @@ final class Liveness {
     private final Set<Exchange> open = new LinkedHashSet<>();
     private long busySinceNanos;
     private boolean isMonitored;
-    private volatile long heardNanos = System.nanoTime();
+    private final long createdNanos = System.nanoTime();
+    private volatile long heardNanos = createdNanos;
+    private volatile boolean isBroken;
 
     /** {@code judge} returns whether the client has left the node. */
     Liveness(Scheduler scheduler, boolean isSingleUrl, Function<Routes.Lease, CompletableFuture<Boolean>> judge) {
@@ -40,6 +42,15 @@ final class Liveness {
         if (!isSingleUrl || open.size() <= 1) {
             noteHeard();
         }
+    }
+
+    void noteBroken() {
+        isBroken = wasHeardSince(createdNanos);
+    }
+
+    /** Whether a connection has broken after the address had responded. That is no reason to leave it. */
+    boolean isBroken() {
+        return isBroken;
     }
 
     boolean wasHeardSince(long nanos) {

@@ -91,7 +91,7 @@ final class RetryLoop {
         misconfigured = failure.isMisconfiguration() ? misconfigured + 1 : 0;
         if (failure.next() == AttemptFailure.Next.GIVE_UP
                 || (call.failsFast() && !mayHaveApplied)
-                || misconfigured >= transport.routes().size()) {
+                || misconfigured >= transport.cycleLength()) {
             throw failure.finalError(mayHaveApplied);
         }
         // A pause never uses up the remaining time, unless the server asks for it.

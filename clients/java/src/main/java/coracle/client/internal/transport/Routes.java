@@ -149,7 +149,7 @@ public final class Routes {
             generation++;
         } while (generation < fullCircle && !isSuitable.test(routeAt(generation).endpoint()));
         // Each visit of a URL takes its next address.
-        address = size() == 1 ? address + 1 : generation / size();
+        address = size() > 1 ? generation / size() : address + (liveness.isBroken() ? 0 : 1);
         liveness = newLiveness.get();
         silentSinceNanos = null;
         retireShared(ConnectionPool::hasConnected);

@@ -41,6 +41,7 @@ public final class Transport {
 
     private final Scheduler scheduler;
     private final Routes routes;
+    private final Addresses addresses;
     private final Balancer balancer;
     private final Dispatcher dispatcher;
     private final Cancellation background;
@@ -72,7 +73,7 @@ public final class Transport {
                 || (credentials instanceof Credentials.Login login && login.isFromFile())
                 || (credentials instanceof Credentials.None && tls.certFile() != null));
         firstContact = new FirstContact(scheduler, endpoints);
-        var addresses = new Addresses(scheduler);
+        addresses = new Addresses(scheduler);
         routes = new Routes(
                 scheduler,
                 endpoints,
@@ -106,6 +107,11 @@ public final class Transport {
 
     private CompletableFuture<Boolean> probe(Routes.Lease suspect) {
         return new NodeProbe(scheduler, routes, balancer, dispatcher, suspect).run(background);
+    }
+
+    /** Returns how many failovers it takes to try every known address of every URL. */
+    int cycleLength() {
+        return routes.size() * addresses.most();
     }
 
     RenewalSlots usualSlots() {
