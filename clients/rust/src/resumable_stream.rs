@@ -284,7 +284,10 @@ impl<F: FrameHandler> ResumableReader<F> {
                 }
                 return Ok(None);
             }
-            Ok(Ok(Some(Err(error)))) => error.to_string(),
+            Ok(Ok(Some(Err(error)))) => {
+                self.client.transport.routes.note_broken(self.node.route());
+                error.to_string()
+            }
             Ok(Ok(None)) => "the connection was closed".to_owned(),
             Ok(Err(NodeSilent)) => "the node is silent, and another one responds".to_owned(),
             Err(_) => "no data or heartbeat arrived in time".to_owned(),

@@ -276,6 +276,7 @@ impl Transport {
         let error = match sent {
             Ok(response) => {
                 self.routes.record_report(response.headers());
+                self.routes.note_response(route, &response);
                 if let Some(warn) = self.on_token_expiry
                     && let Some(value) = response.headers().get(coracle_api::auth::TOKEN_EXPIRES)
                     && let Some(expires) = value.to_str().ok().and_then(|text| text.parse().ok())
@@ -315,6 +316,9 @@ impl Transport {
         let result = deadline.limit(pin!(self.while_responsive(&node, exchange))).await;
         pending.finish();
         self.routes.act_on_report();
+        if matches!(result, Some(Ok(Err(AttemptError::Interrupted { .. })))) {
+            self.routes.note_broken(route);
+        }
 
         let mut result = match result {
             Some(Ok(result)) => result,

@@ -32,10 +32,7 @@ const SEARCH_PAUSE: Duration = Duration::from_secs(10);
 
 /// A pool that one request uses at a time, so that it has a single connection.
 #[derive(Clone)]
-pub(super) struct Connection {
-    pool: reqwest::Client,
-    address: usize,
-}
+pub(super) struct Connection(reqwest::Client);
 
 /// What is known about silent nodes behind a single URL.
 #[derive(Default)]
@@ -129,7 +126,7 @@ impl Routes {
 
         // Another task returns the connection to its pool after the previous response.
         sleep(Duration::from_millis(1)).await;
-        let mut response = connection.pool.execute(request).await?;
+        let mut response = connection.0.execute(request).await?;
         response.extensions_mut().insert(connection);
         Ok(response)
     }
@@ -138,7 +135,6 @@ impl Routes {
     pub(super) fn keep(&self, connection: Connection, status: StatusCode) -> bool {
         let is_proof = status != StatusCode::GONE && !status.is_server_error();
         if is_proof {
-            self.prefer_address(self.in_use(), connection.address);
             self.balancer().idle.push_back((connection, Instant::now()));
             self.offers.add_permits(1);
         }
@@ -197,7 +193,7 @@ impl Routes {
 
     async fn prove(&self, connection: Option<Connection>, limit: Duration) -> Option<bool> {
         let connection = connection?;
-        let (status, headers) = timeout(limit, probe(&connection.pool, &self.endpoints[0])).await.ok()??;
+        let (status, headers) = timeout(limit, probe(&connection.0, &self.endpoints[0])).await.ok()??;
         self.record_report(&headers);
         self.act_on_report();
         Some(self.keep(connection, status))
@@ -205,8 +201,7 @@ impl Routes {
 
     /// Returns a connection that skips that many addresses after the current one.
     fn new_connection(&self, skipped: usize) -> Option<Connection> {
-        let address = self.address(self.in_use()) + skipped;
-        Some(Connection { pool: self.new_pool(address).ok()?, address })
+        self.new_pool(self.address(self.in_use()) + skipped).ok().map(Connection)
     }
 }
 

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
@@ -20,6 +21,22 @@ const CACHED_LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(crate) struct DnsResolver(Mutex<BTreeMap<String, Arc<watch::Sender<DnsEntry>>>>);
 
+impl DnsResolver {
+    /// Returns the position of an address among those of a host name.
+    pub(super) fn position(&self, name: &str, address: IpAddr) -> Option<usize> {
+        self.names().get(name)?.borrow().addresses.iter().position(|known| known.ip() == address)
+    }
+
+    /// Returns the greatest number of addresses that a host name has, or 1.
+    pub(super) fn most_addresses(&self) -> usize {
+        self.names().values().map(|host| host.borrow().addresses.len()).fold(1, usize::max)
+    }
+
+    fn names(&self) -> MutexGuard<'_, BTreeMap<String, Arc<watch::Sender<DnsEntry>>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 #[derive(Default)]
 struct DnsEntry {
     running: bool,
@@ -31,14 +48,13 @@ struct DnsEntry {
 /// Resolves names for one pool, whose connections try the addresses in turn, beginning with the one at `first`.
 pub(super) struct RotatedResolver {
     pub(super) names: Arc<DnsResolver>,
-    pub(super) first: usize,
+    pub(super) first: Arc<AtomicUsize>,
 }
 
 impl Resolve for RotatedResolver {
     fn resolve(&self, name: Name) -> Resolving {
-        let mut names = self.names.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let host = names.entry(name.as_str().to_owned()).or_default().clone();
-        let first = self.first;
+        let host = self.names.names().entry(name.as_str().to_owned()).or_default().clone();
+        let first = self.first.load(Relaxed);
         Box::pin(async move {
             let mut addresses: Vec<_> = lookup(name.as_str(), &host).await?.collect();
             let skipped = first % addresses.len().max(1);

@@ -70,6 +70,8 @@ pub(crate) struct ConnectFailures {
     since: Option<Instant>,
     /// The latest failures, at most one per endpoint, newest last.
     last: Vec<AttemptError>,
+    /// How many of the latest failures in a row were due to wrong settings.
+    misconfigured: usize,
 }
 
 impl ConnectFailures {
@@ -95,7 +97,8 @@ impl ConnectFailures {
         let has_tried_all = self.last.len() == endpoints;
         let is_unfit = |failure: &AttemptError| matches!(failure, AttemptError::Misconfigured { .. });
         let most_useful = self.last.iter().find(|failure| is_unfit(failure)).unwrap_or(failure);
-        if has_tried_all && self.last.iter().all(is_unfit) {
+        self.misconfigured = if is_unfit(failure) { self.misconfigured + 1 } else { 0 };
+        if self.misconfigured >= transport.routes.cycle_length() {
             return Err(most_useful.clone());
         }
         if contact.is_made() {

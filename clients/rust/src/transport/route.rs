@@ -3,6 +3,7 @@
 //! All calls use the current route until it fails. Its connections are then dropped, even if there is no other
 //! endpoint, because a load balancer chooses a node per connection rather than per request.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -67,12 +68,19 @@ struct CurrentRoute {
     /// Renewals have their own pool, because long polls can use all streams of an HTTP/2 connection, and unread watches
     /// can fill its flow-control window.
     renewals: Option<reqwest::Client>,
-    /// The position of its address, if that differs from the default.
-    address: Option<usize>,
+    /// The position of the address with which its connections begin, among those of the host name.
+    address: Arc<AtomicUsize>,
+    has_responded: bool,
     liveness: Option<Arc<Liveness>>,
     last_finished: Option<Instant>,
     /// The start of the first attempt that was abandoned after `last_finished`.
     silent_since: Option<Instant>,
+}
+
+impl CurrentRoute {
+    fn new(route: Route, address: usize) -> Self {
+        Self { route, address: Arc::new(address.into()), ..Self::default() }
+    }
 }
 
 /// An attempt in progress. If its caller abandons it, that counts against the endpoint, because a caller whose deadline
@@ -131,21 +139,36 @@ impl Routes {
         self.endpoints.len() == 1
     }
 
+    /// Returns how many failovers it takes to try every known address of every URL.
+    pub(super) fn cycle_length(&self) -> usize {
+        self.endpoints.len() * self.resolver.most_addresses()
+    }
+
     /// Returns the position of the route's address among those of its host name. Each visit of a URL takes the next one.
     pub(super) fn address(&self, route: Route) -> usize {
-        self.address_in(&self.current(), route)
+        let current = self.current();
+        let is_known = current.route == route || self.is_single_url();
+        if is_known { current.address.load(Relaxed) } else { route.0 / self.endpoints.len() }
     }
 
-    fn address_in(&self, current: &CurrentRoute, route: Route) -> usize {
-        current.address.filter(|_| current.route == route).unwrap_or(route.0 / self.endpoints.len())
-    }
-
-    pub(super) fn prefer_address(&self, route: Route, address: usize) {
+    /// Makes the route's new connections begin with the address that has responded.
+    pub(super) fn note_response(&self, route: Route, response: &reqwest::Response) {
+        let peer = response.url().domain().zip(response.remote_addr());
+        let position = peer.and_then(|(name, peer)| self.resolver.position(name, peer.ip()));
         let mut current = self.current();
-        if current.route == route && self.address_in(&current, route) != address {
-            current.address = Some(address);
-            current.calls = None;
-            current.renewals = None;
+        if let Some(position) = position
+            && current.route == route
+        {
+            current.address.store(position, Relaxed);
+            current.has_responded = true;
+        }
+    }
+
+    /// Replaces the failover after a broken connection, which is no reason to leave an address that has responded.
+    pub(crate) fn note_broken(&self, route: Route) {
+        let mut current = self.current();
+        if current.route == route && current.has_responded && self.is_single_url() {
+            *current = CurrentRoute::new(route.next(), current.address.load(Relaxed));
         }
     }
 
@@ -156,18 +179,18 @@ impl Routes {
     /// Returns a copy on the same route, without its connections.
     pub(super) fn with_new_connections(&self) -> Self {
         let apart = Self::new(self.endpoints.clone(), self.tls().clone(), self.connect_timeout);
-        apart.current().route = self.in_use();
+        let route = self.in_use();
+        *apart.current() = CurrentRoute::new(route, self.address(route));
         apart
     }
 
     /// Returns the current route and its connection pool for this kind of call.
     pub(super) fn pool_for(&self, call: &ApiCall) -> Result<(Route, reqwest::Client), Error> {
         let mut current = self.current();
-        let address = self.address_in(&current, current.route);
-        let CurrentRoute { route, calls, renewals, .. } = &mut *current;
+        let CurrentRoute { route, calls, renewals, address, .. } = &mut *current;
         let pool = match if call.is_renewal() { renewals } else { calls } {
             Some(pool) => pool,
-            none => none.insert(self.new_pool(address)?),
+            none => none.insert(self.pool_at(Arc::clone(address))?),
         };
         Ok((*route, pool.clone()))
     }
@@ -185,7 +208,9 @@ impl Routes {
         if current.route == route {
             let is_avoided = avoided == Some(route.next().index(self.endpoints.len()));
             let route = if is_avoided { route.next().next() } else { route.next() };
-            *current = CurrentRoute { route, ..CurrentRoute::default() };
+            let following = current.address.load(Relaxed) + 1;
+            let address = if self.is_single_url() { following } else { route.0 / self.endpoints.len() };
+            *current = CurrentRoute::new(route, address);
         }
     }
 
@@ -200,7 +225,7 @@ impl Routes {
             while route.index(count) != responsive {
                 route = route.next();
             }
-            *current = CurrentRoute { route, calls: Some(pool), ..CurrentRoute::default() };
+            *current = CurrentRoute { calls: Some(pool), ..CurrentRoute::new(route, route.0 / count) };
         }
     }
 
@@ -216,7 +241,7 @@ impl Routes {
     pub(crate) fn disconnect(&self) {
         self.balancer().disconnect();
         let mut current = self.current();
-        *current = CurrentRoute { route: current.route, ..CurrentRoute::default() };
+        *current = CurrentRoute::new(current.route, current.address.load(Relaxed));
     }
 
     /// Finds out why an endpoint rejects the client certificate. TLS 1.3 sends the alert after the handshake, so this
@@ -272,6 +297,10 @@ impl Routes {
     }
 
     pub(super) fn new_pool(&self, address: usize) -> Result<reqwest::Client, Error> {
+        self.pool_at(Arc::new(address.into()))
+    }
+
+    fn pool_at(&self, address: Arc<AtomicUsize>) -> Result<reqwest::Client, Error> {
         reqwest::Client::builder()
             .tls_backend_preconfigured(self.tls().config.clone())
             .dns_resolver(Arc::new(RotatedResolver { names: Arc::clone(&self.resolver), first: address }))
