@@ -61,8 +61,8 @@ type stream struct {
 	handler   frameHandler
 	// interval is the heartbeat that the consumer has asked for.
 	interval time.Duration
-	// silence is how long a read may block before the connection counts as dead.
-	silence      time.Duration
+	// readTimeout is how long a read may block before the connection counts as dead.
+	readTimeout  time.Duration
 	delays       backoff
 	hasConnected bool
 	// source is the cluster of the last connection, to which the position refers.
@@ -87,7 +87,7 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 	ctx, stop := either(ctx, c.open)
 	defer stop()
 	s := &stream{
-		transport: c.transport, handler: handler, silence: max(heartbeat*5/2, time.Second),
+		transport: c.transport, handler: handler, readTimeout: max(heartbeat*5/2, time.Second),
 		request: request.Clone().Param("watch", true), interval: heartbeat, log: c.log,
 	}
 	started := time.Now()
@@ -150,7 +150,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	if isLimited {
 		// The node ends the response after "synced" and one more frame, which makes it a long poll.
 		request.Param("limit", 2+s.extraFrames).AddHeader("Coracle-Catch-Up", "true")
-		patience += s.silence + time.Duration(s.extraFrames)*time.Second
+		patience += s.readTimeout + time.Duration(s.extraFrames)*time.Second
 		watchdog.trust()
 	}
 	watchdog.start(patience)
@@ -180,7 +180,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	}
 
 	// A bufio.Reader has no limit on the length of a line, unlike a bufio.Scanner.
-	lines := bufio.NewReader(&watchedReader{head.Body, watchdog, s.silence})
+	lines := bufio.NewReader(&watchedReader{head.Body, watchdog, s.readTimeout})
 	isInSnapshot := false
 	for hasFrames := false; ; hasFrames = true {
 		line, err := lines.ReadBytes('\n')

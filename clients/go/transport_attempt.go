@@ -172,7 +172,7 @@ func (t *transport) roundTrip(
 		outgoing.Header[clusterHeader] = []string{expected.header}
 	}
 	t.routes.contact.expect(t.log, t.routes.endpoints)
-	started, responses := time.Now(), route.silence.responses.Load()
+	started, responses := time.Now(), route.abandoned.responses.Load()
 	head, err := pool.RoundTrip(outgoing)
 	// A request that has been waiting was accepted, whatever ends it.
 	if request.Wait > 0 && connected.Load() && time.Since(started) > time.Second {
@@ -180,7 +180,7 @@ func (t *transport) roundTrip(
 	}
 	if err != nil {
 		if ctx.Err() != nil && context.Cause(ctx) != errSwitched {
-			route.silence.noteAbandoned(started.Add(request.Wait), responses)
+			route.abandoned.add(started.Add(request.Wait), responses)
 		}
 		return nil, connectionFailure(ctx, route, request, err, connected.Load())
 	}
@@ -211,7 +211,7 @@ func (t *transport) roundTrip(
 }
 
 func (t *transport) noteResponse(route *route, request *wire.Request, status int) {
-	route.silence.noteResponse()
+	route.abandoned.noteResponse()
 	route.liveness.noteHeard()
 	if status < http.StatusBadGateway || status > http.StatusGatewayTimeout {
 		t.routes.contact.isSettled.Store(true)

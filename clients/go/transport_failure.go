@@ -57,7 +57,7 @@ func connectionFailure(ctx context.Context, route *route, request *wire.Request,
 		err, failed.leavesNode = cause, false
 	} else if ctx.Err() != nil {
 		err, failed.isTimeout = errNoResponse, true
-	} else if connected && route.silence.responses.Load() > 0 {
+	} else if connected && route.abandoned.responses.Load() > 0 {
 		route.isBroken.Store(true)
 	}
 	if advice := tlsAdvice(err); advice != "" {

@@ -27,7 +27,7 @@ type route struct {
 	connections atomic.Pointer[http.Transport]
 	// certificate is the client certificate with which the connections started, if any.
 	certificate atomic.Pointer[tls.Certificate]
-	silence     silence
+	abandoned   abandonedRequests
 	liveness    liveness
 	routes      *routes
 	// isTrial is set while the route belongs to one renewal. It is not probed, or each renewal would probe every node.
@@ -86,7 +86,7 @@ func (r *routes) isSingleURL() bool {
 
 // current returns the route for the next request.
 func (r *routes) current() *route {
-	if route := r.active.Load(); route.silence.isTooLong() {
+	if route := r.active.Load(); route.abandoned.areOverdue() {
 		r.failOver(route)
 	}
 	return r.active.Load()

@@ -111,7 +111,7 @@ func (w *worker[M]) completeReceive(receive combinedReceive[M], session *Session
 
 	if receive.err != nil {
 		if rejectsAcks(receive.err) {
-			w.separateAcksUntil = time.Now().Add(legacyInterval)
+			w.separateAcksUntil = time.Now().Add(fallbackPeriod)
 		}
 		// The next receive that waits shows whether the error matters.
 		w.releaseAcks(receive.acks...)

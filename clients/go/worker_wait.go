@@ -10,8 +10,8 @@ import (
 const (
 	// receiveWait stays below the timeouts of proxies, and reveals a dead connection.
 	receiveWait = 20 * time.Second
-	// legacyInterval is how long a worker assumes that the server is too old for "keep" and "detach".
-	legacyInterval = 10 * time.Minute
+	// fallbackPeriod is how long a worker omits parameters that an older server or a proxy has rejected.
+	fallbackPeriod = 10 * time.Minute
 	// withdrawalTimeout limits how long a shutdown waits for the cluster to withdraw its receive.
 	withdrawalTimeout = 2 * time.Second
 )
@@ -68,7 +68,7 @@ func (w *worker[M]) wait(terms *wire.Request) (*response, *Session, error) {
 	response, err := w.waitInSession(request, session)
 	switch {
 	case (keeps || detaches) && isAny(err, ErrUnknownParameter):
-		w.legacyUntil = time.Now().Add(legacyInterval)
+		w.legacyUntil = time.Now().Add(fallbackPeriod)
 	case session == nil && isAny(err, ErrSessionRequired):
 		w.isSessionRequired = true
 	default:

@@ -15,8 +15,8 @@ import type { Inbox, InboxOptions, OwnSession, Receive } from './inbox.js';
 import { MAX_BATCH } from './renewals.js';
 
 const TTL = 15_000;
-/** How long a worker assumes that the server is too old for `keep` and `detach`. */
-const LEGACY_INTERVAL = 600_000;
+/** How long a worker omits parameters that an older server or a proxy has rejected. */
+const FALLBACK_PERIOD = 600_000;
 /** How long a shutdown waits for the cluster to close the worker's session, which then continues in the background. */
 const WITHDRAWAL_TIMEOUT = 2000;
 
@@ -72,7 +72,7 @@ export class WorkerWait<M extends Message> {
       if (!(error instanceof CoracleError)) throw error;
       // A server before 0.1.5 accepts only about 60 acknowledgements, and a proxy may limit the URL.
       const isPassing = error instanceof SessionLostError || isProblem(error, 'limit_reached', ...SESSION_GONE);
-      if (!isPassing && !isTemporary(error)) this.#separateAcksUntil = now() + LEGACY_INTERVAL;
+      if (!isPassing && !isTemporary(error)) this.#separateAcksUntil = now() + FALLBACK_PERIOD;
       return [];
     } finally {
       acks.resend(carried, { mayHaveApplied: receive?.call.mayHaveApplied ?? false });
@@ -102,7 +102,7 @@ export class WorkerWait<M extends Message> {
 
     if (!this.#hasSentFlags || !isProblem(error, 'unknown_parameter')) return false;
     this.#hasSentFlags = false;
-    this.#legacyUntil = now() + LEGACY_INTERVAL;
+    this.#legacyUntil = now() + FALLBACK_PERIOD;
     return true;
   }
 

@@ -25,7 +25,7 @@ from ..watch import Gap
 from .inbox import RECEIVE_STEP, Delivery, Inbox
 from .source import MAX_MESSAGES
 
-_LEGACY_INTERVAL = 600.0
+_FALLBACK_PERIOD = 600.0
 """How long a receiver assumes that the server is too old for `keep` and `detach`."""
 _WITHDRAWAL_TIMEOUT = 2.0
 _NO_SPACE = (codes.QUOTA_EXCEEDED, codes.DISK_FULL, codes.LIMIT_REACHED)
@@ -71,7 +71,7 @@ class Receiver:
                     break
         except CoracleError as error:
             if (keeps or detaches) and is_unsupported(error):
-                self._legacy_until = now() + _LEGACY_INTERVAL
+                self._legacy_until = now() + _FALLBACK_PERIOD
                 return [], None
             if not session and has_code(error, codes.SESSION_REQUIRED):
                 self._is_session_required = True
@@ -125,7 +125,7 @@ class Receiver:
             # A server before 0.1.5 accepts only about 60 acks, and a proxy may limit the URL.
             is_passing = isinstance(error, SessionLostError) or has_code(error, *_PASSING)
             if not (is_passing or is_temporary(error)):
-                self._separate_acks_until = now() + _LEGACY_INTERVAL
+                self._separate_acks_until = now() + _FALLBACK_PERIOD
             return [], None
         finally:
             inbox.acks.resend(carried)

@@ -15,8 +15,8 @@ use crate::{Coracle, Error, Session, SessionState};
 const TTL: Duration = Duration::from_secs(15);
 /// How long a worker does without a session after the cluster had no room for one.
 const SESSION_RETRY_INTERVAL: Duration = Duration::from_secs(20);
-/// How long a worker assumes that the server is too old for `keep` and `detach`, or rejects `acks`.
-const LEGACY_INTERVAL: Duration = Duration::from_mins(10);
+/// How long a worker omits parameters that an older server or a proxy has rejected.
+const FALLBACK_PERIOD: Duration = Duration::from_mins(10);
 /// How long a shutdown waits for the cluster to close the session. That then continues in the background.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -105,7 +105,7 @@ impl WorkerPosition {
     }
 
     pub fn note_legacy(&self) {
-        self.state().legacy_until = Instant::now() + LEGACY_INTERVAL;
+        self.state().legacy_until = Instant::now() + FALLBACK_PERIOD;
     }
 
     /// Whether a receive may carry acknowledgements, which must not wait for a new session.
@@ -121,7 +121,7 @@ impl WorkerPosition {
 
     /// Keeps acknowledgements out of receives for a while.
     pub fn separate_acks(&self) {
-        self.state().separate_acks_until = Instant::now() + LEGACY_INTERVAL;
+        self.state().separate_acks_until = Instant::now() + FALLBACK_PERIOD;
     }
 
     pub fn is_session_required(&self) -> bool {

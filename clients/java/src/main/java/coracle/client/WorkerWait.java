@@ -23,8 +23,8 @@ import org.jspecify.annotations.Nullable;
  * deliveries are detached from it unless the server requires otherwise.
  */
 final class WorkerWait<M> {
-    /** How long a worker assumes that the server is too old for {@code keep} and {@code detach}, or rejects {@code acks}. */
-    private static final Duration LEGACY_INTERVAL = Duration.ofMinutes(10);
+    /** How long a worker omits parameters that an older server or a proxy has rejected. */
+    private static final Duration FALLBACK_PERIOD = Duration.ofMinutes(10);
 
     private static final Duration WITHDRAWAL_TIMEOUT = Duration.ofSeconds(2);
 
@@ -71,7 +71,7 @@ final class WorkerWait<M> {
                     : waitAs(own, call.query("session", own.id()), visibility);
             return Futures.recover(jobs, error -> {
                 if ((keeps || detaches) && Failures.hasCode(error, ErrorCode.UNKNOWN_PARAMETER)) {
-                    legacyUntil = context.scheduler().now().plus(LEGACY_INTERVAL);
+                    legacyUntil = context.scheduler().now().plus(FALLBACK_PERIOD);
                 } else if (!isSessionRequired && Failures.hasCode(error, ErrorCode.SESSION_REQUIRED)) {
                     isSessionRequired = true;
                 } else {
@@ -112,7 +112,7 @@ final class WorkerWait<M> {
                 own == null ? receiver.receive(call, visibility, closed) : receiveAs(own, call, visibility, closed));
         return received.whenComplete((value, error) -> {
             if (error != null && isLasting(Futures.cause(error))) {
-                separateAcksUntil = context.scheduler().now().plus(LEGACY_INTERVAL);
+                separateAcksUntil = context.scheduler().now().plus(FALLBACK_PERIOD);
             }
         });
     }

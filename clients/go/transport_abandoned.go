@@ -9,35 +9,35 @@ import (
 )
 
 const (
-	// silenceLimit is how long an endpoint may respond to nothing after a request that its caller abandoned.
-	silenceLimit = time.Second
+	// abandonedLimit is how long an endpoint may respond to nothing after a request that its caller abandoned.
+	abandonedLimit = time.Second
 	// firstContactLimit is how long the first calls may reach no node before the client logs a warning.
 	firstContactLimit = 2 * time.Second
 )
 
-// silence detects a frozen node for callers whose deadlines end before an attempt times out.
-type silence struct {
+// abandonedRequests detects a frozen node for callers whose deadlines end before an attempt times out.
+type abandonedRequests struct {
 	// responses counts the endpoint's responses.
 	responses atomic.Int64
 	// since is when the response to the first abandoned request was due, unless there has been any response since.
 	since atomic.Pointer[time.Time]
 }
 
-func (s *silence) noteResponse() {
-	s.responses.Add(1)
-	s.since.Store(nil)
+func (a *abandonedRequests) noteResponse() {
+	a.responses.Add(1)
+	a.since.Store(nil)
 }
 
-// noteAbandoned records a request without a response, which was sent when the endpoint had this many responses.
-func (s *silence) noteAbandoned(due time.Time, responses int64) {
-	if time.Now().After(due) && s.responses.Load() == responses {
-		s.since.CompareAndSwap(nil, &due)
+// add records a request without a response, which was sent when the endpoint had this many responses.
+func (a *abandonedRequests) add(due time.Time, responses int64) {
+	if time.Now().After(due) && a.responses.Load() == responses {
+		a.since.CompareAndSwap(nil, &due)
 	}
 }
 
-func (s *silence) isTooLong() bool {
-	since := s.since.Load()
-	return since != nil && time.Since(*since) >= silenceLimit
+func (a *abandonedRequests) areOverdue() bool {
+	since := a.since.Load()
+	return since != nil && time.Since(*since) >= abandonedLimit
 }
 
 // firstContact warns once about URLs that may be wrong, because a call would otherwise be silent for its whole timeout.
