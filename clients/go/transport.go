@@ -33,9 +33,6 @@ type transport struct {
 	// usualRenewals has one element per renewal in flight, apart from those that could not wait.
 	usualRenewals chan struct{}
 	retries       retrySlots
-	// callChecks and renewalChecks have one element per check of a connection. Callers cannot occupy the latter.
-	callChecks    chan struct{}
-	renewalChecks chan struct{}
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
@@ -46,8 +43,6 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 		routes:        newRoutes(endpoints, newTLSSettings(config), config.Logger),
 		hedges:        make(chan struct{}, maxHedges),
 		usualRenewals: make(chan struct{}, usualRenewals),
-		callChecks:    make(chan struct{}, maxChecks),
-		renewalChecks: make(chan struct{}, maxChecks),
 		credentials:   newCredentials(config),
 		timeout:       config.Timeout,
 		log:           config.Logger,
@@ -117,7 +112,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		}
 		if misconfigured++; !failed.isMisconfigured {
 			misconfigured = 0
-		} else if misconfigured == len(t.routes.endpoints) {
+		} else if misconfigured >= t.routes.cycleLength() {
 			return nil, failed.final(isUnknown)
 		}
 		left := time.Until(deadline)

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -138,13 +139,13 @@ func (t *transport) roundTrip(
 	ctx context.Context, route *route, request *wire.Request, key, token string,
 ) (*http.Response, *failure) {
 	pool, err := route.pool()
+	var own *connection
+	if err == nil && t.routes.balancer.needsProof() {
+		own, err = t.connectionFor(ctx, request.Wait > 0 || request.IsStream)
+		pool = own.pool
+	}
 	if err != nil {
 		return nil, &failure{err: &TLSError{newBase(ErrTLS, err, "the TLS settings cannot be loaded")}}
-	}
-	lane := t.laneFor(ctx, request)
-	if lane != nil {
-		defer t.routes.returnLane(lane)
-		pool = lane.pool
 	}
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
@@ -171,7 +172,7 @@ func (t *transport) roundTrip(
 		outgoing.Header[clusterHeader] = []string{expected.header}
 	}
 	t.routes.contact.expect(t.log, t.routes.endpoints)
-	started, responses := time.Now(), route.silence.responses.Load()
+	started, responses := time.Now(), route.abandoned.responses.Load()
 	head, err := pool.RoundTrip(outgoing)
 	// A request that has been waiting was accepted, whatever ends it.
 	if request.Wait > 0 && connected.Load() && time.Since(started) > time.Second {
@@ -179,7 +180,7 @@ func (t *transport) roundTrip(
 	}
 	if err != nil {
 		if ctx.Err() != nil && context.Cause(ctx) != errSwitched {
-			route.silence.noteAbandoned(started.Add(request.Wait), responses)
+			route.abandoned.add(started.Add(request.Wait), responses)
 		}
 		return nil, connectionFailure(ctx, route, request, err, connected.Load())
 	}
@@ -188,10 +189,10 @@ func (t *transport) roundTrip(
 		head.Body.Close()
 		return nil, failed
 	}
+	if own != nil {
+		head.Body = notifyingBody{head.Body, sync.OnceFunc(func() { t.routes.keep(own, head) })}
+	}
 	if head.StatusCode/100 == 2 || head.StatusCode == http.StatusNotModified {
-		if lane != nil && isRenewal(request) {
-			t.routes.balancer.noteRenewed(lane)
-		}
 		return head, nil
 	}
 	defer head.Body.Close()
@@ -210,7 +211,7 @@ func (t *transport) roundTrip(
 }
 
 func (t *transport) noteResponse(route *route, request *wire.Request, status int) {
-	route.silence.noteResponse()
+	route.abandoned.noteResponse()
 	route.liveness.noteHeard()
 	if status < http.StatusBadGateway || status > http.StatusGatewayTimeout {
 		t.routes.contact.isSettled.Store(true)

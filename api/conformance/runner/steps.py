@@ -43,6 +43,7 @@ class Steps:
         self._directory = directory
         self._driver_command = setup.driver_command
         self._balancer = Balancer()
+        self._name_port = 0
         self._writers: list[asyncio.Task[None]] = []
         self._variables: dict[str, Any] = {
             "dir": str(directory),
@@ -111,12 +112,9 @@ class Steps:
 
     async def do_start(self, given: Clause, _: Clause) -> Command:
         copies = given.take("copies", 1)
-        interval = given.take("interval", 0)
         first = self.driver.send(given.words[0], given.arguments())
 
         for _copy in range(copies - 1):
-            if interval:
-                await asyncio.sleep(interval)
             self.driver.send(given.words[0], given.arguments())
         return first
 
@@ -239,14 +237,20 @@ class Steps:
         return f"http://127.0.0.1:{await self._balancer.listen(lambda: next(targets))}"
 
     async def do_name(self, given: Clause, _: Clause) -> str:
-        port = self._cluster.ports.reserve()
+        self._name_port = port = self._cluster.ports.reserve()
         for address, word in zip(names.ADDRESSES, given.words, strict=False):
-            if word != "refused":
+            if word == "untrusted":
+                await self._balancer.listen_with_tls(address, port, self._cluster.untrusted_tls())
+            elif word != "refused":
                 await self._balancer.listen_as(address, port, self._port(word))
 
         names.publish(self._directory, list(names.ADDRESSES)[: len(given.words)])
         self._driver_command = names.resolving(self._directory, self._setup.driver_command)
         return f"{'https' if self._cluster.is_tls else 'http'}://{names.HOST}:{port}"
+
+    async def do_listen(self, given: Clause, _: Clause) -> None:
+        address, endpoint = given.words
+        await self._balancer.listen_as(address, self._name_port, self._port(endpoint))
 
     async def do_records(self, given: Clause, _: Clause) -> None:
         names.publish(self._directory, given.words)
@@ -371,11 +375,11 @@ class Steps:
         )
 
     async def do_leader(self, given: Clause, _: Clause) -> None:
-        _take_down(await self._cluster.leader(), given.words[0])
+        _signal_node(await self._cluster.leader(), given.words[0])
 
     async def do_node(self, given: Clause, _: Clause) -> None:
         endpoint, signal_name = given.words
-        _take_down(self._cluster.nodes["abc".index(endpoint)], signal_name)
+        _signal_node(self._cluster.nodes["abc".index(endpoint)], signal_name)
 
     async def do_keep_writing(self, given: Clause, _: Clause) -> None:
         async def write() -> None:
@@ -428,9 +432,9 @@ class Steps:
             pause = min(pause * 1.5, 0.5)
 
 
-def _take_down(node: Node, signal_name: str) -> None:
+def _signal_node(node: Node, signal_name: str) -> None:
     assert node.process
-    node.is_up = False
+    node.is_up = signal_name == "CONT"
     node.process.send_signal(signal.Signals[f"SIG{signal_name}"])
 
 

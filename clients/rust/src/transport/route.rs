@@ -3,6 +3,7 @@
 //! All calls use the current route until it fails. Its connections are then dropped, even if there is no other
 //! endpoint, because a load balancer chooses a node per connection rather than per request.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,12 +11,13 @@ use coracle_tls::Refusal;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use crate::Error;
 use crate::call::ApiCall;
-use crate::transport::balancer::{Balancer, CheckSlots, Lane};
+use crate::transport::balancer::Balancer;
 use crate::transport::dns::{DnsResolver, RotatedResolver};
 use crate::transport::liveness::Liveness;
 use crate::transport::tls::ReloadableTls;
@@ -54,7 +56,8 @@ pub(crate) struct Routes {
     /// The endpoint that was last judged silent, and when.
     last_silent: Mutex<Option<(usize, Instant)>>,
     balancer: Mutex<Balancer>,
-    pub(super) check_slots: CheckSlots,
+    /// Has a permit for each connection that was offered to the balancer, so that attempts get them in turn.
+    pub(super) offers: Semaphore,
 }
 
 /// The current route. Its connection pools are created on first use.
@@ -65,14 +68,19 @@ struct CurrentRoute {
     /// Renewals have their own pool, because long polls can use all streams of an HTTP/2 connection, and unread watches
     /// can fill its flow-control window.
     renewals: Option<reqwest::Client>,
-    /// The lanes that no attempt is using.
-    lanes: Vec<Lane>,
-    /// The position of the address at which a check last succeeded.
-    checked_address: Option<usize>,
+    /// The position of the address with which its connections begin, among those of the host name.
+    address: Arc<AtomicUsize>,
+    has_responded: bool,
     liveness: Option<Arc<Liveness>>,
     last_finished: Option<Instant>,
     /// The start of the first attempt that was abandoned after `last_finished`.
     silent_since: Option<Instant>,
+}
+
+impl CurrentRoute {
+    fn new(route: Route, address: usize) -> Self {
+        Self { route, address: Arc::new(address.into()), ..Self::default() }
+    }
 }
 
 /// An attempt in progress. If its caller abandons it, that counts against the endpoint, because a caller whose deadline
@@ -119,7 +127,7 @@ impl Routes {
             current: Mutex::default(),
             last_silent: Mutex::default(),
             balancer: Mutex::default(),
-            check_slots: CheckSlots::default(),
+            offers: Semaphore::new(0),
         }
     }
 
@@ -131,49 +139,36 @@ impl Routes {
         self.endpoints.len() == 1
     }
 
+    /// Returns how many failovers it takes to try every known address of every URL.
+    pub(super) fn cycle_length(&self) -> usize {
+        self.endpoints.len() * self.resolver.most_addresses()
+    }
+
     /// Returns the position of the route's address among those of its host name. Each visit of a URL takes the next one.
     pub(super) fn address(&self, route: Route) -> usize {
-        self.address_in(&self.current(), route)
+        let current = self.current();
+        let is_known = current.route == route || self.is_single_url();
+        if is_known { current.address.load(Relaxed) } else { route.0 / self.endpoints.len() }
     }
 
-    fn address_in(&self, current: &CurrentRoute, route: Route) -> usize {
-        current.checked_address.filter(|_| current.route == route).unwrap_or(route.0 / self.endpoints.len())
-    }
-
-    pub(super) fn prefer_address(&self, route: Route, address: usize) {
+    /// Makes the route's new connections begin with the address that has responded.
+    pub(super) fn note_response(&self, route: Route, response: &reqwest::Response) {
+        let peer = response.url().domain().zip(response.remote_addr());
+        let position = peer.and_then(|(name, peer)| self.resolver.position(name, peer.ip()));
         let mut current = self.current();
-        if current.route == route && self.address_in(&current, route) != address {
-            current.checked_address = Some(address);
-            current.calls = None;
-            current.renewals = None;
+        if let Some(position) = position
+            && current.route == route
+        {
+            current.address.store(position, Relaxed);
+            current.has_responded = true;
         }
     }
 
-    /// Returns a lane to check. It leaves those that have just renewed to the next renewals.
-    pub(super) fn take_lane(&self) -> Option<Lane> {
-        let idle = self.take_last_lane(|lane| !lane.has_just_renewed());
-        idle.or_else(|| self.new_lane(self.address(self.in_use())))
-    }
-
-    /// Returns a lane on which a renewal has just succeeded.
-    pub(super) fn take_renewed_lane(&self) -> Option<Lane> {
-        self.take_last_lane(Lane::has_just_renewed)
-    }
-
-    fn take_last_lane(&self, is_suitable: impl Fn(&Lane) -> bool) -> Option<Lane> {
+    /// Replaces the failover after a broken connection, which is no reason to leave an address that has responded.
+    pub(crate) fn note_broken(&self, route: Route) {
         let mut current = self.current();
-        let index = current.lanes.iter().rposition(is_suitable)?;
-        Some(current.lanes.remove(index))
-    }
-
-    pub(super) fn close_lanes(&self) {
-        self.current().lanes.clear();
-    }
-
-    pub(super) fn return_lane(&self, route: Route, lane: Lane) {
-        let mut current = self.current();
-        if current.route == route || lane.has_just_renewed() {
-            current.lanes.push(lane);
+        if current.route == route && current.has_responded && self.is_single_url() {
+            *current = CurrentRoute::new(route.next(), current.address.load(Relaxed));
         }
     }
 
@@ -184,18 +179,18 @@ impl Routes {
     /// Returns a copy on the same route, without its connections.
     pub(super) fn with_new_connections(&self) -> Self {
         let apart = Self::new(self.endpoints.clone(), self.tls().clone(), self.connect_timeout);
-        apart.current().route = self.in_use();
+        let route = self.in_use();
+        *apart.current() = CurrentRoute::new(route, self.address(route));
         apart
     }
 
     /// Returns the current route and its connection pool for this kind of call.
     pub(super) fn pool_for(&self, call: &ApiCall) -> Result<(Route, reqwest::Client), Error> {
         let mut current = self.current();
-        let address = self.address_in(&current, current.route);
-        let CurrentRoute { route, calls, renewals, .. } = &mut *current;
+        let CurrentRoute { route, calls, renewals, address, .. } = &mut *current;
         let pool = match if call.is_renewal() { renewals } else { calls } {
             Some(pool) => pool,
-            none => none.insert(self.new_pool(address)?),
+            none => none.insert(self.pool_at(Arc::clone(address))?),
         };
         Ok((*route, pool.clone()))
     }
@@ -213,10 +208,9 @@ impl Routes {
         if current.route == route {
             let is_avoided = avoided == Some(route.next().index(self.endpoints.len()));
             let route = if is_avoided { route.next().next() } else { route.next() };
-
-            // A failure elsewhere says nothing of lanes that have just renewed, and they are slow to replace.
-            let lanes = current.lanes.drain(..).filter(Lane::has_just_renewed).collect();
-            *current = CurrentRoute { route, lanes, ..CurrentRoute::default() };
+            let following = current.address.load(Relaxed) + 1;
+            let address = if self.is_single_url() { following } else { route.0 / self.endpoints.len() };
+            *current = CurrentRoute::new(route, address);
         }
     }
 
@@ -231,7 +225,7 @@ impl Routes {
             while route.index(count) != responsive {
                 route = route.next();
             }
-            *current = CurrentRoute { route, calls: Some(pool), ..CurrentRoute::default() };
+            *current = CurrentRoute { calls: Some(pool), ..CurrentRoute::new(route, route.0 / count) };
         }
     }
 
@@ -245,8 +239,9 @@ impl Routes {
 
     /// Drops the idle connections. Calls in progress continue.
     pub(crate) fn disconnect(&self) {
+        self.balancer().disconnect();
         let mut current = self.current();
-        *current = CurrentRoute { route: current.route, ..CurrentRoute::default() };
+        *current = CurrentRoute::new(current.route, current.address.load(Relaxed));
     }
 
     /// Finds out why an endpoint rejects the client certificate. TLS 1.3 sends the alert after the handshake, so this
@@ -302,6 +297,10 @@ impl Routes {
     }
 
     pub(super) fn new_pool(&self, address: usize) -> Result<reqwest::Client, Error> {
+        self.pool_at(Arc::new(address.into()))
+    }
+
+    fn pool_at(&self, address: Arc<AtomicUsize>) -> Result<reqwest::Client, Error> {
         reqwest::Client::builder()
             .tls_backend_preconfigured(self.tls().config.clone())
             .dns_resolver(Arc::new(RotatedResolver { names: Arc::clone(&self.resolver), first: address }))

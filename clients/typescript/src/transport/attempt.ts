@@ -83,8 +83,8 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
   let exchange: Exchange;
   try {
     const request = toRequest(call, token, cluster);
-    const { balancer, pool } = route;
-    exchange = balancer?.isChecking ? balancer.sendChecked(route, request, Boolean(call.wait)) : pool.send(request);
+    const { balancer } = route;
+    exchange = balancer?.needsProof ? balancer.send(request, Boolean(call.wait)) : route.pool.send(request);
   } catch (error) {
     const type = error instanceof TlsError ? 'tls' : 'invalid';
     const detail = error instanceof CoracleError ? error.message : `cannot send the request: ${messageOf(error)}`;
@@ -156,7 +156,9 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       cancel();
     });
     exchange.response.then(onResponse, (error: unknown) => {
-      if (!hasFinished) finish(networkFailure(error, route.endpoint, effect()));
+      if (hasFinished) return;
+      if (exchange.maybeSent()) route.noteBroken();
+      finish(networkFailure(error, route.endpoint, effect()));
     });
   });
 }

@@ -2,10 +2,10 @@
 
 import { now } from '../clock.js';
 import { warn } from '../log.js';
-import type { Connector, Pool } from '../platform/platform.js';
+import type { AddressChoice, Connector, Pool } from '../platform/platform.js';
 import type { Affinity } from './affinity.js';
 import { Balancer } from './balancer.js';
-import type { Lane } from './balancer.js';
+import type { Connection } from './balancer.js';
 import type { FirstContact } from './first-contact.js';
 import { Liveness } from './liveness.js';
 import type { Alternatives } from './liveness.js';
@@ -33,10 +33,10 @@ export class Route {
   readonly endpoint: string;
   readonly liveness: Liveness;
   readonly balancer: Balancer | undefined;
-  /** The lanes that no attempt is using. */
-  readonly #lanes: Lane[] = [];
-  /** The position of its address among those of the host name. Each visit of a URL takes the next one. */
-  #address: number;
+  /** Whether a connection has broken after the address had responded. That is no reason to leave it. */
+  isBroken = false;
+  /** Each visit of a URL takes the next address of its host name. */
+  #address: AddressChoice;
   #silence: { readonly responses: number; readonly since: number } | undefined;
   #pool: Pool | undefined;
   #tlsVersion = 0;
@@ -47,7 +47,7 @@ export class Route {
     this.network = network;
     this.number = number;
     this.balancer = alternatives.balancer;
-    this.#address = Math.floor(number / network.urls.length);
+    this.#address = { position: Math.floor(number / network.urls.length) };
     this.index = number % network.urls.length;
     this.endpoint = network.urls[this.index] ?? '';
   }
@@ -63,47 +63,26 @@ export class Route {
     return this.#pool;
   }
 
-  preferAddress(address: number): void {
+  get address(): AddressChoice {
+    return this.#address;
+  }
+
+  noteBroken(): void {
+    this.isBroken = this.liveness.responses > 0;
+  }
+
+  preferAddress(address: AddressChoice): void {
     if (address === this.#address) return;
     this.#address = address;
     this.#pool?.retire();
     this.#pool = undefined;
   }
 
-  newLane(address: number): Lane {
+  /** Returns a connection that skips that many addresses. */
+  newConnection(skipped: number): Connection {
     const { connector } = this.network;
-    return { route: this, pool: connector.createPool(this.endpoint, address), address, tlsVersion: connector.version };
-  }
-
-  /** Returns a lane to check. It leaves those that have renewed after `since` to the next renewals. */
-  takeLane(since: number): Lane {
-    const index = this.#lanes.findLastIndex(({ renewed = -Infinity }) => renewed <= since);
-    const lane = index < 0 ? undefined : this.#lanes.splice(index, 1)[0];
-    if (lane?.tlsVersion === this.network.connector.version) return lane;
-    lane?.pool.retire();
-    return this.newLane(this.#address);
-  }
-
-  /** Returns a lane whose last request was a renewal that succeeded after `since`. */
-  takeRenewedLane(since: number): Lane | undefined {
-    const { version } = this.network.connector;
-    const index = this.#lanes.findIndex(
-      ({ renewed = -Infinity, tlsVersion }) => renewed > since && tlsVersion === version,
-    );
-    return index < 0 ? undefined : this.#lanes.splice(index, 1)[0];
-  }
-
-  returnLane(lane: Lane): void {
-    if (this.#isRetired) lane.pool.retire();
-    else this.#lanes.push({ ...lane, route: this });
-  }
-
-  /** Gives `next` the lanes that have renewed. A failure elsewhere says nothing of them, and they are slow to replace. */
-  passRenewedLanes(next: Route): void {
-    for (const lane of this.#lanes.splice(0)) {
-      if (lane.renewed === undefined) lane.pool.retire();
-      else next.returnLane(lane);
-    }
+    const address = skipped === 0 ? this.#address : { position: this.#address.position + skipped };
+    return { pool: connector.createPool(this.endpoint, address), address, tlsVersion: connector.version };
   }
 
   /**
@@ -119,7 +98,6 @@ export class Route {
 
   retire(): void {
     this.#isRetired = true;
-    for (const lane of this.#lanes.splice(0)) lane.pool.retire();
     this.#pool?.retire();
   }
 }
@@ -144,6 +122,11 @@ export class Endpoints implements Alternatives {
     return this.#current;
   }
 
+  /** How many failovers it takes to try every known address of every URL. */
+  get cycleLength(): number {
+    return this.#network.urls.length * this.#network.connector.mostAddresses;
+  }
+
   /** The route that follows a failover. Late renewals try it early. */
   get next(): Route {
     // While the others elect a leader, their errors must not lead back to the frozen one.
@@ -155,12 +138,9 @@ export class Endpoints implements Alternatives {
 
   /** Stops using `route`. Calls that fail together on one route cause only one failover. */
   failOver(route: Route): void {
-    if (route === this.#current) {
-      route.passRenewedLanes(this.next);
-      this.#switchTo(this.next);
-    } else if (route === this.#next) {
-      this.#replaceNext(route);
-    }
+    if (route === this.#current && route.isBroken && this.balancer) this.next.preferAddress(route.address);
+    if (route === this.#current) this.#switchTo(this.next);
+    else if (route === this.#next) this.#replaceNext(route);
   }
 
   candidates(suspect: Route): Route[] {
@@ -182,7 +162,9 @@ export class Endpoints implements Alternatives {
   }
 
   #after(route: Route, skipped = 0): Route {
-    return new Route(this.#network, route.number + 1 + skipped, this);
+    const following = new Route(this.#network, route.number + 1 + skipped, this);
+    if (this.balancer) following.preferAddress({ position: route.address.position + 1 + skipped });
+    return following;
   }
 
   #switchTo(route: Route): void {
@@ -199,5 +181,6 @@ export class Endpoints implements Alternatives {
   close(): void {
     this.#current.retire();
     this.#next.retire();
+    this.balancer?.closeIdle();
   }
 }

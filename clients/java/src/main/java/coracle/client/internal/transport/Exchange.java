@@ -64,7 +64,6 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
         }
         startTimer(scheduler, limit, limit.timeout());
         var started = target.thenCompose(chosen -> {
-            ended.onCancel(reason -> chosen.release());
             ended.check();
             return send(chosen.pool(), call.toRequest(endpoint, chosen.url(), token, cluster, gate));
         });
@@ -205,6 +204,9 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     @Override
     public void onError(Throwable error) {
+        if (!hasEnded.get()) {
+            lease.liveness().noteBroken();
+        }
         bodyEnd.completeExceptionally(error);
         end("the stream's connection failed: " + error);
         if (!response.isDone()) {
