@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import dns from 'node:dns';
 import { test } from 'node:test';
+import { setTimeout } from 'node:timers';
 import { AddressBook } from '../dist/platform/node-addresses.js';
 
 test('concurrent connections share a lookup, and later ones resolve the name again', async (t) => {
