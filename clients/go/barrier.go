@@ -79,16 +79,19 @@ func (b *Barrier) run(
 	if work == nil {
 		return invalid("the function to run is nil")
 	}
+
 	party, arrival, err := b.enter(ctx, id, options)
 	if err != nil {
 		return err
 	}
+
 	hasLeft := false
 	defer func() {
 		if !hasLeft {
 			err = party.abandon(ctx, err)
 		}
 	}()
+
 	inside, cancel := either(ctx, party.session.alive)
 	defer cancel()
 	err = func() error {
@@ -104,6 +107,7 @@ func (b *Barrier) run(
 		}
 		return err
 	}
+
 	// Work that was canceled may have returned early.
 	party.isUnfinished = inside.Err() != nil
 	for !hasLeft {
@@ -117,6 +121,7 @@ func (b *Barrier) run(
 		}
 		hasLeft = response.status != http.StatusAccepted
 	}
+
 	party.closeOwnSession()
 	return nil
 }
@@ -143,6 +148,7 @@ func awaitOpen(
 ) error {
 	request := o.request("POST", "/await")
 	s := parseOptions(request, options, "Wait")
+
 	for steps := s.steps(); ; {
 		wait, isLast := steps.next()
 		response, err := o.client.send(ctx, request.Clone().Param("keep", true).Param("wait", max(wait, 1)))

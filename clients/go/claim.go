@@ -72,14 +72,17 @@ func (c *Claim) Run(ctx context.Context, work func(ctx context.Context, fence Fe
 			err = errors.Join(err, releaseErr)
 		}
 	}()
+
 	if work == nil {
 		return invalid("the function to run is nil")
 	}
+
 	// The block is counted before the check, so that closing the session cannot miss it.
 	defer c.bid.session.blocks.enter()()
 	if err := c.Check(); err != nil {
 		return err
 	}
+
 	guarded, cancel := either(ctx, c.Context())
 	defer cancel()
 	return work(c.enclose(guarded), c.fence)
@@ -100,6 +103,7 @@ func (c *Claim) Transfer(ctx context.Context, to string) error {
 	if err := c.Check(); err != nil {
 		return err
 	}
+
 	held := c.fence.holds[0]
 	request := object{c.bid.client, held.family, held.name}.write("POST", "/transfer")
 	c.transfers.Add(1)
@@ -109,6 +113,7 @@ func (c *Claim) Transfer(ctx context.Context, to string) error {
 		c.releaseOnce()
 	}
 	c.transfers.Add(-1)
+
 	if failed, ok := as[Error](err); ok && failed.Effect() == EffectUnknown {
 		// The new holder may have started.
 		c.lose(err)
@@ -121,17 +126,20 @@ func (c *Claim) startRelease() *outcome {
 	c.end(closed(c.bid.label + " is released"))
 	c.unlink()
 	c.bid.session.untrack(c)
+
 	result := newOutcome()
 	if c.isTransferred.Load() {
 		c.bid.closeOwnSession()
 		result.set(nil)
 		return result
 	}
+
 	released := c.bid.withdraw()
 	if lost != nil {
 		result.set(lost)
 		return result
 	}
+
 	c.bid.client.tasks.start(func() {
 		<-released.done
 		err := released.err

@@ -55,10 +55,12 @@ func (b *bid) acquire(
 ) (*Claim, error) {
 	b.enclosing = enclosingLocks(request, s)
 	defer b.warnIfNested(ctx)()
+
 	response, granted, err := b.waitThroughFaults(ctx, request, s)
 	if err != nil {
 		return nil, err
 	}
+
 	claim := &Claim{bid: b, grantedAt: response.revision()}
 	if claim.grantedAt == 0 {
 		// Without the grant's revision, a missing hold proves nothing.
@@ -72,16 +74,19 @@ func (b *bid) acquire(
 			b.releases = append(b.releases, object{b.client, family, item.Name}.write("POST", "/release"))
 		}
 	}
+
 	if claim.Token() == 0 {
 		return nil, b.abandon(ctx, &ProtocolError{newBase(ErrProtocol, nil, "the grant of %s has no token", b.label)})
 	}
 	for i, release := range b.releases {
 		release.Param("token", claim.fence.holds[i].token)
 	}
+
 	claim.held, claim.end = context.WithCancelCause(context.Background())
 	claim.releaseOnce = sync.OnceValue(claim.startRelease)
 	claim.unlink = context.AfterFunc(b.session.alive, claim.followSession)
 	b.session.track(claim)
+
 	if err := claim.Check(); err != nil {
 		claim.releaseOnce()
 		return nil, err
@@ -94,6 +99,7 @@ func (b *bid) waitThroughFaults(ctx context.Context, request *wire.Request, s *s
 	// A leader that has lost its term in an outage campaigns again before it can open a session.
 	chosen, _ := b.client.transport.routes.affinity.current()
 	hasStarted := b.busy == ErrNotElected && chosen != cluster{}
+
 	for steps, delays := s.steps(), (backoff{}); ; {
 		// A failed attempt is withdrawn in the background, so each has its own copy.
 		attempt := *b
@@ -102,12 +108,14 @@ func (b *bid) waitThroughFaults(ctx context.Context, request *wire.Request, s *s
 			*b = attempt
 			return response, granted, nil
 		}
+
 		hasStarted = hasStarted || attempt.session != nil
 		mayPass := isAny(err, ErrSessionLost, ErrSessionExpired) || isTemporary(err) && !isAny(err, ErrLimitReached)
 		left, _ := steps.next()
 		if !mayPass || !hasStarted || s.session != nil || left == 0 || ctx.Err() != nil {
 			return nil, nil, err
 		}
+
 		b.client.log.Warn("coracle: a wait starts over", "for", b.label, "error", err)
 		pausing, stop := either(ctx, b.client.open)
 		sleep(pausing, min(delays.after(err), left))
@@ -120,9 +128,11 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 	if err := b.open(ctx, request, s); err != nil {
 		return nil, nil, err
 	}
+
 	request.Param("session", b.session.id).AddHeader("Coracle-Claim", b.name)
 	waiting, stop := either(ctx, b.session.alive)
 	defer stop()
+
 	var generation int64
 	for isFirst := true; ; isFirst = false {
 		wait, isLast := steps.next()
@@ -135,6 +145,7 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		if generation != 0 {
 			step.Param("generation", generation)
 		}
+
 		sameToken := b.client.transport.credentials.untilReplaced()
 		response, err := b.client.transport.send(waiting, step)
 		state, err := decoded[claimResponse](response, err)
@@ -149,6 +160,7 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		if err != nil {
 			return nil, nil, b.abandon(ctx, err)
 		}
+
 		b.isNameIgnored = b.isNameIgnored || response.header.Get("Coracle-Claim") != b.name
 		if generation == 0 && state.Generation != 0 {
 			// The arrival at a barrier belongs to this generation, also if the next one has started meanwhile.
@@ -158,12 +170,14 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		if err := b.session.Check(); err != nil {
 			return nil, nil, b.abandon(ctx, err)
 		}
+
 		if response.status != http.StatusAccepted {
 			return response, state, nil
 		}
 		if isLast {
 			return nil, nil, b.abandon(ctx, notAcquired(b.label, b.busy, *s.wait, state.Position, nil))
 		}
+
 		// A barrier can open without changing the sessions of its parties.
 		if b.busy != ErrBarrierWaiting {
 			// The position depends on the access token of the latest acquire.
@@ -194,16 +208,20 @@ func (b *bid) open(ctx context.Context, request *wire.Request, s *settings) (err
 			return invalid("%v", r.Err)
 		}
 	}
+
 	if s.session != nil && s.session.client != b.client {
 		return invalid("session %s belongs to another client", s.session.id)
 	}
+
 	if err := b.client.awaitReleases(ctx, b.objects); err != nil {
 		return err
 	}
+
 	b.name, b.session = rand.Text(), s.session
 	if b.session != nil {
 		return b.session.Check()
 	}
+
 	b.ownsSession = true
 	if b.session, err = b.client.openSession(ctx, b.label, s.ttl, nil, nil); err != nil {
 		// An empty session may be left to expire, but nothing was claimed.

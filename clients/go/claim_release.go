@@ -32,6 +32,7 @@ func (b *bid) withdraw() *outcome {
 	b.client.tasks.start(func() {
 		err := b.sendReleases()
 		b.closeOwnSession()
+
 		t := b.client.transport
 		if !t.outlasts(err) || b.ownsSession {
 			finished()
@@ -43,6 +44,7 @@ func (b *bid) withdraw() *outcome {
 				err = b.sendReleases()
 			}
 		}
+
 		if !b.ownsSession && isRejection(err) {
 			b.client.log.Warn("coracle: a claim was not released, and lasts as long as its session", "of", b.label, "error", err)
 		}
@@ -59,6 +61,7 @@ func (b *bid) sendReleases() (result error) {
 		ctx, cancel = context.WithTimeout(b.client.cleanup, attemptTimeout)
 		defer cancel()
 	}
+
 	for _, release := range b.releases {
 		err := b.sendRelease(ctx, release)
 		if b.client.transport.outlasts(err) && b.session.alive.Err() == nil {
@@ -68,6 +71,7 @@ func (b *bid) sendReleases() (result error) {
 			result = err
 		}
 	}
+
 	if isClosed(ctx) && b.ownsSession {
 		// Closing the client closes the session, which completes the release.
 		return b.session.closeOnce().wait(b.client.cleanup, "releasing "+b.label)
@@ -124,6 +128,7 @@ func (p *pendingReleases) add(objects []string) (finished func()) {
 	for _, object := range objects {
 		p.byObject[object] = append(p.byObject[object], done)
 	}
+
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()

@@ -72,6 +72,7 @@ func ConfigFromEnv() (Config, error) {
 		KeyFile:      os.Getenv("CORACLE_KEY"),
 	}
 	config.chooseCredentials()
+
 	for item := range strings.SplitSeq(os.Getenv("CORACLE_URL"), ",") {
 		if item = strings.TrimSpace(item); item != "" {
 			config.URLs = append(config.URLs, item)
@@ -80,6 +81,7 @@ func ConfigFromEnv() (Config, error) {
 	if text := os.Getenv("CORACLE_URL"); text != "" && len(config.URLs) == 0 {
 		return Config{}, invalid("CORACLE_URL is %q, which has no URL: use one such as %s", text, defaultURL)
 	}
+
 	if text := strings.TrimSpace(os.Getenv("CORACLE_TIMEOUT")); text != "" {
 		duration := text
 		if _, err := strconv.ParseFloat(text, 64); err == nil {
@@ -124,6 +126,7 @@ func (c *Config) validate() ([]*url.URL, error) {
 		// No URL is quoted, because a comma in a password splits it over several.
 		return nil, invalid("a URL has a user, password, query or fragment: remove it, and set credentials separately")
 	}
+
 	texts := c.URLs
 	if len(texts) == 0 {
 		texts = []string{defaultURL}
@@ -135,6 +138,7 @@ func (c *Config) validate() ([]*url.URL, error) {
 			return nil, err
 		}
 	}
+
 	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
 	return endpoints, nil
 }

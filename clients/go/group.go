@@ -106,6 +106,7 @@ func (m *Membership) join(ctx context.Context) error {
 			m.end(claimLost(m.label(), fmt.Errorf("it was %s at revision %d", lost.Reason, lost.Revision)))
 		}
 	}
+
 	session, err := m.group.client.openSession(ctx, m.group.label(), m.ttl, nil, func(lost api.Lost) {
 		removal.Store(&lost)
 		endIfRemoved()
@@ -113,6 +114,7 @@ func (m *Membership) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	claim := rand.Text()
 	m.putting.Lock()
 	defer m.putting.Unlock()
@@ -121,9 +123,11 @@ func (m *Membership) join(ctx context.Context) error {
 		session.closeOnce()
 		return err
 	}
+
 	joinedAt.Store(joined.Revision)
 	endIfRemoved()
 	session.listenForLoss(session.alive, 0)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.session, m.claim = session, claim
@@ -177,6 +181,7 @@ func (m *Membership) maintain() {
 			continue
 		case <-session.alive.Done():
 		}
+
 		err := m.join(m.active)
 		switch {
 		case err == nil || m.active.Err() != nil:
@@ -188,6 +193,7 @@ func (m *Membership) maintain() {
 			m.end(claimLost(m.label(), err))
 		}
 	}
+
 	if !isClosed(m.active) {
 		c.log.Warn("coracle: a membership has ended", "of", m.label(), "error", m.Err())
 	}

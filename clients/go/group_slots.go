@@ -16,6 +16,7 @@ func (m *Membership) Slots(ctx context.Context, total int) iter.Seq2[[]int64, er
 	return func(yield func([]int64, error) bool) {
 		ctx, stop := either(ctx, m.active)
 		defer stop()
+
 		var last []int64
 		isFirst, wantsMore := true, true
 		report := func(slots []int64) bool {
@@ -25,6 +26,7 @@ func (m *Membership) Slots(ctx context.Context, total int) iter.Seq2[[]int64, er
 			}
 			return wantsMore
 		}
+
 		for wantsMore {
 			session, _ := m.current()
 			err := m.followSlots(ctx, session, total, report)
@@ -35,6 +37,7 @@ func (m *Membership) Slots(ctx context.Context, total int) iter.Seq2[[]int64, er
 				yield(nil, err)
 				return
 			}
+
 			if wantsMore && report(nil) {
 				sleep(ctx, lossDelay)
 			}

@@ -22,6 +22,7 @@ func (l *localCopy) start(ctx context.Context, c *Client, what string, follow fu
 	l.running, l.stop = context.WithCancelCause(c.open)
 	l.changed = make(chan struct{})
 	loaded := l.changed
+
 	c.tasks.start(func() {
 		err := follow(l.running)
 		if l.running.Err() == nil && loaded != l.Changed() {
@@ -29,6 +30,7 @@ func (l *localCopy) start(ctx context.Context, c *Client, what string, follow fu
 		}
 		l.stop(err)
 	})
+
 	select {
 	case <-loaded:
 		return nil
@@ -76,6 +78,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 		isFailing bool
 		mustRead  = true
 	)
+
 	for {
 		step := request.Clone()
 		// A revision means nothing to another cluster.
@@ -83,6 +86,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 		if !mustRead && !c.transport.routes.affinity.hasLeft(source) {
 			step.Param("after", after).Param("wait", maxWaitStep)
 		}
+
 		response, err := c.send(polling, step)
 		source, _ = c.transport.routes.affinity.current()
 		stop()
@@ -90,6 +94,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 			mustRead = true
 			continue
 		}
+
 		var state *T
 		if err == nil && response.status == http.StatusNotModified {
 			after, delays = max(after, response.revision()), backoff{}
@@ -97,6 +102,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 		} else if err == nil {
 			state, err = decoded[T](response, nil)
 		}
+
 		problem, _ := err.(*ProblemError)
 		switch {
 		case err == nil:
@@ -113,6 +119,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 		default:
 			return err
 		}
+
 		hasLoaded, mustRead, isFailing = true, false, false
 		if !handle(state) {
 			return nil

@@ -26,12 +26,14 @@ func setMessage(request *wire.Request, value Value, s *settings) (isBatch bool) 
 				delete(fields, name)
 			}
 		}
+
 		if s.wait != nil {
 			request.Fail("a message with Wait needs headers with lower-case names and printable ASCII values")
 		}
 		request.Param("batch", true).JSON(map[string]any{"items": []any{fields}})
 		return true
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(s.headers)) {
 		request.AddHeader("Coracle-Meta-"+name, s.headers[name])
 	}

@@ -55,6 +55,7 @@ func (m *Mirror) apply(update Update[api.Entry]) {
 	for _, entry := range update.Items {
 		m.entries[entry.Key] = entry
 	}
+
 	for _, event := range update.Events {
 		switch event.Op {
 		case "put":

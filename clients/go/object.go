@@ -42,6 +42,7 @@ func pages[T any](ctx context.Context, c *Client, request *wire.Request) iter.Se
 		NextCursor string `json:"next_cursor"`
 	}
 	request.Param("limit", 1000)
+
 	return func(yield func(T, error) bool) {
 		for next := request; ; {
 			page, err := fetch[page](ctx, c, next)
@@ -49,11 +50,13 @@ func pages[T any](ctx context.Context, c *Client, request *wire.Request) iter.Se
 				yield(*new(T), err)
 				return
 			}
+
 			for _, item := range page.Items {
 				if !yield(item, nil) {
 					return
 				}
 			}
+
 			if page.NextCursor == "" {
 				return
 			}

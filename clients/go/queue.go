@@ -103,15 +103,18 @@ func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *
 			return err == nil && queue.Config.Retry != nil
 		},
 	}
+
 	handleWhole := func(ctx context.Context, job *Job) error {
 		if err := q.completeBatch(ctx, job); err != nil {
 			return err
 		}
 		return handle(ctx, job)
 	}
+
 	if handle == nil {
 		return invalid("the handler for %s is nil", source.label)
 	}
+
 	err := work(ctx, q.client, source, handleWhole, options, " Owner InSession")
 	if errors.Is(err, ErrUnknownParameter) {
 		return &InvalidError{newBase(ErrInvalid, err, "%s takes no workers: for broadcast delivery, use Broadcast", q.label())}

@@ -111,6 +111,7 @@ func (c *checker) run(ctx context.Context, changed chan<- struct{}) {
 func (c *checker) probe(ctx context.Context) health {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
+
 	timedOut := health{api.InstanceStatusCritical, "the health check timed out after " + c.Timeout.String()}
 	if c.overdue != nil {
 		select {
@@ -120,6 +121,7 @@ func (c *checker) probe(ctx context.Context) health {
 			return timedOut
 		}
 	}
+
 	// Close does not wait for this goroutine, which runs the application's code.
 	result := make(chan error, 1)
 	go func() {
@@ -132,6 +134,7 @@ func (c *checker) probe(ctx context.Context) health {
 		}()
 		err = c.Probe(ctx)
 	}()
+
 	select {
 	case <-ctx.Done():
 		c.overdue = result

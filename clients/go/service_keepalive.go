@@ -68,6 +68,7 @@ func (r *Registration) keepAlive(lasting context.Context, due clock.Instant) {
 	// isGone stays set until registering has succeeded. If its response is lost, renewing the old generation would look
 	// like a replacement by another process.
 	isGone := false
+
 	for clock.Sleep(r.active, due, r.renewNow) {
 		due = clock.Now().Add(r.ttl / 3)
 		var err error
@@ -79,10 +80,12 @@ func (r *Registration) keepAlive(lasting context.Context, due clock.Instant) {
 			}
 			isGone = isAny(err, ErrInstanceNotFound, ErrSessionExpired, ErrEpochChanged)
 		}
+
 		if isGone {
 			err = r.register(lasting)
 			isGone = err != nil
 		}
+
 		switch {
 		case err == nil || r.active.Err() != nil:
 			delays = backoff{}
@@ -123,6 +126,7 @@ func (r *Registration) renew(isRetry bool) error {
 	r.mu.Lock()
 	sent := maps.Clone(r.changes)
 	r.mu.Unlock()
+
 	reported, hasStatus := sent["status"].(health)
 	// The check's status is sent only right after a renewal has returned another one. So it does not overwrite a
 	// maintenance that an operator has started since the previous renewal.
@@ -130,6 +134,7 @@ func (r *Registration) renew(isRetry bool) error {
 		reported, _ = r.check.state()
 	}
 	r.needsCorrection = false
+
 	for name, value := range sent {
 		if name != "status" {
 			request.Param(name, value)
@@ -141,16 +146,19 @@ func (r *Registration) renew(isRetry bool) error {
 	if reported.note != "" {
 		request.Param("note", reported.note)
 	}
+
 	renewed, err := decoded[api.InstanceRenewed](r.service.client.transport.renew(r.active, request, r.ttl, time.Now().Add(r.ttl), isRetry))
 	if err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	maps.DeleteFunc(r.changes, func(name string, value any) bool { return sent[name] == value })
 	r.mu.Unlock()
 	if renewed.Status == api.InstanceStatusDraining && !renewed.Leaves.IsZero() {
 		r.markDrain()
 	}
+
 	if r.check != nil && !overridesCheck(renewed.Status) {
 		if current, _ := r.check.state(); current.status != renewed.Status && current.status != reported.status {
 			r.needsCorrection = true

@@ -40,14 +40,17 @@ func (p *picker) put(instance *api.Instance) {
 	if p.strategy == "round_robin" {
 		share = min(share, 1)
 	}
+
 	if known := p.byID[instance.ID]; known != nil && known.share == share {
 		known.instance = instance
 		return
 	}
+
 	p.remove(instance.ID)
 	if share <= 0 {
 		return
 	}
+
 	if p.byID == nil {
 		p.byID = map[string]*candidate{}
 	}
@@ -76,6 +79,7 @@ func (p *picker) pick(exclude []string) *api.Instance {
 			heap.Push(&p.turns, c)
 		}
 	}()
+
 	for len(p.turns) > 0 {
 		next := p.turns[0]
 		if p.strategy == "random" {
@@ -85,6 +89,7 @@ func (p *picker) pick(exclude []string) *api.Instance {
 			skipped = append(skipped, heap.Remove(&p.turns, next.index).(*candidate))
 			continue
 		}
+
 		if p.strategy != "random" {
 			p.now = next.due
 			next.schedule(next.start, next.picks+1)

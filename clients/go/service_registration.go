@@ -74,6 +74,7 @@ func (s *Service) Register(ctx context.Context, instance Instance, options ...Op
 			Status: instance.Status,
 		},
 	}
+
 	if instance.Port != 0 {
 		r.body.Port = api.Ptr(int64(instance.Port))
 	}
@@ -86,6 +87,7 @@ func (s *Service) Register(ctx context.Context, instance Instance, options ...Op
 			return nil, err
 		}
 	}
+
 	check := s.write("PUT", "/instances/{id}", r.id)
 	settings := parseOptions(check, options, "TTL Linger StandBy")
 	if check.Err != nil {
@@ -93,6 +95,7 @@ func (s *Service) Register(ctx context.Context, instance Instance, options ...Op
 	}
 	r.ttl, r.linger = *cmp.Or(settings.ttl, api.Ptr(defaultTTL)), settings.linger
 	r.standsBy = settings.standsBy || instance.ID == ""
+
 	ctx, stop := either(ctx, s.client.open)
 	defer stop()
 	// A canceled predecessor with the same ID must not arrive later and replace this registration.
@@ -101,6 +104,7 @@ func (s *Service) Register(ctx context.Context, instance Instance, options ...Op
 	} else if ctx.Err() != nil {
 		return nil, interrupted(ctx, check)
 	}
+
 	r.active, r.end = context.WithCancelCause(s.client.open)
 	r.markDrain = sync.OnceFunc(func() { close(r.draining) })
 	registered := newOutcome()

@@ -52,6 +52,7 @@ func (r *Resolver) follow(ctx context.Context, c *Client, request *wire.Request)
 		case r.instances == nil || ctx.Err() != nil || !c.transport.copyOutlasts(err):
 			return err
 		}
+
 		reader.warn(err)
 		sleep(ctx, rotationPoll)
 	}
@@ -125,12 +126,14 @@ func (s *serviceReader) apply(update Update[api.Instance], _ error) bool {
 		if s.malformed != nil {
 			return false
 		}
+
 		r.update(func() {
 			for i, event := range update.Events {
 				r.set(event.Item, changed[i])
 			}
 		})
 	}
+
 	s.isStale = false
 	return true
 }

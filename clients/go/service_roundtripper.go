@@ -38,6 +38,7 @@ func (t *serviceTransport) RoundTrip(request *http.Request) (*http.Response, err
 	if strings.ContainsAny(name, ".:") || name == "localhost" {
 		return t.next.RoundTrip(request)
 	}
+
 	resolver, err := t.resolver(request.Context(), name)
 	var unreachable []string
 	for body := request.Body; ; {
@@ -55,22 +56,26 @@ func (t *serviceTransport) RoundTrip(request *http.Request) (*http.Response, err
 			}
 			return nil, err
 		}
+
 		routed := request.Clone(request.Context())
 		routed.Body, routed.URL.Host = body, HostPort(instance)
 		if instance.Scheme == "https" {
 			routed.URL.Scheme = "https"
 		}
+
 		var response *http.Response
 		if response, err = t.next.RoundTrip(routed); err == nil {
 			// Relative redirects must resolve against the service's name, not against this instance.
 			response.Request = request
 			return response, nil
 		}
+
 		hasBody := body != nil && body != http.NoBody
 		if dial, ok := as[*net.OpError](err); !ok || dial.Op != "dial" || request.Context().Err() != nil ||
 			hasBody && request.GetBody == nil {
 			return nil, err
 		}
+
 		unreachable = append(unreachable, instance.ID)
 		if hasBody {
 			var rewindErr error
@@ -98,6 +103,7 @@ func (t *serviceTransport) resolver(ctx context.Context, name string) (*Resolver
 		stored, exists = t.client.resolvers.LoadOrStore(name, &loadingResolver{outcome: newOutcome()})
 	}
 	entry := stored.(*loadingResolver)
+
 	if !exists {
 		t.client.tasks.start(func() {
 			var err error
@@ -113,6 +119,7 @@ func (t *serviceTransport) resolver(ctx context.Context, name string) (*Resolver
 			}
 		})
 	}
+
 	select {
 	case <-entry.done:
 		return entry.resolver, entry.err

@@ -70,23 +70,28 @@ func (c *Client) openSession(
 	if ttl != nil {
 		s.ttl = *ttl
 	}
+
 	request := wire.Keyed("POST", "/v1/sessions")
 	body := map[string]any{"ttl": api.Duration(s.ttl), "name": defaultSessionName(purpose)}
 	for _, o := range parseOptions(request, options, "SessionName LockDelay KeepKeysOnExpiry").params {
 		body[o.param] = o.value
 	}
+
 	response, err := c.send(ctx, request.JSON(body))
 	created, err := decoded[api.SessionCreated](response, err)
 	if err != nil {
 		return nil, err
 	}
+
 	s.id, s.revision, s.claims = created.ID, created.Revision, map[*Claim]struct{}{}
 	s.alive, s.end = context.WithCancelCause(c.open)
 	s.closeOnce = sync.OnceValue(s.startClosing)
+
 	s.mu.Lock()
 	s.extend(response.sent.Add(time.Duration(created.ValidFor)))
 	due := s.validUntil.Add(-s.ttl * 2 / 3)
 	s.mu.Unlock()
+
 	c.tasks.start(func() { s.keepAlive(due) })
 	if err := s.Check(); err != nil {
 		return nil, err
@@ -162,11 +167,13 @@ func (s *Session) startClosing() *outcome {
 				return
 			}
 		}
+
 		s.client.blockedSessions.Add(-1)
 		if err := s.delete(); !isLate {
 			result.set(err)
 		}
 	})
+
 	s.end(closed("session " + s.id + " is closed"))
 	return result
 }

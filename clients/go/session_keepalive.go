@@ -15,6 +15,7 @@ import (
 func (s *Session) keepAlive(due clock.Instant) {
 	// Another cluster does not know the session, so a renewal there ends it.
 	defer s.client.transport.routes.affinity.onSwitch(func() { signal(s.renewNow) })()
+
 	var delays backoff
 	for clock.Sleep(s.alive, due, s.renewNow) && s.Check() == nil {
 		sent, err := s.renew(delays.failures > 0)
@@ -33,9 +34,11 @@ func (s *Session) keepAlive(due clock.Instant) {
 			due = clock.Now().Add(max(min(delays.next(), s.ttl/12), retryAfter(err)))
 		}
 	}
+
 	s.mu.Lock()
 	s.expiry.Stop()
 	s.mu.Unlock()
+
 	// A session that ran out of time is left to expire, so that its locks do not pass on any sooner than necessary.
 	if isClosed(s.alive) {
 		s.closeOnce()
@@ -59,6 +62,7 @@ func (s *Session) renew(isRetry bool) (clock.Instant, error) {
 	if s.renewalError = err; err != nil {
 		return 0, err
 	}
+
 	s.extend(response.sent.Add(time.Duration(renewed.ValidFor)))
 	s.revision = max(s.revision, renewed.Revision)
 	// A node that is behind an earlier response has outdated holds.
@@ -68,6 +72,7 @@ func (s *Session) renew(isRetry bool) (clock.Instant, error) {
 			s.held = append(s.held, hold{item.Family, item.Name, item.Token})
 		}
 	}
+
 	for _, lost := range renewed.Lost {
 		if s.onLoss != nil {
 			s.onLoss(lost)

@@ -196,6 +196,7 @@ func (l *lossChannel) follow(ctx context.Context, scope []string) {
 		request = wire.New("GET", "/v1/changes").Param("family", "sessions").Param("interval", lossInterval)
 		request.AddHeader("Coracle-Sessions", strings.Join(scope, ","))
 	}
+
 	reader := &lossReader{l, ctx, scope}
 	for {
 		err := l.client.stream(ctx, request, defaultHeartbeat, reader)
@@ -205,6 +206,7 @@ func (l *lossChannel) follow(ctx context.Context, scope []string) {
 			l.client.log.Warn("coracle: sessions cannot be watched, so only their renewals detect a loss", "error", err)
 			return
 		}
+
 		reader.startOver()
 		sleep(ctx, rotationPoll)
 	}

@@ -62,6 +62,7 @@ func parseOptions(request *wire.Request, options []Option, accepted string) *set
 			s.params = append(s.params, o)
 		}
 	}
+
 	if s.session != nil && s.session.client == nil {
 		request.Fail("InSession needs a session from Client.Session")
 	}

@@ -84,12 +84,14 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 	if request.Err != nil {
 		return invalid("%v", request.Err)
 	}
+
 	ctx, stop := either(ctx, c.open)
 	defer stop()
 	s := &stream{
 		transport: c.transport, handler: handler, readTimeout: max(heartbeat*5/2, time.Second),
 		request: request.Clone().Param("watch", true), interval: heartbeat, log: c.log,
 	}
+
 	started := time.Now()
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		route := c.transport.routes.current()
@@ -103,6 +105,7 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 		} else if failed == nil {
 			continue
 		}
+
 		s.hasSynced = false
 		if failed.leavesNode {
 			c.transport.routes.failOver(route)
@@ -110,6 +113,7 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 		if errors.Is(failed.err, ErrEpochChanged) && handler.recoverFromRestore() {
 			continue
 		}
+
 		delay := s.delays.after(failed.err)
 		if s.hasConnected && !failed.isRetryable && !c.transport.mayPass(failed.err) {
 			return failed.final(false)
@@ -118,6 +122,7 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 			failed.isMisconfigured && attempt >= c.transport.routes.cycleLength()) {
 			return failed.final(false)
 		}
+
 		if s.hasConnected && !handler.reconnecting(failed.final(false)) {
 			return nil
 		}
@@ -141,6 +146,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	request := s.request.Clone().Param("heartbeat", s.heartbeat())
 	request.IsStream = true
 	s.handler.resume(request)
+
 	ctx, finish := s.transport.whileResponsive(ctx, route)
 	defer finish()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -153,6 +159,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 		patience += s.readTimeout + time.Duration(s.extraFrames)*time.Second
 		watchdog.trust()
 	}
+
 	watchdog.start(patience)
 	head, failed := s.transport.open(ctx, route, request, "")
 	watchdog.stop()
@@ -163,6 +170,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 		return failed, nil
 	}
 	defer head.Body.Close()
+
 	previous := s.source
 	// A restored cluster recognizes an old position itself. Any other would take it for one of its own.
 	if s.source = clusterOf(head.Header); s.source.conflictsWith(previous) && s.source.epoch <= previous.epoch {
@@ -193,10 +201,12 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 			}
 			return connectionFailure(ctx, route, request, err, true), nil
 		}
+
 		route.noteFrame()
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}
+
 		frame, err := s.parse(line)
 		if err != nil {
 			failed := &failure{err: malformedFrame(request, err), leavesNode: true}
@@ -209,6 +219,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 		if frame.Type == "error" {
 			return s.errorFrame(request, frame), nil
 		}
+
 		s.hasConnected = true
 		if !isLimited && (frame.Type == "synced" || frame.Type == "summary") {
 			s.timesHeldBack = 0
@@ -220,11 +231,13 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 			}
 			s.hasSynced = true
 		}
+
 		if err := s.handler.handle(frame); err == errStopped {
 			return nil, err
 		} else if err != nil {
 			return nil, malformedFrame(request, err)
 		}
+
 		if isLimited && frame.Type == "bye" && frame.Reason == "limit" {
 			if isInSnapshot {
 				s.extraFrames = 2*s.extraFrames + 2
@@ -235,6 +248,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 			_, _ = lines.ReadByte()
 			return nil, nil
 		}
+
 		if frame.Type == "lagged" || frame.Type == "bye" {
 			err := &UnreachableError{newBase(ErrUnreachable, nil, "%s ended the stream: %s %s", route.base, frame.Type, frame.Reason)}
 			return &failure{err: err, isRetryable: true, leavesNode: frame.Type == "bye"}, nil

@@ -59,6 +59,7 @@ func (s *Subscription) Work(
 			return subscription.Visibility, nil
 		},
 	}
+
 	return work(ctx, s.topic.client, source, handle, options, " OnGap InSession")
 }
 

@@ -128,6 +128,7 @@ func (r *topicReader) handle(frame *frame) error {
 	default:
 		return nil
 	}
+
 	if !r.yield(update, nil) {
 		return errStopped
 	}

@@ -80,6 +80,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 	if request.Err != nil {
 		return nil, invalid("%v", request.Err)
 	}
+
 	deadline := plan.deadline
 	waits := newRetriedWait(request)
 	var (
@@ -88,6 +89,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		isUnknown     bool
 		misconfigured int
 	)
+
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
 		try := t.attempt
@@ -98,6 +100,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		if failed == nil {
 			return response, nil
 		}
+
 		if waits.fallBack(failed) {
 			continue
 		}
@@ -106,6 +109,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 			plan.key = t.newKey()
 			continue
 		}
+
 		isUnknown = !request.IsRead() && (failed.err.Effect() == EffectUnknown || isUnknown && !failed.isVerdict())
 		if !failed.isRetryable || plan.retriesOnlyUnknown && !isUnknown {
 			return nil, failed.final(isUnknown)
@@ -115,6 +119,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		} else if misconfigured >= t.routes.cycleLength() {
 			return nil, failed.final(isUnknown)
 		}
+
 		left := time.Until(deadline)
 		delay := max(min(delays.next(), left/2), retryAfter(failed.err))
 		if left-delay < 50*time.Millisecond {
@@ -124,9 +129,11 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 			}
 			return nil, failed.final(isUnknown)
 		}
+
 		previous = failed
 		sleep(ctx, delay)
 	}
+
 	err := interrupted(ctx, request)
 	err.setUnknown(isUnknown)
 	return nil, err

@@ -146,6 +146,7 @@ func describeConflict(route *route, seen cluster) string {
 func (a *affinity) observe(route *route, seen cluster, now time.Time) (isAccepted bool, warning string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	switch {
 	case !a.chosen.conflictsWith(seen):
 		if a.chosen.incarnation == "" && (seen.incarnation != "" || seen.epoch >= a.chosen.epoch) {
@@ -166,6 +167,7 @@ func (a *affinity) observe(route *route, seen cluster, now time.Time) (isAccepte
 		}
 		return false, warning
 	}
+
 	a.sightings[route.index], a.missingSince, a.conflict = sighting{isChosen: true}, time.Time{}, ""
 	return true, warning
 }
@@ -174,6 +176,7 @@ func (a *affinity) shouldSwitch(route *route, other cluster, now time.Time) bool
 	if other.epoch > a.chosen.epoch {
 		return true
 	}
+
 	if a.missingSince.IsZero() {
 		a.missingSince = now
 		// The chosen cluster has responded since the other sightings.
@@ -181,6 +184,7 @@ func (a *affinity) shouldSwitch(route *route, other cluster, now time.Time) bool
 			a.sightings[i] = sighting{isChosen: old.isChosen}
 		}
 	}
+
 	here := &a.sightings[route.index]
 	// Routes go through the endpoints in turn, so a second route to this one means that all others were tried.
 	hasTriedAll := len(a.sightings) == 1 || here.isOther && here.firstRoute != route.number
@@ -190,6 +194,7 @@ func (a *affinity) shouldSwitch(route *route, other cluster, now time.Time) bool
 	if !hasTriedAll || slices.Contains(a.sightings, sighting{isChosen: true}) {
 		return false
 	}
+
 	isOlder := other.epoch < a.chosen.epoch
 	wasLeft := slices.ContainsFunc(a.left, func(left cluster) bool { return !left.conflictsWith(other) })
 	switch missing := now.Sub(a.missingSince); {

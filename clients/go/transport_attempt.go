@@ -76,6 +76,7 @@ func (t *transport) exchange(
 		limited, stop = t.routes.affinity.untilSwitch(limited)
 		defer stop()
 	}
+
 	sent := clock.Now()
 	head, failed := t.open(limited, route, request, key)
 	if failed == nil {
@@ -87,6 +88,7 @@ func (t *transport) exchange(
 		}
 		failed = connectionFailure(limited, route, request, err, true)
 	}
+
 	if ctx.Err() != nil && failed.isConnection {
 		err := interrupted(ctx, request)
 		err.setUnknown(failed.err.Effect() == EffectUnknown)
@@ -113,6 +115,7 @@ func (t *transport) open(
 	if t.credentials == nil || request.IsAnonymous {
 		return t.roundTrip(ctx, route, request, key, "")
 	}
+
 	token, failed := t.token(ctx, route, "")
 	if failed != nil {
 		return nil, failed
@@ -121,6 +124,7 @@ func (t *transport) open(
 	if failed == nil || !errors.Is(failed.err, ErrUnauthenticated) || !t.credentials.isRenewable() {
 		return head, failed
 	}
+
 	// A waiting write can be rejected after part of it was applied.
 	isUnknown := failed.err.Effect() == EffectUnknown
 	if next, loginFailed := t.token(ctx, route, token); loginFailed != nil {
@@ -147,6 +151,7 @@ func (t *transport) roundTrip(
 	if err != nil {
 		return nil, &failure{err: &TLSError{newBase(ErrTLS, err, "the TLS settings cannot be loaded")}}
 	}
+
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { connected.Store(false) },
@@ -158,6 +163,7 @@ func (t *transport) roundTrip(
 			}
 		},
 	})
+
 	target := route.base + request.Path
 	if request.Query != "" {
 		target += "?" + request.Query
@@ -171,6 +177,7 @@ func (t *transport) roundTrip(
 	if expected.header != "" {
 		outgoing.Header[clusterHeader] = []string{expected.header}
 	}
+
 	t.routes.contact.expect(t.log, t.routes.endpoints)
 	started, responses := time.Now(), route.abandoned.responses.Load()
 	head, err := pool.RoundTrip(outgoing)
@@ -184,6 +191,7 @@ func (t *transport) roundTrip(
 		}
 		return nil, connectionFailure(ctx, route, request, err, connected.Load())
 	}
+
 	t.noteResponse(route, request, head.StatusCode)
 	if failed := t.routes.affinity.check(route, request, expected, head); failed != nil {
 		head.Body.Close()
@@ -195,6 +203,7 @@ func (t *transport) roundTrip(
 	if head.StatusCode/100 == 2 || head.StatusCode == http.StatusNotModified {
 		return head, nil
 	}
+
 	defer head.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(head.Body, 16<<20))
 	if err != nil {

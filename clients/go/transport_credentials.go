@@ -81,6 +81,7 @@ func (t *transport) token(ctx context.Context, route *route, rejected string) (s
 	if token := *c.current.Load(); token != rejected || !c.isRenewable() {
 		return token, nil
 	}
+
 	select {
 	case c.refreshing <- struct{}{}:
 		defer func() { <-c.refreshing }()
@@ -90,9 +91,11 @@ func (t *transport) token(ctx context.Context, route *route, rejected string) (s
 	if token := *c.current.Load(); token != rejected {
 		return token, nil
 	}
+
 	if c.user != "" {
 		return t.logIn(ctx, route)
 	}
+
 	token, err := credential.ReadToken(c.tokenFile)
 	if err != nil && rejected != "" {
 		// The file may be in the middle of a rotation. The server's rejection is the more useful error.
@@ -114,10 +117,12 @@ func (t *transport) logIn(ctx context.Context, route *route) (string, *failure) 
 			return "", unusableFile(err)
 		}
 	}
+
 	password := *c.password
 	if last := c.rejected; last != nil && last.password == password && time.Since(last.at) < loginPause {
 		return "", &failure{err: api.Ptr(last.problem)}
 	}
+
 	request := wire.New("POST", "/v1/auth/login").Anonymous().JSON(api.Login{User: c.user, Password: password})
 	if request.Err != nil {
 		return "", &failure{err: invalid("%v", request.Err)}
@@ -134,6 +139,7 @@ func (t *transport) logIn(ctx context.Context, route *route) (string, *failure) 
 		}
 		return "", failed
 	}
+
 	login, err := decoded[api.LoggedIn](response, nil)
 	if err != nil || login.Token == "" {
 		return "", &failure{err: &ProtocolError{newBase(ErrProtocol, err, "the login at %s returned no token", route.base)}}

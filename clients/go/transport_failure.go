@@ -60,11 +60,13 @@ func connectionFailure(ctx context.Context, route *route, request *wire.Request,
 	} else if connected && route.abandoned.responses.Load() > 0 {
 		route.isBroken.Store(true)
 	}
+
 	if advice := tlsAdvice(err); advice != "" {
 		failed.err = &TLSError{newBase(ErrTLS, err, "TLS with %s failed (%s)", route.base, advice)}
 		failed.isMisconfigured = true
 		return failed
 	}
+
 	where := route.base
 	// The call's last attempt may be here, although the reason that it fails is at another endpoint.
 	if _, conflict := route.routes.affinity.current(); conflict != "" {
@@ -82,6 +84,7 @@ func responseFailure(route *route, request *wire.Request, head *http.Response, b
 		problem.Status, problem.retryAfter = head.StatusCode, delay
 		return problemFailure(problem)
 	}
+
 	status := head.StatusCode
 	if isGateway := status >= 502 && status <= 504; isGateway || status == http.StatusTooManyRequests {
 		err := &UnreachableError{newBase(ErrUnreachable, nil, "%v got status %d from a proxy at %s",
@@ -92,6 +95,7 @@ func responseFailure(route *route, request *wire.Request, head *http.Response, b
 		err.isUnknown, err.retryAfter = isGateway && !request.IsRead(), delay
 		return &failure{err: err, isRetryable: true, leavesNode: isGateway}
 	}
+
 	advice := "check the URL and any proxy"
 	if status/100 == 3 {
 		advice = "redirects are not followed, so use the node's own URL"

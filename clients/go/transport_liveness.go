@@ -154,6 +154,7 @@ func (t *transport) judge(suspect *route) (next *route) {
 			}
 		}
 	}()
+
 	probes.Add(1)
 	go func() {
 		defer probes.Done()
@@ -178,6 +179,7 @@ func (t *transport) judge(suspect *route) (next *route) {
 		other = t.routes.following(other)
 		others = append(others, other)
 	}
+
 	for step, other := range others {
 		probes.Add(1)
 		go func() {
@@ -194,6 +196,7 @@ func (t *transport) judge(suspect *route) (next *route) {
 			}
 		}()
 	}
+
 	select {
 	case other := <-responsive:
 		if ctx.Err() == nil && !suspect.liveness.wasHeardSince(started) {

@@ -59,12 +59,14 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 		response *response
 		failed   *failure
 	}
+
 	// A single URL may be a load balancer, where a new connection can reach another node.
 	limit := max(len(t.routes.endpoints), 2)
 	results := make(chan result, 2*limit)
 	if t.routes.balancer.needsProof() {
 		limit = balancedAttempts
 	}
+
 	attempts, cancel := context.WithCancel(ctx)
 	first := t.routes.current()
 	var tried []*route
@@ -77,6 +79,7 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 			results <- result{route, response, failed}
 		}()
 	}
+
 	defer func() {
 		cancel()
 		for ; running > 0; running-- {
@@ -115,6 +118,7 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 				beforeRetry()
 			}
 		}
+
 		if len(tried) == limit {
 			continue
 		}
@@ -124,6 +128,7 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 			start(current)
 			continue
 		}
+
 		if running > 0 && !isHedging {
 			select {
 			case t.hedges <- struct{}{}:
@@ -132,6 +137,7 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 				continue
 			}
 		}
+
 		trial := t.routes.following(tried[len(tried)-1])
 		trial.isTrial.Store(true)
 		start(trial)

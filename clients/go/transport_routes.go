@@ -180,6 +180,7 @@ func (r *route) newPool(address *atomic.Int64) (*http.Transport, error) {
 		Protocols:           new(http.Protocols),
 	}
 	pool.Protocols.SetHTTP1(true)
+
 	if r.routes.endpoints[r.index].Scheme == "https" {
 		config, certificate, err := r.routes.tls.load()
 		if err != nil {

@@ -107,6 +107,7 @@ func (w *watcher[T]) handle(frame *frame) error {
 			return err
 		}
 		completeConfigs(&part)
+
 		// Resuming after half a snapshot would lose the other half.
 		w.snapshot, w.after = append(w.snapshot, part...), nil
 		if frame.More {
@@ -128,6 +129,7 @@ func (w *watcher[T]) handle(frame *frame) error {
 	default:
 		return nil
 	}
+
 	if !w.yield(update, nil) {
 		return errStopped
 	}

@@ -117,6 +117,7 @@ func work[M any](
 	case s.visibility != nil && *s.visibility < time.Second:
 		return invalid("a worker needs a visibility of at least 1s, not %s", *s.visibility)
 	}
+
 	w := &worker[M]{deliverySource: source, settings: s, client: c, handle: handle, wake: make(chan struct{}, 1)}
 	w.uncountedNack = w.request("/nack").Param("count", false).Param("delay", time.Duration(0))
 	var stopReceiving, stopHandling, unlink context.CancelFunc
@@ -147,6 +148,7 @@ func work[M any](
 	w.attendPosition()
 	w.handlers.waitUntil(context.Background())
 	w.closeOwnSession()
+
 	if c.open.Err() != nil && ctx.Err() == nil {
 		return interrupted(c.open, "the worker")
 	}
@@ -166,6 +168,7 @@ func (w *worker[M]) receiveAll() error {
 		if w.receiving.Err() != nil {
 			return nil
 		}
+
 		var err error
 		if w.leases == nil {
 			err = w.prepareLeases()
@@ -174,6 +177,7 @@ func (w *worker[M]) receiveAll() error {
 		} else if free := w.freeHandlers(); free > 0 {
 			err = w.receive(min(free, maxBatch))
 		}
+
 		switch {
 		case w.receiving.Err() != nil:
 			return nil
@@ -186,6 +190,7 @@ func (w *worker[M]) receiveAll() error {
 			w.client.log.Warn("coracle: a worker has stopped", "from", w.label, "error", err)
 			return err
 		}
+
 		w.client.log.Warn("coracle: a worker cannot receive, and keeps trying", "from", w.label, "error", err)
 		sleep(w.receiving, delays.after(err))
 	}

@@ -188,6 +188,7 @@ func (w *worker[M]) limitTime(ctx context.Context, lease *lease) (_ context.Cont
 	if w.timeLimit == 0 {
 		return ctx, func() error { return nil }
 	}
+
 	deadline, overrun := time.Now().Add(w.timeLimit), timeLimitError(w.timeLimit)
 	report := sync.OnceFunc(func() {
 		lease.isAbandoned.Store(true)
@@ -195,6 +196,7 @@ func (w *worker[M]) limitTime(ctx context.Context, lease *lease) (_ context.Cont
 	})
 	timer := time.AfterFunc(w.timeLimit, report)
 	ctx, cancel := context.WithDeadlineCause(ctx, deadline, overrun)
+
 	return ctx, func() error {
 		timer.Stop()
 		cancel()

@@ -77,22 +77,26 @@ func (l *leases) keepAlive(ctx context.Context) {
 	// Another cluster does not know the receipts, so a renewal there ends the deliveries.
 	switched := make(chan struct{}, 1)
 	defer l.client.transport.routes.affinity.onSwitch(func() { signal(switched) })()
+
 	var delays backoff
 	for due := clock.Now().Add(l.visibility / 3); clock.Sleep(ctx, due, switched); {
 		due = clock.Now().Add(l.visibility / 3)
 		l.mu.Lock()
 		open := slices.Collect(maps.Keys(l.open))
 		l.mu.Unlock()
+
 		var failed error
 		for batch := range slices.Chunk(slices.DeleteFunc(open, (*lease).needsNoRenewal), maxBatch) {
 			if err := l.renew(ctx, batch); err != nil {
 				failed = err
 			}
 		}
+
 		if failed == nil || ctx.Err() != nil {
 			delays = backoff{}
 			continue
 		}
+
 		if delays.failures == 0 {
 			l.client.log.Warn("coracle: "+l.label+" cannot be renewed, and is retried", "error", failed)
 		}
@@ -139,6 +143,7 @@ func (l *leases) apply(batch []*lease, response *response, err error) error {
 	} else if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, item := range settled.Items {

@@ -13,6 +13,7 @@ func (x Queue) ConfigRequest() (QueueConfigRequest, error) {
 	if err != nil {
 		return request, err
 	}
+
 	request.MaxDeliveries = Ptr(x.Config.MaxDeliveries)
 	// A server without flow control rejects even the default.
 	request.GroupConcurrency = nil

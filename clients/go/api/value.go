@@ -40,6 +40,7 @@ func (f *valueFields) decode() Value {
 	case f.Inline == nil:
 		return Value{}
 	}
+
 	// Older servers inline stored values, and events inline the state of objects. Inline JSON is never parsed, because
 	// its raw text is the stored bytes.
 	var text string

@@ -68,6 +68,7 @@ func New() (*Server, error) {
 	isolate(s.command)
 	s.command.WaitDelay = time.Second
 	s.closeOnce = sync.OnceValue(s.stop)
+
 	var err error
 	if s.stdin, err = s.command.StdinPipe(); err != nil {
 		return nil, err
@@ -79,6 +80,7 @@ func New() (*Server, error) {
 	if err := s.command.Start(); err != nil {
 		return nil, fmt.Errorf("coracletest: cannot start the server; set CORACLE_BIN to its path: %w", err)
 	}
+
 	watchdog := time.AfterFunc(patience, s.kill)
 	line, err := bufio.NewReader(stdout).ReadBytes('\n')
 	watchdog.Stop()
@@ -89,6 +91,7 @@ func New() (*Server, error) {
 	if err == nil && ready.URL == "" {
 		err = fmt.Errorf("it printed %q", line)
 	}
+
 	if err == nil {
 		s.URL = ready.URL
 		s.Client, err = coracle.New(coracle.Config{URLs: []string{s.URL}})

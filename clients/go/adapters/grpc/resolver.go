@@ -93,6 +93,7 @@ func (f *follower) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		// gRPC keeps using the addresses that it has.
 		f.conn.ReportError(f.failure(err))
 		if errors.Is(err, coracle.ErrClosed) || errors.Is(err, coracle.ErrInvalid) {

@@ -27,10 +27,12 @@ func parseTarget(target resolver.Target) (selection, error) {
 	if s.service == "" || target.URL.Host != "" || target.URL.User != nil || target.URL.Fragment != "" {
 		return s, errors.New("use a target of the form coracle:///SERVICE, with three slashes; the client has the nodes' URLs")
 	}
+
 	query, err := url.ParseQuery(target.URL.RawQuery)
 	if err != nil {
 		return s, err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		values := query[name]
 		switch key, isMeta := strings.CutPrefix(name, "meta."); {
@@ -49,12 +51,14 @@ func parseTarget(target resolver.Target) (selection, error) {
 		default:
 			return s, fmt.Errorf("the parameter %q is unknown: use tag, zone, version, meta.NAME or port", name)
 		}
+
 		if slices.Contains(values, "") {
 			return s, fmt.Errorf("the parameter %q has no value", name)
 		} else if len(values) > 1 && name != "tag" {
 			return s, fmt.Errorf("the parameter %q is repeated: only tag can be", name)
 		}
 	}
+
 	return s, nil
 }
 
@@ -75,6 +79,7 @@ func (s selection) addresses(instances []api.Instance) (addresses []resolver.Add
 			err = fmt.Errorf("the instance %q is left out, because it has no main port: select one with ?port=NAME", instance.ID)
 		}
 	}
+
 	if len(addresses) == 0 && err == nil {
 		err = errors.New("the service has no healthy instance that matches the target and has a weight above 0")
 	}

@@ -50,11 +50,13 @@ func (c *consumer) handle(subscribed, ctx context.Context, delivery *coracle.Del
 	defer cancel()
 	msg := decodeMessage(&delivery.TopicDelivery)
 	msg.SetContext(messageCtx)
+
 	select {
 	case c.output <- msg:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	select {
 	case <-msg.Acked():
 	case <-msg.Nacked():
@@ -68,6 +70,7 @@ func (c *consumer) handle(subscribed, ctx context.Context, delivery *coracle.Del
 			return context.Cause(subscribed)
 		}
 	}
+
 	cancel()
 	select {
 	case <-msg.Acked():

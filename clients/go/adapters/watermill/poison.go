@@ -25,6 +25,7 @@ func fittedHeaders(msg *message.Message) map[string]string {
 	if reason == "" || headerBytes(headers) <= room {
 		return headers
 	}
+
 	shortened := &message.Message{UUID: msg.UUID, Metadata: maps.Clone(msg.Metadata)}
 	cutAt := func(end int) map[string]string {
 		for end > 0 && !utf8.RuneStart(reason[end]) {
@@ -33,6 +34,7 @@ func fittedHeaders(msg *message.Message) map[string]string {
 		shortened.Metadata[reasonKey] = reason[:end] + truncatedMarker
 		return encodeHeaders(shortened)
 	}
+
 	tooLong := sort.Search(min(len(reason), room), func(end int) bool { return headerBytes(cutAt(end)) > room })
 	if tooLong <= 0 {
 		// The server's error names the limit.

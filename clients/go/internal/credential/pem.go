@@ -75,10 +75,12 @@ func ReadIdentity(certFile, keyFile *File) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var chainPEM []byte
 	for _, certificate := range chain {
 		chainPEM = append(chainPEM, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Raw})...)
 	}
+
 	return parse(keyFile, "the private key", func(content []byte) (*tls.Certificate, error) {
 		key, err := privateKey(content)
 		if err != nil {
@@ -95,6 +97,7 @@ func certificates(content []byte, purpose asn1.ObjectIdentifier) (found []*x509.
 	if certificate, err := x509.ParseCertificate(content); err == nil {
 		return []*x509.Certificate{certificate}, nil
 	}
+
 	for _, s := range sections(content) {
 		if !slices.Contains([]string{"CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE"}, s.label) {
 			continue
@@ -107,6 +110,7 @@ func certificates(content []byte, purpose asn1.ObjectIdentifier) (found []*x509.
 			found = append(found, certificate)
 		}
 	}
+
 	if len(found) == 0 {
 		return nil, cmp.Or(damage, describeContent(content))
 	}
@@ -199,6 +203,7 @@ func describeContent(content []byte) error {
 	case len(found) == 0:
 		return errors.New("it is neither PEM nor DER; convert a .p12 or .pfx file with `openssl pkcs12 -in FILE -nodes`")
 	}
+
 	switch label := found[len(found)-1].label; label {
 	case "ENCRYPTED PRIVATE KEY":
 		return errEncrypted

@@ -45,6 +45,7 @@ func readLine(path string) (string, error) {
 		return "", err
 	}
 	defer file.Close()
+
 	content, err := io.ReadAll(io.LimitReader(file, maxSecretBytes+1))
 	text := strings.TrimLeft(string(content), "\ufeff")
 	switch {
@@ -55,6 +56,7 @@ func readLine(path string) (string, error) {
 	case !utf8.ValidString(text) || strings.Contains(text, "\x00"):
 		return "", errors.New("it is not UTF-8")
 	}
+
 	lines := strings.FieldsFunc(text, func(r rune) bool { return r == '\r' || r == '\n' })
 	var found string
 	for _, line := range lines {
@@ -67,6 +69,7 @@ func readLine(path string) (string, error) {
 		}
 		found = line
 	}
+
 	if found == "" {
 		return "", errors.New("it is empty")
 	}

@@ -21,6 +21,7 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 		ctx, cancel = context.WithTimeout(ctx, milliseconds(c.Deadline))
 		defer cancel()
 	}
+
 	switch c.Op {
 	case "connect":
 		if d.config, err = coracle.ConfigFromEnv(); err == nil {
@@ -114,6 +115,7 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 		if err != nil {
 			return nil, err
 		}
+
 		counts := map[string]int{}
 		result["instance"], result["counts"] = nil, counts
 		for range max(c.Count, 1) {
@@ -148,6 +150,7 @@ func (d *driver) options(c *command) (options []coracle.Option) {
 			options = append(options, option())
 		}
 	}
+
 	add(c.TTL != nil, func() coracle.Option { return coracle.TTL(milliseconds(c.TTL)) })
 	add(c.Wait != nil, func() coracle.Option { return coracle.Wait(milliseconds(c.Wait)) })
 	add(c.Visibility != nil, func() coracle.Option { return coracle.Visibility(milliseconds(c.Visibility)) })
@@ -159,6 +162,7 @@ func (d *driver) options(c *command) (options []coracle.Option) {
 	add(c.Fence != nil, func() coracle.Option { return handle[*coracle.Claim](d, *c.Fence).Fence() })
 	add(c.Priority != nil, func() coracle.Option { return coracle.Priority(*c.Priority) })
 	add(c.Session != nil, func() coracle.Option { return coracle.InSession(handle[*coracle.Session](d, *c.Session)) })
+
 	for name, value := range c.Headers {
 		options = append(options, coracle.Header(name, value))
 	}
@@ -189,6 +193,7 @@ func (d *driver) hold(ctx context.Context, c *command, options []coracle.Option)
 	if err != nil {
 		return err
 	}
+
 	c.handle.Store(claim)
 	return claim.Run(ctx, func(ctx context.Context, fence coracle.Fence) error {
 		d.emit(c, "acquired", object{"token": fence.Token(), "session": claim.Session().ID()})
@@ -202,12 +207,14 @@ func (d *driver) hold(ctx context.Context, c *command, options []coracle.Option)
 
 func (d *driver) work(ctx context.Context, c *command, options []coracle.Option) error {
 	var jobs atomic.Int64
+
 	handle := func(ctx context.Context, value coracle.Value, headers map[string]string, batch []api.QueueMessage) error {
 		if c.Key != "" {
 			if _, err := d.client.KV().Put(ctx, c.Key, coracle.Value{Bytes: c.Value, ContentType: c.ContentType}); err != nil {
 				return fmt.Errorf("no result: %w", err)
 			}
 		}
+
 		job := int(jobs.Add(1))
 		d.emit(c, "job", withItems(withValue(object{"job": job, "headers": present(headers)}, value), batch))
 		select {
@@ -218,6 +225,7 @@ func (d *driver) work(ctx context.Context, c *command, options []coracle.Option)
 			return ctx.Err()
 		}
 	}
+
 	if c.Queue != "" {
 		return d.client.Queue(c.Queue).Work(ctx, func(ctx context.Context, job *coracle.Job) error {
 			return handle(ctx, job.Value, job.Headers, job.Items)
@@ -243,6 +251,7 @@ func (d *driver) watch(ctx context.Context, c *command, options []coracle.Option
 		if err != nil {
 			return err
 		}
+
 		switch update.Type {
 		case coracle.UpdateSnapshot:
 			d.emit(c, "snapshot", object{"items": items(update.Items)})

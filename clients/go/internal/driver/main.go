@@ -67,6 +67,7 @@ type driver struct {
 func main() {
 	d := &driver{output: json.NewEncoder(os.Stdout)}
 	d.write(object{"hello": "go", "capabilities": []string{"cancel_acquire", "mirror", "health_check", "ignore_cancel", "fan_in"}})
+
 	for input := json.NewDecoder(os.Stdin); ; {
 		c := &command{}
 		if err := input.Decode(c); err == io.EOF {
@@ -74,6 +75,7 @@ func main() {
 		} else if err != nil {
 			log.Fatal(err)
 		}
+
 		ctx, cancel := context.WithCancel(coracle.WithTraceparent(context.Background(), c.Traceparent))
 		c.cancel = cancel
 		d.commands.Store(c.ID, c)
@@ -136,6 +138,7 @@ func describe(err error) object {
 	if !errors.As(err, &known) {
 		return fields
 	}
+
 	fields["effect"] = known.Effect()
 	switch known := known.(type) {
 	case *coracle.ProblemError:

@@ -29,6 +29,7 @@ func write(name string) error {
 		return err
 	}
 	defer file.Close()
+
 	archive := zip.NewWriter(file)
 	err = fs.WalkDir(os.DirFS("."), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || name == "." {
@@ -43,6 +44,7 @@ func write(name string) error {
 		if path.Ext(name) != ".go" && !slices.Contains([]string{"go.mod", "LICENSE", "README.md"}, name) {
 			return nil
 		}
+
 		content, err := os.ReadFile(name)
 		if err != nil {
 			return err
@@ -56,6 +58,7 @@ func write(name string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := archive.Close(); err != nil {
 		return err
 	}

@@ -51,16 +51,19 @@ func Start(t testing.TB, flags ...string) *Node {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n := &Node{URL: "http://" + listener.Addr().String(), kill: func() {}}
 	n.arguments = append([]string{
 		"-c", supervisor, "sh", cmp.Or(os.Getenv("CORACLE_BIN"), "coracle"), "serve", "--data", t.TempDir(),
 		"--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0",
 	}, flags...)
+
 	go n.forwardAll(listener)
 	t.Cleanup(func() {
 		listener.Close()
 		n.Kill()
 	})
+
 	if err := n.Restart(); err != nil {
 		t.Fatal(err)
 	}
@@ -91,6 +94,7 @@ func (n *Node) Restart() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.kill()
+
 	command := exec.Command("sh", n.arguments...)
 	command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "CORACLE_") })
 	input, inputErr := command.StdinPipe()
@@ -101,11 +105,13 @@ func (n *Node) Restart() error {
 	if err := command.Start(); err != nil {
 		return err
 	}
+
 	n.kill = sync.OnceFunc(func() {
 		n.address.Store(nil)
 		input.Close()
 		_ = command.Wait()
 	})
+
 	defer time.AfterFunc(Patience, func() { input.Close() }).Stop()
 	var seen []string
 	for lines := bufio.NewScanner(log); lines.Scan(); seen = append(seen, lines.Text()) {

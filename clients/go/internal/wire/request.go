@@ -128,11 +128,13 @@ func (r *Request) Params(pointer any) *Request {
 	if !params.IsValid() {
 		return r
 	}
+
 	for i := range params.NumField() {
 		name, required := strings.CutSuffix(params.Type().Field(i).Tag.Get("query"), ",required")
 		if params.Field(i).IsZero() && !required {
 			continue
 		}
+
 		switch value := reflect.Indirect(params.Field(i)).Interface().(type) {
 		case []string:
 			for _, item := range value {

@@ -69,6 +69,7 @@ func invalidText(value reflect.Value) (quoted string, found bool) {
 			}
 		}
 	}
+
 	for _, part := range parts {
 		if quoted, found = invalidText(part); found {
 			break
