@@ -41,6 +41,7 @@ public final class Check {
             expect("the application is running", application.isAlive());
             return shop.pick().isPresent();
         });
+
         var request = HttpRequest.newBuilder(URI.create(
                         "http://127.0.0.1:" + shop.pick().orElseThrow().port() + "/orders"))
                 .POST(HttpRequest.BodyPublishers.noBody())
@@ -55,6 +56,7 @@ public final class Check {
             String body = response.join().body();
             expect("this response has a message ID: " + body, body.contains("\"id\":"));
         }
+
         String count = coracle.kv().get("orders").orElseThrow().value().text();
         expect("the lock prevents lost updates, but the count is " + count, Integer.parseInt(count) == ORDERS);
         await("all orders are shipped", () -> coracle.counter("shipped").get() == ORDERS);

@@ -29,8 +29,10 @@ public final class Driver {
                     case "async" -> new AsyncCommands();
                     default -> throw new IllegalArgumentException("the variant is sync or async, not " + arguments[0]);
                 };
+
         var capabilities = List.of("cancel_acquire", "mirror", "health_check", "ignore_cancel", "fan_in");
         Command.print(Map.of("hello", "java-" + arguments[0], "capabilities", capabilities));
+
         var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             var command = new Command(line);
@@ -54,6 +56,7 @@ public final class Driver {
         var trace = new StringWriter();
         error.printStackTrace(new PrintWriter(trace));
         var description = new HashMap<String, Object>(Map.of("kind", "other", "message", trace.toString()));
+
         if (error instanceof CancellationException
                 || error instanceof TimeoutException
                 || error instanceof InterruptedCallException

@@ -136,6 +136,7 @@ final class Acquisition {
                 .flag("keep", !step.isZero());
         // The position depends on the access token of the latest acquire.
         Cancellation tokenReplaced = context.transport().tokenReplaced();
+
         return release.request(call, stop).thenCompose(response -> {
             if (!response.isPending()) {
                 List<Claim.Hold> holds = target.grants().apply(response);
@@ -148,6 +149,7 @@ final class Acquisition {
                         lasting,
                         response.revision().orElse(holds.get(0).token()))));
             }
+
             if (deadline.hasPassed()) {
                 long position = response.decode(json -> new Fields(json).required("position", Fields.LONG));
                 throw new NotAcquiredException(
@@ -155,6 +157,7 @@ final class Acquisition {
                                 + "; our position in its wait queue was " + position,
                         null);
             }
+
             return Futures.again(Futures.ended(stop.orElse(
                     tokenReplaced, reading -> awaitChange(release.session(), response, deadline, reading))));
         });

@@ -35,16 +35,19 @@ final class AsyncBlock {
             }
         });
         Runnable detachClient = context.engine().background().onCancel(this::abandon);
+
         return Futures.<T>cancellable(context.scheduler(), stop, giveUp, () -> block.apply(held))
                 .handle((value, error) -> {
                     boolean mayStillRun = isAbandoned;
                     ended.complete(null);
                     detachCaller.run();
                     detachClient.run();
+
                     if (mayStillRun) {
                         return CompletableFuture.<T>failedFuture(
                                 Objects.requireNonNullElseGet(stop.reason(), held::loss));
                     }
+
                     leaveBlock.run();
                     return error == null
                             ? held.release().thenApply(ignored -> value)

@@ -152,6 +152,7 @@ public final class Barrier {
             Context.Deadline deadline = context.deadline(wait);
             // With the revision of the first response, an opening between two requests is not missed.
             var after = new AtomicReference<@Nullable Long>();
+
             return context.start(cancellation -> Futures.repeat(() -> {
                 Duration step = deadline.step(Context.WAIT_STEP);
                 Call call = Call.post(path + "/await")
@@ -159,6 +160,7 @@ public final class Barrier {
                         .waiting(step)
                         .flag("keep", !step.isZero())
                         .query("after", after.get());
+
                 return Futures.<Optional<Response>>recover(
                                 context.send(call, cancellation).thenApply(Optional::of), error -> {
                                     if (Failures.member(error, "revision") instanceof Long revision) {

@@ -65,6 +65,7 @@ public final class Claim implements AutoCloseable {
         this.nesting = nesting;
         this.grantRevision = grantRevision;
         keepAlive = release.session().keepAlive();
+
         Runnable stopListening = keepAlive.listen(this::inspect);
         Runnable detach = keepAlive.ended().onCancel(reason -> lose(reason.getMessage(), reason));
         ended.onCancel(reason -> {
@@ -142,15 +143,18 @@ public final class Claim implements AutoCloseable {
         if (holds.size() > 1) {
             throw new InvalidException("locks that were acquired together cannot be transferred");
         }
+
         Call call = Call.post("/v1/" + target.family() + "/"
                         + Text.segment(holds.get(0).name()) + "/transfer")
                 .query("session", session().id())
                 .query("token", token())
                 .required("to", to);
+
         return context.start(cancellation -> {
             if (!isHeld()) {
                 return failedFuture(loss());
             }
+
             transfers.incrementAndGet();
             return Futures.then(context.send(call, cancellation), response -> endTransferred(), error -> {
                 transfers.decrementAndGet();
@@ -188,10 +192,12 @@ public final class Claim implements AutoCloseable {
         if (earlier != null) {
             return Futures.ended(earlier);
         }
+
         boolean wasHeld = isHeld();
         ended.cancel(new ClaimLostException(target + " was released", null));
         // A block that releases its claim early no longer runs under it.
         leaveBlock.run();
+
         // A lost claim is released too, because its other locks and its own session remain.
         var released = release.send(holds.stream()
                 .map(hold -> target.release(hold.name()).query("token", hold.token()))

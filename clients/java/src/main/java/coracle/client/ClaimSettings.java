@@ -45,16 +45,19 @@ record ClaimSettings(@Nullable Session session, Duration ttl, @Nullable String o
         var ready = released.isDone()
                 ? released
                 : cancellation.waitFor(context.scheduler().endedWithin(context.timeout(), released));
+
         return ready.thenCompose(ignored -> {
             if (!released.isDone()) {
                 throw new UnreachableException(
                         "an earlier release of " + objects + " has not reached the cluster yet", Effect.NONE, null);
             }
+
             if (session != null) {
                 session.check();
                 session.markShared();
                 return completedFuture(new Release(context, session, false, objects));
             }
+
             String name = owner != null ? owner : SessionNames.of(String.join(", ", objects));
             return Session.open(context, new Requests.SessionCreate().ttl(ttl).name(name), cancellation)
                     .thenApply(own -> new Release(context, own, true, objects));

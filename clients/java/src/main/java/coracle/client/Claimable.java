@@ -106,6 +106,7 @@ public abstract sealed class Claimable<S> permits Lock, Locks, Semaphore, Electi
             var interruption = new Interruption();
             Runnable detach = held.onLoss(interruption::interrupt);
             Runnable leaveNesting = held.isLock() ? Nesting.enterBlock(held) : () -> {};
+
             try {
                 // Closing the client may have released the claim before it could see this block.
                 held.check();

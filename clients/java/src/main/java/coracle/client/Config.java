@@ -49,10 +49,12 @@ public final class Config {
     public static Config fromEnvironment(Map<String, String> variables) {
         Function<String, Optional<String>> variable =
                 name -> Optional.ofNullable(variables.get("CORACLE_" + name)).filter(text -> !text.isEmpty());
+
         var config = new Config();
         variable.apply("URL").ifPresent(text -> named("CORACLE_URL", () -> config.url(text)));
         variable.apply("TIMEOUT")
                 .ifPresent(text -> named("CORACLE_TIMEOUT", () -> config.timeout(Durations.parse(text))));
+
         Function<String, Optional<Path>> file = name -> variable.apply(name).map(text -> path(name, text));
         if (variable.apply("TOKEN").isPresent()) {
             named("CORACLE_TOKEN", () -> config.token(variable.apply("TOKEN").get()));
@@ -65,6 +67,7 @@ public final class Config {
             config.credentials = new Credentials.TokenFile(
                     new SecretFile("token", file.apply("TOKEN_FILE").get()));
         }
+
         file.apply("CACERT").ifPresent(config::caFile);
         Optional<Path> key = file.apply("KEY");
         Optional<Path> certificate = file.apply("CERT");
@@ -114,6 +117,7 @@ public final class Config {
         if (url.contains("?") || url.contains("#")) {
             throw new InvalidException("a node's URL must not have a query or a fragment");
         }
+
         String advice = "\"" + url + "\" is not the URL of a node; write it like http://127.0.0.1:7070";
         try {
             var uri = new URI(url.contains("://") ? url : "http://" + url);
@@ -122,6 +126,7 @@ public final class Config {
                 throw new InvalidException("Java's HTTP client does not accept the underscore in the host name of \""
                         + url + "\"; use another name for the host, or its IP address");
             }
+
             // A mistyped scheme, as in "http:/n1:7070", would otherwise become the host name.
             if (!SCHEMES.contains(scheme)
                     || uri.getHost() == null

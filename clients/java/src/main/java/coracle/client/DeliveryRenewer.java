@@ -133,17 +133,20 @@ final class DeliveryRenewer {
         Duration timeout = visibility;
         Moment started = context.scheduler().now();
         List<Delivery> all = open.stream().filter(Delivery::needsRenewal).toList();
+
         var requests = new ArrayList<CompletableFuture<Void>>();
         for (int start = 0; start < all.size(); start += MAX_RECEIPTS) {
             List<Delivery> part = all.subList(start, Math.min(all.size(), start + MAX_RECEIPTS));
             requests.add(period.orElse(context.engine().background(), stop -> renew(part, timeout, stop)));
         }
+
         return Futures.all(requests).handle((value, failure) -> {
             if (failure == null) {
                 backoff.reset();
                 isFailing = false;
                 return started.plus(timeout.dividedBy(3));
             }
+
             RuntimeException error = Futures.cause(failure);
             if (!isFailing && !period.isCancelled()) {
                 isFailing = true;
@@ -152,6 +155,7 @@ final class DeliveryRenewer {
                         "jobs from " + source.path() + " cannot be renewed, and are retried: "
                                 + Failures.visible(error).getMessage());
             }
+
             Duration pause = Failures.isDenied(error)
                     ? timeout.dividedBy(3)
                     : Durations.min(backoff.next(), timeout.dividedBy(12));
@@ -164,6 +168,7 @@ final class DeliveryRenewer {
                         "renew", deliveries.stream().map(Delivery::receipt).toList())
                 .query("visibility", timeout);
         Duration left = deliveries.stream().map(Delivery::validFor).reduce(timeout, Durations::min);
+
         return Futures.then(
                 context.transport()
                         .renew(call, timeout, new Urgency(left, false), stop, response -> validity(response, timeout)),

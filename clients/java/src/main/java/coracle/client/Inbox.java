@@ -77,6 +77,7 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
                             stop.check();
                             var interruption = Interruption.observed();
                             Runnable detach = stop.onCancel(reason -> interruption.interrupt());
+
                             try {
                                 handler.handle(job);
                                 // It can have stopped early if it saw our interrupt, or the loss of its job.
@@ -130,6 +131,7 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
             Context context = source.context();
             Context.Deadline deadline = context.deadline(wait);
             var receiver = new Receiver<>(source);
+
             return context.start(
                     cancellation -> {
                         CompletableFuture<Duration> visibility = source.visibility() != null

@@ -199,6 +199,7 @@ final class KeepAlive {
         if (reported != null) {
             call.json(Map.of("progress", reported));
         }
+
         return context.transport()
                 .renew(
                         call,
@@ -216,6 +217,7 @@ final class KeepAlive {
                                 ? dropProgress(reported, cause)
                                 : afterFailure(cause);
                     }
+
                     progress.compareAndSet(reported, null);
                     return afterSuccess(report);
                 });

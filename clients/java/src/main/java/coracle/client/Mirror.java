@@ -120,6 +120,7 @@ public final class Mirror implements AutoCloseable {
                 Engine.LOG.log(Level.WARNING, "a mirror cannot be updated, and keeps trying: " + outage.detail());
             }
             isConnected = !(update instanceof Update.Reconnecting || update instanceof Update.Gap);
+
             if (update instanceof Update.Snapshot<Model.Entry> snapshot) {
                 values.clear();
                 snapshot.items().forEach(entry -> store(entry.key(), entry.value()));
@@ -135,10 +136,12 @@ public final class Mirror implements AutoCloseable {
             } else {
                 return;
             }
+
             copy = null;
             awaited = changed;
             changed = new CompletableFuture<>();
         }
+
         loaded.complete(this);
         awaited.complete(null);
     }

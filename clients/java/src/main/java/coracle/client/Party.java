@@ -119,6 +119,7 @@ public final class Party implements AutoCloseable {
                 .query("generation", generation)
                 .waiting(step)
                 .flag("keep", !step.isZero());
+
         return release.request(call, stop).thenApply(response -> {
             if (!response.isPending()) {
                 entered = response.decode(json -> {
@@ -129,6 +130,7 @@ public final class Party implements AutoCloseable {
                 generation = entered().generation();
                 return Optional.of(this);
             }
+
             var entering = response.decode(Model.EnteredOrEntering::fromJson);
             generation = entering.generation();
             if (deadline.hasPassed()) {

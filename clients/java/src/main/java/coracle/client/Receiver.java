@@ -129,6 +129,7 @@ final class Receiver<M> {
         Moment built = response.built();
         Duration enough = visibility.dividedBy(3);
         var valid = new HashMap<String, Moment>();
+
         for (Map<?, ?> item : items) {
             Duration validFor = new Fields(item).optional("valid_for", Fields.DURATION);
             Moment until = built.plus(validFor == null ? visibility : validFor);

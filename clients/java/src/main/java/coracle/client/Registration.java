@@ -220,9 +220,11 @@ public final class Registration implements AutoCloseable {
             deregistering = context.engine().track(done, List.of(path));
             inFlight = registering;
         }
+
         boolean hasEnded = ended.isDone();
         ended.complete(State.DEREGISTERED);
         end(State.DEREGISTERED);
+
         // A registration in flight decides which generation has to be removed.
         var removed = Futures.ended(inFlight)
                 .thenCompose(ignored -> hasEnded || generation == 0
@@ -240,6 +242,7 @@ public final class Registration implements AutoCloseable {
                                 + Futures.cause(error).getMessage());
             }
         });
+
         Futures.forward(removed.thenAccept(response -> {}), done);
         return done;
     }
@@ -298,11 +301,13 @@ public final class Registration implements AutoCloseable {
             if (deregistering != null) {
                 return failedFuture(new ClosedException("the registration is closed", Effect.NONE));
             }
+
             call = Call.put(path).query("ttl", ttl).json(registrationBody());
             // A cancelled registration of the same ID must not arrive later and replace this one.
             earlier = context.engine().cleanupsOf(List.of(path));
             registering = registered;
         }
+
         Futures.forward(
                 earlier.thenCompose(
                                 ignored -> context.send(call, context.engine().background()))
@@ -323,10 +328,12 @@ public final class Registration implements AutoCloseable {
         if (mustRegister) {
             return registerAgain();
         }
+
         Map<String, Object> updates;
         synchronized (this) {
             updates = Map.copyOf(unsent);
         }
+
         Moment started = context.scheduler().now();
         var parameters = renewalParameters(updates);
         Call call = Call.post(path + "/renew").query("generation", generation).queries(parameters);
@@ -345,6 +352,7 @@ public final class Registration implements AutoCloseable {
                         compareWithCheck(renewed.status(), parameters.get("status"));
                         due = needsCorrection ? started : started.plus(ttl.dividedBy(3));
                     }
+
                     backoff.reset();
                     state = renewed.status().equals("draining") && renewed.leaves() != null
                             ? State.DRAINING

@@ -80,6 +80,7 @@ final class Release {
             closeOwnSession();
             return completedFuture(false);
         }
+
         var firstTries = calls.stream().map(call -> sendOnce(identify(call))).toList();
         var first =
                 Futures.all(firstTries).thenApply(ignored -> firstTries.stream().allMatch(CompletableFuture::join));
@@ -89,6 +90,7 @@ final class Release {
             context.engine().track(closed, objects);
             return first.thenCompose(wasHeld -> closed.thenApply(ignored -> wasHeld));
         }
+
         var retries = IntStream.range(0, calls.size())
                 .mapToObj(index -> retry(calls.get(index), firstTries.get(index)))
                 .toList();
@@ -115,6 +117,7 @@ final class Release {
                 call.forgetIdempotencyKey();
                 return sendOnce(call.flag(FAILED, false));
             }
+
             boolean hadEnded = Failures.isSessionGone(error)
                     || error instanceof SessionLostException
                     || Failures.hasCode(
@@ -133,6 +136,7 @@ final class Release {
     private CompletableFuture<Boolean> retry(Call call, CompletableFuture<Boolean> firstTry) {
         var backoff = new Backoff();
         var unused = new AtomicReference<@Nullable CompletableFuture<Boolean>>(firstTry);
+
         return Futures.repeat(() -> {
             var attempt = Objects.requireNonNullElseGet(unused.getAndSet(null), () -> sendOnce(call));
             return Futures.recover(attempt.thenApply(Optional::of), error -> {
@@ -142,6 +146,7 @@ final class Release {
                             objects + " was not released, and lasts as long as its session: " + error.getMessage());
                     return failedFuture(error);
                 }
+
                 if (Failures.hasCode(error, ErrorCode.IDEMPOTENCY_KEY_EXPIRED)) {
                     call.forgetIdempotencyKey();
                 }

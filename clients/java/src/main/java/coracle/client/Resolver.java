@@ -160,6 +160,7 @@ public final class Resolver implements AutoCloseable {
             mustPoll = true;
             return false;
         }
+
         if (update instanceof Update.Snapshot<Model.Instance> snapshot) {
             replace(snapshot.items(), frames.isDegraded(), frames.strategy());
         } else if (update instanceof Update.Change<Model.Instance> change) {
@@ -179,6 +180,7 @@ public final class Resolver implements AutoCloseable {
     private CompletableFuture<Void> poll() {
         Long after = polledRevision;
         Call call = request.get().query("after", after).waiting(after == null ? Duration.ZERO : Context.WAIT_STEP);
+
         return Futures.then(
                 context.send(call, stop),
                 response -> {
@@ -193,6 +195,7 @@ public final class Resolver implements AutoCloseable {
                     if (!Failures.hasCode(error, ErrorCode.SERVICE_NOT_FOUND)) {
                         return failedFuture(error);
                     }
+
                     replace(List.of(), false, null);
                     polledRevision = Failures.member(error, "revision") instanceof Long revision ? revision : 0L;
                     return context.scheduler().sleep(PAUSE.multipliedBy(4), stop);

@@ -185,8 +185,10 @@ public final class Session implements AutoCloseable {
         if (earlier != null) {
             return earlier;
         }
+
         boolean wasLost = state() == State.LOST;
         keepAlive.ended().cancel(reason);
+
         // After a loss on our clock, the cluster may still have the session. Waiting for that is pointless.
         Call delete = Call.delete("/v1/sessions/" + Text.segment(id));
         Engine engine = context.engine();
@@ -202,6 +204,7 @@ public final class Session implements AutoCloseable {
             }
             return completedFuture(null);
         }));
+
         Futures.forward(
                 wasLost
                         ? completedFuture(null)

@@ -62,6 +62,7 @@ public final class Watch<U> implements Iterable<U>, AutoCloseable {
             if (reader != null && !reader.isDone()) {
                 throw new InvalidException("a watch has one reader, and another call is still waiting for an update");
             }
+
             // An update counts as taken only if it is what completed the reader's future.
             boolean wasTaken = reader != null
                     && !reader.isCompletedExceptionally()
@@ -71,9 +72,11 @@ public final class Watch<U> implements Iterable<U>, AutoCloseable {
             if (wasTaken) {
                 upcoming = fetch();
             }
+
             reader = result;
             offered = stop.isCancelled() ? failedFuture(Objects.requireNonNull(stop.reason())) : upcoming;
         }
+
         // Unlike a callback on the update alone, this is unlinked when the reader gives up.
         CompletableFuture.anyOf(offered, result).whenComplete((update, error) -> {
             if (!result.isDone()) {

@@ -208,6 +208,7 @@ final class WorkLoop<M> {
             backoff.reset();
             return completedFuture(Optional.empty());
         }
+
         boolean mayPass = Failures.isTemporary(error)
                 || context.transport().rotation().mayFixSoon(error)
                 || error instanceof ProtocolException
@@ -222,6 +223,7 @@ final class WorkLoop<M> {
             Engine.LOG.log(Level.ERROR, "the worker for " + source.path() + " has stopped", error);
             return failedFuture(error);
         }
+
         warnOfFailedReceive(error);
         return Futures.again(
                 context.scheduler().sleep(Failures.isDenied(error) ? Rotation.POLL : backoff.next(), stopReceiving));
@@ -237,11 +239,13 @@ final class WorkLoop<M> {
         var settled = new CompletableFuture<Void>();
         running.put(job, settled);
         busy.incrementAndGet();
+
         // Closing the session ends its deliveries, so it has to wait for their handlers.
         Session session = source.session();
         if (session != null) {
             settled.thenRun(session.enterBlock());
         }
+
         var stop = new Cancellation();
         Runnable detach = stopHandlers.onCancel(stop::cancel);
         job.delivery().ended().onCancel(reason -> {
@@ -250,6 +254,7 @@ final class WorkLoop<M> {
             }
         });
         Runnable cancelLimit = limitTime(job, stop);
+
         var work = stopReceiving.isCancelled()
                 ? CompletableFuture.failedFuture(stopped)
                 : Futures.attempt(() -> handler.apply(job, stop).thenApply(result -> null));
@@ -269,6 +274,7 @@ final class WorkLoop<M> {
                                 job + " was not settled, and may be delivered again: "
                                         + Futures.cause(error).getMessage());
                     }
+
                     detach.run();
                     running.remove(job);
                     settled.complete(null);
@@ -346,6 +352,7 @@ final class WorkLoop<M> {
                 .thenCompose(ignored -> Futures.all(List.copyOf(running.values())))
                 .thenCompose(ignored -> waits.withdraw());
         checkDrained();
+
         var overdue = new CompletableFuture<Void>();
         stopHandlers.onCancel(reason -> context.scheduler()
                 .endedWithin(CANCEL_TIMEOUT, settled)
@@ -357,6 +364,7 @@ final class WorkLoop<M> {
                     waits.abandon(cause);
                     overdue.complete(null);
                 }));
+
         context.engine()
                 .background()
                 .waitFor(CompletableFuture.anyOf(settled, overdue))

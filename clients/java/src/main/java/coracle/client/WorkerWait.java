@@ -189,9 +189,11 @@ final class WorkerWait<M> {
             own.end();
             ownSession = null;
         }
+
         if (ownSession != null) {
             return completedFuture(null);
         }
+
         return Futures.recover(
                 Session.openForWorker(
                                 context,

@@ -113,6 +113,7 @@ public final class Engine {
         if (isClosing.compareAndSet(false, true)) {
             var reason = new ClosedException("the client is closed", Effect.NONE);
             calls.cancel(reason);
+
             // A cleanup can start another, so check until none is left.
             var drained = Futures.<Boolean>repeat(() -> {
                 var pending = cleanups.keySet().stream()
@@ -122,6 +123,7 @@ public final class Engine {
                         ? completedFuture(Optional.of(true))
                         : Futures.again(Futures.ended(Futures.all(pending)));
             });
+
             scheduler
                     .endedWithin(CLOSE_TIMEOUT, drained)
                     .thenRunAsync(

@@ -16,12 +16,14 @@ public final class ClientConfig {
             throw new InvalidException(
                     "coracle.url is not set; set it to a URL such as http://127.0.0.1:7070, or set coracle.enabled=false");
         }
+
         var config = new Config();
         named("coracle.url", () -> config.url(properties.url()));
         if (properties.timeout() != null) {
             named("coracle.timeout", () -> config.timeout(properties.timeout()));
         }
         addCredentials(properties, config);
+
         if (hasLength(properties.cacert())) {
             requireHttps("coracle.cacert", properties.url());
             config.caFile(Path.of(properties.cacert()));
@@ -33,6 +35,7 @@ public final class ClientConfig {
         } else if (hasLength(properties.key())) {
             throw new InvalidException("coracle.key is set, so set coracle.cert too");
         }
+
         return config;
     }
 

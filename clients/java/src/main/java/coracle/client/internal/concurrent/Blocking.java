@@ -17,10 +17,12 @@ public final class Blocking {
         if (Thread.currentThread().isInterrupted()) {
             throw new InterruptedCallException(Effect.NONE);
         }
+
         CompletableFuture<T> future = call.get();
         if (future instanceof CallFuture<T> own) {
             own.expectNoCallbacks();
         }
+
         try {
             return future.get();
         } catch (InterruptedException interrupt) {

@@ -110,6 +110,7 @@ public final class Fields {
         if (bytes != null) {
             return Value.of(bytes, contentType == null ? Value.BYTES : contentType);
         }
+
         if (!object.containsKey("value")) {
             return null;
         }
@@ -117,6 +118,7 @@ public final class Fields {
         if (contentType == null || "services".equals(object.get("family"))) {
             return Value.of(Json.write(object.get("value")), Value.JSON);
         }
+
         String essence = contentType.split(";", -1)[0].strip().toLowerCase(Locale.ROOT);
         if (essence.equals(Value.JSON) || essence.endsWith("+json")) {
             throw new ProtocolException(

@@ -126,6 +126,7 @@ public final class ResumableStream<U> {
                 pause.isZero() ? completedFuture(null) : context.scheduler().sleep(pause, stop);
         Call call = limit.prepare(frames.resume()).flag("watch", true).header("Accept", "application/x-ndjson");
         hasCaughtUp = false;
+
         return Futures.then(
                 ready.thenCompose(ignored -> context.transport().open(context.traced(call), context.timeout(), stop)),
                 response -> {
@@ -137,10 +138,12 @@ public final class ResumableStream<U> {
                     if (stop.isCancelled()) {
                         disconnect();
                     }
+
                     if (response.lines() == null
                             || !response.header("Content-Type").orElse("").contains("json")) {
                         throw new ProtocolException(response.describeUnexpected(), Effect.NONE);
                     }
+
                     hasConnected = true;
                     ClusterId previous = source;
                     source = response.cluster();
@@ -156,11 +159,13 @@ public final class ResumableStream<U> {
                     if (error instanceof BufferedStreamException) {
                         return completedFuture(continueBuffered());
                     }
+
                     hasReportedSync = false;
                     pause = Failures.isDenied(error) ? Rotation.POLL : backoff.next();
                     if (Failures.hasCode(error, ErrorCode.EPOCH_CHANGED) && frames.recoverFromRestore()) {
                         return completedFuture(Optional.empty());
                     }
+
                     // The node may still count the broken connection toward the limit on streams.
                     boolean mayPass = Failures.hasCode(error, ErrorCode.LIMIT_REACHED)
                             || Failures.isOutage(error)
@@ -198,11 +203,13 @@ public final class ResumableStream<U> {
                         open.call() + ": a line of the stream is not a JSON object; check any proxy in between",
                         Effect.NONE)));
         String type = frame.required("type", Fields.STRING);
+
         if (type.equals("bye") && limit.isApplied() && "limit".equals(frame.optional("reason", Fields.STRING))) {
             limit.noteReached();
             // Reading the end of the response keeps the connection.
             return nextLine(open, false).handle((rest, end) -> continueSilently());
         }
+
         limit.noteFrame(type, type.equals("snapshot") && frame.flag("more"));
         return completedFuture(
                 switch (type) {

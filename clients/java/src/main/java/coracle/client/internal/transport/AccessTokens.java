@@ -105,6 +105,7 @@ final class AccessTokens {
                 && System.nanoTime() - last.atNanos() < LOGIN_PAUSE.toNanos()) {
             throw last.error();
         }
+
         var body = new Requests.Login().user(user).password(password);
         return send.apply(Call.post("/v1/auth/login").json(body).unkeyed().anonymous())
                 .thenApply(response ->

@@ -70,11 +70,13 @@ final class Affinity {
         if (seen.id().isEmpty()) {
             return null;
         }
+
         boolean wasRejected = response.status() == 410 && expected.conflictsWith(seen);
         boolean isChosen = observe(response.route(), seen, System.nanoTime());
         if (mustNotify.compareAndSet(true, false)) {
             List.copyOf(listeners).forEach(Runnable::run);
         }
+
         if (isChosen && !wasRejected) {
             return null;
         }
@@ -101,6 +103,7 @@ final class Affinity {
                     Level.WARNING,
                     "the client switches from cluster " + chosen.header() + " to " + seen.header() + " at "
                             + route.endpoint());
+
             if (left.size() == MAX_LEFT) {
                 left.remove();
             }
@@ -115,6 +118,7 @@ final class Affinity {
             }
             return false;
         }
+
         withChosen.add(route.endpoint());
         withOther.clear();
         conflict = null;

@@ -67,6 +67,7 @@ public final class AttemptFailure extends RuntimeException {
         if (document.isPresent()) {
             return ofProblem(status, document.get(), ifSent, response.retryAfter());
         }
+
         String message = response.describeUnexpected();
         Next next = impliedBy(status);
         return new AttemptFailure(
@@ -134,11 +135,13 @@ public final class AttemptFailure extends RuntimeException {
                         0,
                         Duration.ZERO);
             }
+
             isUnsent |= cause instanceof ConnectException || cause instanceof HttpConnectTimeoutException;
             detail = cause instanceof UnresolvedAddressException
                     ? "the host name does not resolve"
                     : text == null ? detail : text;
         }
+
         return isUnsent
                 ? unreachable(
                         "cannot connect to " + endpoint + " (" + detail + "); " + connectAdvice(endpoint),

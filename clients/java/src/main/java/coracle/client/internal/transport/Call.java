@@ -257,6 +257,7 @@ public final class Call {
                 .method(method, gate.guard(publisher))
                 .header("Coracle-Values", "base64");
         headers.forEach(request::header);
+
         if (!base.equals(endpoint)) {
             // A node reports no silent member to a client that seems to know only the node's own address.
             request.header("Via", "1.1 coracle-java");
@@ -270,6 +271,7 @@ public final class Call {
         if (token != null) {
             request.header("Authorization", "Bearer " + token);
         }
+
         return request.build();
     }
 

@@ -67,6 +67,7 @@ final class Der {
             if (lengthBytes > 3 || start > der.length) {
                 break;
             }
+
             int length = lengthBytes == 0 ? der[position + 1] & 0x7f : 0;
             for (int index = position + 2; index < start; index++) {
                 length = length << 8 | der[index] & 0xff;
@@ -74,6 +75,7 @@ final class Der {
             if (start + length > der.length) {
                 break;
             }
+
             found.add(new Element(der[position] & 0xff, Arrays.copyOfRange(der, start, start + length)));
             position = start + length;
         }

@@ -63,6 +63,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
             lease.liveness().detectBuffering(response);
         }
         startTimer(scheduler, limit, limit.timeout());
+
         var started = target.thenCompose(chosen -> {
             ended.check();
             return send(chosen.pool(), call.toRequest(endpoint, chosen.url(), token, cluster, gate));
@@ -72,6 +73,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
                 onError(error instanceof CompletionException && error.getCause() != null ? error.getCause() : error);
             }
         });
+
         return cancellation.bind(response).whenComplete((ignored, error) -> {
             cancelTimer.run();
             if (error != null) {

@@ -81,6 +81,7 @@ final class HedgedRenewal<T> {
         if (result.isDone()) {
             return;
         }
+
         Routes.Route route = transport.routes().current();
         running.incrementAndGet();
         if (number < MAX_ATTEMPTS) {
@@ -96,6 +97,7 @@ final class HedgedRenewal<T> {
             });
             losers.onCancel(reason -> cancelTimer.run());
         }
+
         // Once all attempts have started, a new round is more promising than a long wait for these.
         Duration limit = number == 1 ? timeout : Durations.max(timeout.minus(delay.multipliedBy(number - 1)), delay);
         Futures.attempt(() -> transport.attempt(

@@ -40,6 +40,7 @@ public final class LineStream {
             Scheduler scheduler, Duration limit, boolean isDue, Cancellation cancellation) {
         // A short heartbeat must not end every connection before the cause is found.
         Duration silence = isDue ? Durations.max(limit, Liveness.BUFFERED_PAUSE.plus(Liveness.PROBE_INTERVAL)) : limit;
+
         return Futures.repeat(() -> {
             var awaited = new CompletableFuture<Void>();
             synchronized (this) {
@@ -51,6 +52,7 @@ public final class LineStream {
                 }
                 arrival = awaited;
             }
+
             Runnable cancelTimer = scheduler.at(
                     scheduler.now().plus(silence),
                     () -> end("no data or heartbeat arrived within " + Durations.format(silence)));
@@ -58,6 +60,7 @@ public final class LineStream {
             if (isDue) {
                 liveness.detectBuffering(awaited);
             }
+
             subscription.request(1);
             return Futures.again(cancellation.bind(awaited));
         });

@@ -91,6 +91,7 @@ final class Liveness {
             if (!isMonitored) {
                 return;
             }
+
             long now = System.nanoTime();
             long quiet = Math.min(now - heardNanos, now - busySinceNanos);
             long left = PROBE_INTERVAL.toNanos() - quiet;
@@ -98,10 +99,12 @@ final class Liveness {
                 scheduler.after(Duration.ofNanos(left), this::monitor);
                 return;
             }
+
             // A new pool could reach another node behind a load balancer.
             suspect = open.iterator().next().lease();
             suspect.pool().acquire();
         }
+
         judge.apply(suspect).whenComplete((hasLeft, error) -> {
             if (error == null && hasLeft) {
                 openExchanges().forEach(Exchange::abandon);

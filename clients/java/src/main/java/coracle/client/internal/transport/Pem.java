@@ -84,9 +84,11 @@ record Pem(Path file, byte[] content) {
                 }
             }
         }
+
         if (sections().isEmpty()) {
             certificate(content).ifPresent(found::add);
         }
+
         if (found.isEmpty()) {
             throw unusable("the certificate", damage);
         }
@@ -115,6 +117,7 @@ record Pem(Path file, byte[] content) {
         if (section != null && section.rest().contains(",ENCRYPTED")) {
             throw unusable("the private key", ENCRYPTED);
         }
+
         byte[] key = section == null ? content : section.bytes();
         var factory = KeyFactory.getInstance(publicKey.getAlgorithm());
         // The content decides the format, because some programs write one format under the label of another.
@@ -125,6 +128,7 @@ record Pem(Path file, byte[] content) {
                 continue;
             }
         }
+
         throw unusable(
                 "the private key", section == null ? null : section.damage() + ", or is not of the certificate's type");
     }
@@ -171,6 +175,7 @@ record Pem(Path file, byte[] content) {
                     ? "it is base64-encoded PEM; decode it with `base64 -d`"
                     : "it is neither PEM nor DER; convert a .p12 or .pfx file with `openssl pkcs12 -in FILE -nodes`";
         }
+
         String label = sections.get(sections.size() - 1).label();
         return switch (label) {
             case "ENCRYPTED PRIVATE KEY" -> ENCRYPTED;

@@ -86,6 +86,7 @@ final class RetryLoop {
         if (!(error instanceof AttemptFailure failure)) {
             throw withEffect(error, mayHaveApplied || (error instanceof ClosedException && !call.isRead()));
         }
+
         if (waits.fallsBack(failure)) {
             return completedFuture(Optional.empty());
         }
@@ -95,6 +96,7 @@ final class RetryLoop {
             call.setIdempotencyKey(keys.next(scheduler.now()));
             return completedFuture(Optional.empty());
         }
+
         if (failure.effect() == Effect.UNKNOWN) {
             mayHaveApplied = true;
             call.noteUnknownEffect();
@@ -105,6 +107,7 @@ final class RetryLoop {
                 || misconfigured >= transport.cycleLength()) {
             throw failure.finalError(mayHaveApplied);
         }
+
         // A pause never uses up the remaining time, unless the server asks for it.
         Duration left = left();
         Duration pause = backoff.next();
@@ -112,11 +115,13 @@ final class RetryLoop {
             pause = left.dividedBy(2);
         }
         pause = Durations.max(pause, failure.retryAfter());
+
         if (pause.compareTo(left) >= 0) {
             // An attempt that the deadline cut short is less informative than the failure before it.
             boolean isCutShort = left.isZero() && failure.status() == 0 && previous != null;
             throw (isCutShort ? previous : failure).finalError(mayHaveApplied);
         }
+
         previous = failure;
         return Futures.again(Futures.ended(scheduler.sleep(pause, cancellation)));
     }

@@ -67,12 +67,14 @@ public final class Transport {
             Cancellation background) {
         this.scheduler = scheduler;
         this.background = background;
+
         this.tls = new TlsLoader(tls, endpoints.stream().anyMatch(endpoint -> endpoint.startsWith("https:")));
         affinity = new Affinity(endpoints.size());
         hasTokenFile = credentials instanceof Credentials.TokenFile;
         rotation = new Rotation(hasTokenFile
                 || (credentials instanceof Credentials.Login login && login.isFromFile())
                 || (credentials instanceof Credentials.None && tls.certFile() != null));
+
         firstContact = new FirstContact(scheduler, endpoints);
         addresses = new Addresses(scheduler);
         routes = new Routes(
@@ -80,11 +82,14 @@ public final class Transport {
                 endpoints,
                 () -> new ConnectionPool(scheduler, this.tls.context(), addresses),
                 () -> new Liveness(scheduler, endpoints.size() == 1, this::probe));
+
         balancer = new Balancer(routes);
         dispatcher = new Dispatcher(scheduler, routes, balancer, addresses, affinity, background);
+
         usualSlots = new RenewalSlots(scheduler, USUAL_RENEWALS);
         retrySlots = new RenewalSlots(scheduler, MAX_RETRIES);
         hedgeSlots = new RenewalSlots(scheduler, MAX_HEDGED_RENEWALS);
+
         tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, background));
     }
 
@@ -195,13 +200,16 @@ public final class Transport {
         if (call.waitTime().isZero()) {
             firstContact.expect();
         }
+
         var exchange = new Exchange(call, lease, sent, kind == Kind.STREAM);
         lease.liveness().add(exchange);
         Runnable forget = balancer.restart().onCancel(reason -> exchange.abandon());
         exchange.ended().onCancel(reason -> forget.run());
+
         boolean isWait = kind == Kind.STREAM || !call.waitTime().isZero();
         var target = dispatcher.choose(lease, isWait, exchange.ended());
         Runnable detach = call.idleTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
+
         return Futures.then(
                 exchange.start(target, token, expected, scheduler, limit, cancellation)
                         .whenComplete((response, error) -> {
@@ -221,6 +229,7 @@ public final class Transport {
                         }
                         return failedFuture(error);
                     }
+
                     firstContact.expect();
                     if (failure.effect() == call.effectIfSent() && hasWaited(call, sent)) {
                         rotation.noteAccepted();

@@ -58,6 +58,7 @@ final class BeanRefresh implements ApplicationListener<EnvironmentChangeEvent>, 
         if (refresher == null) {
             return false;
         }
+
         synchronized (refresher) {
             var sources = context.getEnvironment().getPropertySources();
             sources.remove(EXCLUSIONS);
@@ -69,6 +70,7 @@ final class BeanRefresh implements ApplicationListener<EnvironmentChangeEvent>, 
                 beforeOwnChange.remove();
                 sources.remove(EXCLUSIONS);
             }
+
             context.getBean(RefreshScope.class).refreshAll();
             // These beans would otherwise fail only when a request uses them.
             for (String name : context.getBeanDefinitionNames()) {
@@ -99,6 +101,7 @@ final class BeanRefresh implements ApplicationListener<EnvironmentChangeEvent>, 
         if (rebinder == null || event.getSource() != context && !event.getKeys().equals(event.getSource())) {
             return;
         }
+
         var sources = context.getEnvironment().getPropertySources();
         sources.remove(EXCLUSIONS);
         boolean isOwn = beforeOwnChange.get() != null;
@@ -106,12 +109,14 @@ final class BeanRefresh implements ApplicationListener<EnvironmentChangeEvent>, 
         var after = new PropertySnapshot(context.getEnvironment());
         latest = after;
         var changed = after.changesSince(before);
+
         if (isOwn) {
             context.getBeanProvider(LoggingSystem.class).ifUnique(it -> logLevels.update(it, before, after));
         } else {
             // Other sources can change in place, which the snapshots do not show.
             event.getKeys().forEach(key -> changed.add(ConfigurationPropertyName.adapt(key, '.')));
         }
+
         var never = rebinder.getNeverRefreshable();
         var excluded = new HashSet<>(never);
         for (String id : new TreeSet<>(rebinder.getBeanNames())) {
@@ -123,6 +128,7 @@ final class BeanRefresh implements ApplicationListener<EnvironmentChangeEvent>, 
             if (never.contains(type) || !isOwn && !type.equals(GATEWAY_LOCATOR)) {
                 continue;
             }
+
             var names = changed.stream().filter(bean.prefix()::isAncestorOf).toList();
             boolean hasNewValues = bean.expressions().stream()
                     .anyMatch(it -> !before.resolve(it).equals(after.resolve(it)));
@@ -130,6 +136,7 @@ final class BeanRefresh implements ApplicationListener<EnvironmentChangeEvent>, 
                 excluded.add(id);
             }
         }
+
         if (!excluded.equals(never)) {
             sources.addFirst(new MapPropertySource(EXCLUSIONS, Map.of(NEVER_REFRESHABLE, String.join(",", excluded))));
         }
@@ -145,6 +152,7 @@ final class BeanRefresh implements ApplicationListener<EnvironmentChangeEvent>, 
         if (!defaults.wasBound(bean.instance())) {
             return false;
         }
+
         names.forEach(name -> new RemovedProperty(context.getEnvironment(), defaults, bean, name).reset());
         var factory = context.getAutowireCapableBeanFactory();
         if (hasNewValues) {

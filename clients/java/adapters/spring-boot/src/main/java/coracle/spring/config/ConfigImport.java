@@ -78,6 +78,7 @@ record ConfigImport(
             Function<ConfigImport, Coracle> clients, List<ConfigImport> imports, Consumer<String> warn) {
         var sources = new ArrayList<Source>();
         var revisions = new HashMap<String, Long>();
+
         for (ConfigImport it : imports) {
             var values = new TreeMap<String, Value>();
             Long revision = revisions.get(it.settings.url());
@@ -96,6 +97,7 @@ record ConfigImport(
                 revisions.putIfAbsent(it.settings.url(), page.revision());
                 position = page.nextCursor() == null ? null : new Query().cursor(page.nextCursor());
             }
+
             if (values.isEmpty() && !it.isOptional) {
                 throw new IllegalArgumentException(
                         "there are no keys under " + it.prefix + "; add one, or import optional:" + SCHEME + it.prefix);

@@ -77,11 +77,13 @@ final class ConfigLoader
         if (!origin.settings().enabled()) {
             return ConfigData.EMPTY;
         }
+
         // Spring Cloud's refresh endpoint loads all imports again, and must also keep the last good values.
         var current = ConfigWatcher.current(origin);
         if (current != null) {
             return layers(current);
         }
+
         // Logging has not started yet. The watcher reads again, and reports the same problems.
         try (var coracle = origin.connect()) {
             return layers(ConfigImport.read(it -> coracle, List.of(origin), warning -> {})

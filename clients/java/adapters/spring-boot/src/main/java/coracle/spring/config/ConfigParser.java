@@ -56,6 +56,7 @@ final class ConfigParser {
                 naming(key, () -> plain.put(key.replace('/', '.'), value.text().replaceFirst("\\A(.*)\\R\\z", "$1")));
             }
         });
+
         var names = new LinkedHashSet<>(List.of("application", origin.application()));
         for (String key : documents) {
             if (key.contains("/")
@@ -64,6 +65,7 @@ final class ConfigParser {
                         + origin.prefix() + key);
             }
         }
+
         for (String suffix : Stream.concat(
                         Stream.of(""), origin.profiles().stream().map("-"::concat))
                 .toList()) {
@@ -73,6 +75,7 @@ final class ConfigParser {
                     .forEachOrdered(key ->
                             naming(key, () -> addFile(key, values.get(key).text(), !suffix.isEmpty())));
         }
+
         naming("", () -> override(plain, true));
         return new ConfigImport.Source(origin, merged, overriding);
     }
@@ -89,6 +92,7 @@ final class ConfigParser {
                                 .chars()
                                 .mapToObj("\\\\u%04x"::formatted)
                                 .collect(Collectors.joining()));
+
         try {
             for (var document : loader.load(key, new ByteArrayResource(escaped.getBytes(StandardCharsets.UTF_8)))) {
                 addDocument((EnumerablePropertySource<?>) document, isForProfile);
@@ -123,6 +127,7 @@ final class ConfigParser {
                         name + " is not supported here; set it in the application's own files");
             }
         }
+
         var updates = new LinkedHashMap<String, Object>();
         replaced(merged.keySet(), properties.keySet()).forEach((older, newer) -> {
             if (newer.isPresent()) {
@@ -133,6 +138,7 @@ final class ConfigParser {
         });
         updates.putAll(properties);
         merged.putAll(updates);
+
         if (isOverriding) {
             overriding.addAll(updates.keySet());
         } else {

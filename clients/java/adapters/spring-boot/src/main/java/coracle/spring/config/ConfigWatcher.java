@@ -102,6 +102,7 @@ final class ConfigWatcher {
         var mirrors = imports.stream()
                 .map(it -> clients.apply(it).kv().mirror(it.prefix()))
                 .toList();
+
         while (RUNNING.contains(this)) {
             var changes = mirrors.stream()
                     .map(it -> it.awaitChangeAsync(it.revision()))
@@ -111,6 +112,7 @@ final class ConfigWatcher {
             } catch (IllegalArgumentException invalid) {
                 LOG.error(KEEPING + invalid.getMessage());
             }
+
             var changed = CompletableFuture.anyOf(changes);
             do {
                 setCutOff(mirrors.stream().allMatch(Mirror::isConnected) ? null : "the connection is lost");
@@ -144,9 +146,11 @@ final class ConfigWatcher {
             addChanges(previous.get(at), sources.get(at), names);
             addChanges(previous.get(at).overrides, sources.get(at).overrides, names);
         }
+
         if (names.isEmpty()) {
             return;
         }
+
         try {
             install(sources, names);
             LOG.info("refreshed the configuration from Coracle: changed=" + names);

@@ -77,12 +77,14 @@ final class ImportedEnvironment {
         if (!skipped.isEmpty() && !hasBootstrap) {
             requireDecrypted(next, processed);
         }
+
         var derived = processors.outputs();
         if (!derived.stream().allMatch(processed::contains)) {
             // A post-processor that runs only once in a process keeps its source.
             var repeated = process(sources, skipped);
             derived.removeIf(name -> !processed.contains(name) && !repeated.contains(name));
         }
+
         var names = new HashSet<>(derived);
         processed.stream().filter(it -> processors.input(it) == null).forEach(it -> names.add(it.getName()));
         var result = new MutablePropertySources(environment.getPropertySources());
@@ -93,6 +95,7 @@ final class ImportedEnvironment {
             decryptAsBootstrap(result);
             names.add("decrypted");
         }
+
         copy(names, result, environment.getPropertySources());
         derived.addAll(added);
         sources = next;

@@ -49,6 +49,7 @@ final class RemovedProperty {
             resetEntry((Map<Object, Object>) target, defaults instanceof Map<?, ?> map ? map : Map.of(), path);
             return;
         }
+
         var bean = new BeanWrapperImpl(target);
         for (var descriptor : bean.getPropertyDescriptors()) {
             String field = descriptor.getName();
@@ -56,6 +57,7 @@ final class RemovedProperty {
             if (child == null || field.equals("class")) {
                 continue;
             }
+
             Object value = read(target, field);
             Object initial = known.get(
                     owner.instance(),
@@ -63,6 +65,7 @@ final class RemovedProperty {
                     () -> read(
                             defaults == null ? BeanUtils.instantiateClass(ClassUtils.getUserClass(target)) : defaults,
                             field));
+
             if (value == initial) {
                 // Spring has bound into this object, so only its fields can be restored.
                 reset(value, null, child);

@@ -71,6 +71,7 @@ final class Heartbeats implements SmartLifecycle {
         var query = new Query();
         long retryMillis = 0;
         boolean hasListed = false;
+
         while (thread == Thread.currentThread()) {
             try {
                 pause.sleep(retryMillis);
@@ -79,6 +80,7 @@ final class Heartbeats implements SmartLifecycle {
                 mayList.accept(true);
                 query = page.map(it -> new Query().after(it.revision()).waitFor(WAIT))
                         .orElse(query);
+
                 Thread.sleep(SETTLE_MILLIS);
                 events.publishEvent(new HeartbeatEvent(this, System.nanoTime()));
                 retryMillis = 0;
@@ -89,11 +91,13 @@ final class Heartbeats implements SmartLifecycle {
                 if (status == 403 && isRunning()) {
                     mayList.accept(false);
                 }
+
                 if (retryMillis == 0 && status == 403 && !hasListed) {
                     LOG.info("publishing no HeartbeatEvent, because that needs the permission read services/*");
                 } else if (retryMillis == 0 && isRunning()) {
                     LOG.warn("cannot announce changes of Coracle's services, and keeps trying: " + error);
                 }
+
                 retryMillis = status == 401 || status == 403
                         ? Math.min(Math.max(2 * retryMillis, FIRST_DENIED_MILLIS), MAX_DENIED_MILLIS)
                         : RETRY_MILLIS;

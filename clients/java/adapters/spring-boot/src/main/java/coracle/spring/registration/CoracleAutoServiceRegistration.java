@@ -59,6 +59,7 @@ public final class CoracleAutoServiceRegistration
         if (isRunning) {
             return;
         }
+
         if (usesServerPort) {
             int port = context.getEnvironment().getProperty("local.server.port", Integer.class, 0);
             if (port <= 0) {
@@ -72,8 +73,10 @@ public final class CoracleAutoServiceRegistration
             throw new IllegalStateException("cannot register with Coracle without a name; set spring.application.name, "
                     + "or spring.cloud.service-registry.auto-registration.enabled=false");
         }
+
         context.publishEvent(new InstancePreRegisteredEvent(this, instance));
         hooks.forEach(hook -> hook.postProcessBeforeStartRegister(instance));
+
         group = ReadinessGroup.find(context);
         failures = group == null ? "" : null;
         registry.register(instance, status);
@@ -82,6 +85,7 @@ public final class CoracleAutoServiceRegistration
         if (state != null) {
             report();
         }
+
         LOG.info("registered with Coracle service=" + instance.getServiceId() + " id=" + instance.getInstanceId());
         hooks.forEach(hook -> hook.postProcessAfterStartRegister(instance));
         context.publishEvent(new InstanceRegisteredEvent<>(this, instance));

@@ -73,6 +73,7 @@ public final class CoracleServiceRegistry implements ServiceRegistry<Registratio
         if (instance instanceof CoracleRegistration own) {
             body.tags(own.getTags());
         }
+
         String weight = metadata.remove("weight");
         if (weight != null) {
             if (!weight.matches("[0-9]{1,3}|1000")) {

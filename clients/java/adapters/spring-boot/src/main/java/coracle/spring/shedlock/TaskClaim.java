@@ -60,11 +60,13 @@ final class TaskClaim {
             throw new LockException("lockAtLeastFor must end within 24 hours of acquiring the lock " + name
                     + ", but ends after " + wanted);
         }
+
         var lock = handle.show()
                 .filter(shown -> shown.holders().stream().anyMatch(holder -> holder.token() == claim.token()));
         if (lock.isEmpty() || !claim.isHeld()) {
             return false;
         }
+
         var settings = lock.map(Model.Lock::config);
         Duration current = settings.map(Model.LockConfig::minHold).orElse(Duration.ZERO);
         if (!current.equals(wanted)) {
