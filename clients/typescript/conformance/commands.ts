@@ -183,6 +183,7 @@ export class Commands {
     const { id, queue, topic, subscription, concurrency, visibility_ms, time_limit_ms, ignore_cancel } = command;
     const source =
       queue === undefined ? this.#client.topic(topic).subscription(subscription) : this.#client.queue(queue);
+
     let calls = 0;
     const handler = async (delivery: Delivery): Promise<void> => {
       if (command.key) {
@@ -190,6 +191,7 @@ export class Commands {
           throw new Error('no result', { cause });
         });
       }
+
       const job = ++calls;
       const { items } = delivery.message as { items?: Items };
       const signal = ignore_cancel ? undefined : delivery.signal;
@@ -201,10 +203,12 @@ export class Commands {
         ...encode(delivery.value),
         ...countItems(items),
       });
+
       await this.#finished(`${id}/${job}`, signal);
       if (signal?.aborted) this.#write({ id, event: 'job_cancelled', job });
       signal?.throwIfAborted();
     };
+
     const gracePeriod = ignore_cancel ? 0 : undefined;
     const options = { concurrency, gracePeriod, visibility: visibility_ms, timeLimit: time_limit_ms };
     return source.work(handler, { ...options, signal: this.#signalFor(id) });

@@ -64,9 +64,11 @@ export class Arrival implements AsyncDisposable {
     const end = waitEnd(options);
     const request = this.#request;
     if (!request || this.#haveAllLeft) return 0;
+
     const { generation } = this;
     const call: Call = { method: 'POST', target: withQuery(this.#leavePath, { strict }) };
     if (this.#hasLeft) return this.#waitAgain(call, end, options);
+
     this.#hasLeft = true;
     let reply;
     try {
@@ -75,6 +77,7 @@ export class Arrival implements AsyncDisposable {
       await request.withdraw(error, { generation });
       throw error;
     }
+
     try {
       // The barrier remembers a party that has left only while its session lives.
       while (reply.status === 202 && now() < end) {
@@ -176,15 +179,18 @@ export class Barrier {
     const end = waitEnd(options);
     const keep = end > now() || undefined;
     const leavePath = withQuery(`${this.#path}/leave`, { id });
+
     // Only a double barrier needs the party's session after the wait.
     const { kind } = await this.#core.fetch<api.Barrier>({ method: 'GET', target: this.#path }, options);
     const request = await ClaimRequest.open(this.#core, [leavePath], options);
+
     const timedOut = (position?: number, cause?: Error): NotAcquiredError =>
       new NotAcquiredError(
         `barriers/${this.name} is still missing parties after wait`,
         { position },
         cause && { cause },
       );
+
     let generation: number | undefined;
     try {
       for (;;) {

@@ -81,6 +81,7 @@ export function resolveSettings(options: ClientOptions): Settings {
   if (![undefined, 'event-loop', 'thread'].includes(options.keepAlive)) {
     throw invalid('keepAlive', '"event-loop" or "thread"', options.keepAlive);
   }
+
   const env = options.env ?? platform.env;
   const variable: Variables = (name) => {
     const value = env[`CORACLE_${name}`];
@@ -89,6 +90,7 @@ export function resolveSettings(options: ClientOptions): Settings {
     if (value.trim() === '') throw new InvalidError(`CORACLE_${name} contains only whitespace: set or unset it`);
     return value.trim();
   };
+
   // As on the command line, a bare number in the environment means seconds.
   const timeout = variable('TIMEOUT')?.replace(/^[\d.]+$/, '$&s');
   const page = platform.pageUrl();
@@ -140,6 +142,7 @@ function checkToken(token: string): string {
 function resolveTls(options: TlsOptions, variable: Variables): TlsOptions {
   checkOptions(options, TLS);
   checkSecrets(options, TLS);
+
   const tls = { ...options };
   for (const name of ['ca', 'cert', 'key'] as const) {
     if (tls[name] && tls[`${name}File`]) throw new InvalidError(`set only one of ${name} and ${name}File`);
@@ -150,6 +153,7 @@ function resolveTls(options: TlsOptions, variable: Variables): TlsOptions {
       throw new InvalidError(`tls.${name}File must be a file name, but got PEM data: use tls.${name}`);
     }
   }
+
   if (!tls.ca) tls.caFile ??= variable('CACERT');
   if (!tls.cert && !tls.certFile) {
     tls.certFile = variable('CERT');

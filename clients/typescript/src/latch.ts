@@ -24,6 +24,7 @@ export async function waitUntilOpen<T>(
 ): Promise<T> {
   checkOptions(options, [...CALL, 'wait']);
   const end = waitEnd(options);
+
   // A gate can open and close again between two steps.
   let after: number | undefined;
   const { affinity } = core.transport;
@@ -32,6 +33,7 @@ export async function waitUntilOpen<T>(
     const query = { keep: true, after: family === 'barriers' ? after : undefined };
     const target = withQuery(`/v1/${family}/${segment(name)}/await`, query);
     const call: Call = { method: 'POST', target, kind: 'read', wait: waitStep(end) };
+
     try {
       const reply = await core.send<T>(call, options, [switched]);
       if (reply.status !== 202) return reply.data;

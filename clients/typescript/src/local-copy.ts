@@ -132,6 +132,7 @@ export abstract class LocalCopy implements AsyncDisposable {
         await sleep(backoff.next(), [core.closing, signal], true).catch(() => undefined);
       }
     }
+
     if (this.#version > 0 && !isAborted([core.closing, signal])) {
       warn(`${this.#name} has stopped: ${messageOf(this.#error)}`);
     }

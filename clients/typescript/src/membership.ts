@@ -117,9 +117,11 @@ export class Membership implements AsyncDisposable {
   async *assignments(slots: number, options: CallOptions = {}): AsyncGenerator<Assignment, void> {
     checkOptions(options, CALL);
     integer(slots, 'slots', 1);
+
     const backoff = new Backoff();
     let last: Assignment | undefined;
     const isNew = (next: Assignment): boolean => next.view !== last?.view || next.slots.length !== last.slots.length;
+
     while (!this.signal.aborted) {
       try {
         if (this.isJoined || last?.slots.length === 0) {
@@ -146,9 +148,11 @@ export class Membership implements AsyncDisposable {
         if (this.isJoined)
           await sleep(Math.min(backoff.next(), this.#request?.lease.remaining() ?? 0), [options.signal]);
       }
+
       const none = { slots: [], view: last?.view ?? 0 };
       if (!this.isJoined && isNew(none)) yield (last = none);
     }
+
     if ((this.signal.reason as ClaimLostError).reason !== 'released') throw this.signal.reason;
   }
 
@@ -182,6 +186,7 @@ export class Membership implements AsyncDisposable {
     const call = this.#joinCall(this.#data);
     const request = await ClaimRequest.open(this.#core, [], { ...options, ttl: this.#ttl }, this.#path);
     const { lease } = request;
+
     // A removal before the join is that of an attempt which the node undid, because its response was not delivered.
     let removedAt = 0;
     let joinedAt: number;
@@ -194,6 +199,7 @@ export class Membership implements AsyncDisposable {
       if (removedAt > joinedAt) void this.#end(REMOVED);
       else if (lease.loss && !this.signal.aborted) this.#rejoined = this.#rejoin();
     });
+
     try {
       joinedAt = (await request.send<api.Joined>(call, options)).data.revision;
       throwIfAborted([this.#core.closing, this.signal]);
@@ -203,6 +209,7 @@ export class Membership implements AsyncDisposable {
       await settlesWithin(lease.close(), CLEANUP_GRACE);
       throw error;
     }
+
     this.#request = request;
     lease.watchForLoss();
     if (removedAt > joinedAt) void this.#end(REMOVED);

@@ -122,6 +122,7 @@ async function* updates<U>(
 ): AsyncGenerator<U, Failure | undefined> {
   // The connection also closes if the consumer has stopped reading.
   const stopListening = onAbort([...signals, switched, buffered], stream.cancel);
+
   try {
     for (let previous: Frame | undefined; ;) {
       throwIfAborted(signals);
@@ -130,6 +131,7 @@ async function* updates<U>(
       if (switched.aborted) return interruption('the client has switched to another cluster', 'repeat');
       if (buffered.aborted) return undefined;
       if (!line) return interruption(`the stream was interrupted: ${lines.reason ?? 'the connection was closed'}`);
+
       const frame = parseObject(line);
       if (!frame) throw new ProtocolError('the stream contains a line that is not a JSON object: check any proxy');
       const { type, problem, reason } = frame;
@@ -143,6 +145,7 @@ async function* updates<U>(
         return undefined;
       }
       if (type === 'bye') return interruption(`the node ended the stream: ${String(reason)}`);
+
       if (type === 'snapshot' || type === 'change') decodeValues(frame, 'none');
       if (!isLimited && (type === 'synced' || type === 'summary')) {
         lines.onBuffered = undefined;
@@ -152,6 +155,7 @@ async function* updates<U>(
         if (buffering.hasSynced) frame['type'] = 'progress';
         buffering.hasSynced = true;
       }
+
       previous = { type, more: frame['more'] };
       const update = reader.read(frame);
       if (update) yield update;
@@ -186,12 +190,14 @@ async function* connections<U>(
   const signals = [core.closing, options.signal];
   const heartbeat = Math.ceil(milliseconds(options.heartbeat ?? '5s', 'heartbeat'));
   const silence = Math.max(heartbeat * 2.5, 1000);
+
   const backoff = new Backoff();
   const buffering = new Buffering();
   let deadline = now() + core.timeoutOf(options);
   let hasConnected = false;
   // The cluster to which the position refers.
   let source = affinity.header;
+
   for (let failures = 1; ; failures++) {
     if (misreadsPositions(affinity.header, source)) {
       source = affinity.header;
@@ -200,6 +206,7 @@ async function* connections<U>(
       if (gap) yield gap;
       continue;
     }
+
     buffering.startResponse();
     const headers: Record<string, string> = { ...given, accept: 'application/x-ndjson' };
     if (buffering.isDetected) headers['coracle-catch-up'] = 'true';
@@ -210,12 +217,14 @@ async function* connections<U>(
     const isLimited = buffering.isDetected;
     const readTimeout = silence + buffering.extraTime;
     const timeout = Math.max(Math.min(transport.attemptTimeout, deadline - now()), 1) + (isLimited ? readTimeout : 0);
+
     const buffered = new AbortController();
     const onBuffered = (): void => {
       buffering.startPolling();
       buffered.abort();
     };
     const stopSuspecting = isLimited ? undefined : suspectBuffering(route, onBuffered);
+
     let outcome;
     try {
       outcome = await transport.attempt(prepared, { route, timeout, signals: [...signals, buffered.signal] });
@@ -225,10 +234,12 @@ async function* connections<U>(
     } finally {
       stopSuspecting?.();
     }
+
     if (misreadsPositions(affinity.header, source)) {
       if (outcome.ok) (outcome.data as OpenStream | undefined)?.cancel();
       continue;
     }
+
     let failure: Failure;
     let isFinal: boolean;
     if (outcome.ok) {
@@ -238,6 +249,7 @@ async function* connections<U>(
       const lines = new Lines(stream, route, readTimeout);
       if (!isLimited) lines.onBuffered = onBuffered;
       const connection = { stream, lines, isLimited, buffered: buffered.signal, switched: affinity.switched };
+
       const ended = yield* updates(connection, reader, buffering, signals);
       if (!ended || now() - outcome.sent > 1000) backoff.reset();
       if (!ended) continue;
@@ -253,10 +265,12 @@ async function* connections<U>(
       const isMisconfigured = failure.type === 'tls' && failures >= transport.endpoints.cycleLength;
       isFinal = !isPassing && (failure.action === 'stop' || isMisconfigured);
     }
+
     buffering.hasSynced = false;
     if (failure.problem?.code === 'epoch_changed' && reader.recoverFromRestore()) continue;
     const delay = backoff.next(failure.retryAfter);
     if (isFinal || now() + delay >= deadline) throw toError(failure, 'none');
+
     if (failure.action === 'fail_over') transport.endpoints.failOver(route);
     const error = failure.type === 'tls' ? new TlsError(failure.detail) : new UnreachableError(failure.detail);
     if (hasConnected) yield { type: 'reconnecting', error };

@@ -116,13 +116,16 @@ export function decodeValues(node: unknown, effect: Effect): void {
     for (const item of node) decodeValues(item, effect);
     return;
   }
+
   const fields = node as Record<string, unknown>;
   for (const name in fields) {
     if (name !== 'value' && !USER_MAPS.has(name)) decodeValues(fields[name], effect);
   }
+
   completeConfig(fields);
   const { key_base64: key, content_type: type } = fields;
   if (typeof key === 'string') fields['key'] = escapeKey(platform.fromBase64(key));
+
   // The value of a service's event is an object that the server made, not a stored value.
   if (typeof type !== 'string' || fields['family'] === 'services') return;
   const exact = fields['value_base64'] ?? fields['exact_base64'];

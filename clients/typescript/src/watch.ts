@@ -85,6 +85,7 @@ export class WatchReader<Item, Event> implements FrameReader<Update<Item, Event>
       this.#parts = [];
       return { type, from: positionIn(frame, 'from'), to: positionIn(frame, 'to') };
     }
+
     if (type === 'snapshot') {
       this.#parts.push(frame['items'] as Item[]);
       // Half a snapshot has a revision too, but resuming after it would lose the rest.
@@ -92,6 +93,7 @@ export class WatchReader<Item, Event> implements FrameReader<Update<Item, Event>
       if (this.#position === 'snapshot') return undefined;
       return { type, revision: this.#position, items: this.#parts.splice(0).flat() };
     }
+
     if (type !== 'change' && type !== 'synced' && type !== 'progress') return undefined;
     if (this.#parts.length > 0) return undefined;
     const revision = positionIn(frame, 'revision');

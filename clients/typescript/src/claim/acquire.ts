@@ -39,11 +39,13 @@ interface Response {
 export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, options: ClaimOptions): Promise<H> {
   // A leader that has lost its term in an outage campaigns again before it can open a session.
   let hasStarted = target.family === 'elections' && core.transport.affinity.header !== undefined;
+
   const attempt = async (wait: number): Promise<H> => {
     const verb = target.family === 'elections' ? 'resign' : 'release';
     const paths = target.names.map((name) => `/v1/${target.family}/${segment(name)}/${verb}`);
     const request = await ClaimRequest.open(core, paths, options);
     hasStarted = true;
+
     let grant: Grant | undefined;
     try {
       grant = await waitForGrant(core, request, target, wait, options);
@@ -57,6 +59,7 @@ export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, opti
       throw isBusy ? notAcquired(target, error.problem as Response, error) : error;
     }
   };
+
   const claim = async (): Promise<H> => {
     let wait = milliseconds(options.wait ?? 0, 'wait');
     const end = now() + wait;
@@ -73,6 +76,7 @@ export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, opti
       await sleep(waitStep(end, backoff.next()), [core.closing, options.signal]);
     }
   };
+
   return core.track(claim().catch(core.rethrow));
 }
 
@@ -96,6 +100,7 @@ async function waitForGrant(
   const { family, names, call } = target;
   const end = now() + wait;
   const path = withQuery(call.target, { keep: wait > 0 || undefined });
+
   for (;;) {
     // The position depends on the access token of the latest acquire.
     const { tokenReplaced } = core.transport;
@@ -104,11 +109,13 @@ async function waitForGrant(
       { ...call, target: path, headers, wait: waitStep(end) },
       options,
     );
+
     if (reply.status !== 202) {
       const token = reply.data?.token ?? reply.data?.items?.[0]?.token;
       if (typeof token !== 'number') throw new ProtocolError('the grant has no fencing token', 'unknown');
       return { family, names, token, revision: Math.max(revisionOf(reply) ?? 0, token) };
     }
+
     if (now() >= end) throw notAcquired(target, reply.data ?? {});
     const revision = revisionOf(reply);
     if (revision) await request.awaitChange(revision, end, tokenReplaced, options);

@@ -124,9 +124,11 @@ export class Held implements AsyncDisposable {
     const { family, names, token } = this.#grant;
     if (names.length > 1) throw new InvalidError('locks that were acquired together cannot be transferred');
     this.check();
+
     const { lease } = this.#request;
     const path = `/v1/${family}/${segment(names[0] ?? '')}/transfer`;
     const target = withQuery(path, { session: lease.id, token, to: text(to, 'the session ID') });
+
     this.#isTransferring = true;
     try {
       await this.#core.send({ method: 'POST', target }, options);
@@ -139,6 +141,7 @@ export class Held implements AsyncDisposable {
       }
       throw error;
     }
+
     this.#end(RELEASED);
     if (this.#block) lease.blocks.delete(this.#block);
     await (this.#released ??= this.#request.finish());
@@ -153,6 +156,7 @@ export class Held implements AsyncDisposable {
     const forward = (): void => (this.#controller ??= new AbortController()).abort(signal?.reason);
     const stopListening = onAbort([signal], forward);
     if (signal?.aborted) forward();
+
     const { blocks } = this.#request.lease;
     // The block starts once it is listed, and only if the claim is still held.
     const running = Promise.resolve()
@@ -163,6 +167,7 @@ export class Held implements AsyncDisposable {
       .finally(() => blocks.delete(running));
     blocks.add(running);
     this.#block = running;
+
     let result: T;
     try {
       result = await inForeground(running);
@@ -174,6 +179,7 @@ export class Held implements AsyncDisposable {
     } finally {
       stopListening();
     }
+
     await this.release();
     return result;
   }
@@ -184,11 +190,13 @@ export class Held implements AsyncDisposable {
     this.#end(RELEASED);
     // A block that releases its claim early has nothing left to protect.
     if (this.#block) this.#request.lease.blocks.delete(this.#block);
+
     const released = this.#request.release({ token: this.token });
     if (loss) {
       await settlesWithin(released, CLEANUP_GRACE);
       throw this.#errorFor(loss);
     }
+
     if (!(await settlesWithin(released, this.#core.transport.timeout))) {
       throw new UnreachableError(`the release of ${this.fence.claim} has not reached the cluster yet`, 'unknown');
     }

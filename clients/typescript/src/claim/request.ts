@@ -69,6 +69,7 @@ export class ClaimRequest {
       throw new InvalidError('set either ttl or session: a claim lives as long as its session');
     }
     const given = options.session === undefined ? undefined : leaseOf(options.session);
+
     for (const path of releasePaths) {
       const release = core.releases.get(path);
       if (!release) continue;
@@ -79,6 +80,7 @@ export class ClaimRequest {
       }
       await ended;
     }
+
     const lease =
       given ??
       (await Lease.open(core, { ttl: options.ttl ?? DEFAULT_TTL, name: defaultSessionName(objectPath) }, options));
@@ -161,6 +163,7 @@ export class ClaimRequest {
       if (lease.loss.reason === 'closed' || this.#ownsSession) await settlesWithin(lease.close(), CLEANUP_GRACE);
       return;
     }
+
     const headers = this.#isNameStored ? { 'coracle-claim': this.#name } : undefined;
     const send = async (path: string, { failed, ...rest }: Query): Promise<unknown> => {
       const target = withQuery(path, { ...rest, failed, session: lease.id });
@@ -172,6 +175,7 @@ export class ClaimRequest {
         throw error;
       }
     };
+
     const results = await Promise.allSettled(this.#releasePaths.map((path) => send(path, query)));
     await this.finish();
     for (const result of results) if (result.status === 'rejected') throw unwrapSessionLoss(result.reason);

@@ -40,6 +40,7 @@ export class NodePool implements Pool {
       method,
       headers,
     });
+
     let isConnected = false;
     let received = 0;
     request.on('socket', (socket) => {
@@ -51,6 +52,7 @@ export class NodePool implements Pool {
       if (request.reusedSocket) isConnected = true;
       else socket.once(this.#isSecure ? 'secureConnect' : 'connect', onConnect);
     });
+
     const response = new Promise<HttpResponse>((resolve, reject) => {
       request.on('error', reject);
       request.on('response', (message) => {
@@ -61,6 +63,7 @@ export class NodePool implements Pool {
           resolve({ status, headers: message.headers, body: EMPTY, chunks });
           return;
         }
+
         const parts: Uint8Array[] = [];
         message.on('data', (part: Uint8Array) => {
           parts.push(part);
@@ -72,6 +75,7 @@ export class NodePool implements Pool {
         });
       });
     });
+
     request.end(body);
     return { response, receivedBytes: () => received, maybeSent: () => isConnected, cancel: () => request.destroy() };
   }

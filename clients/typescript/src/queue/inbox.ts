@@ -263,6 +263,7 @@ export class Inbox<M extends Message> {
     const since = Math.min(respondedAt(reply), now());
     const deadlines = new Map<string, number>();
     const doubtful = [];
+
     for (const { receipt, valid_for } of items) {
       if (receipt === undefined) throw new ProtocolError('a delivery has no receipt', 'unknown');
       // A replay from an older server does not say how much of the visibility timeout is left.
@@ -270,6 +271,7 @@ export class Inbox<M extends Message> {
       if (until - now() > visibility / 3) deadlines.set(receipt, until);
       else doubtful.push(receipt);
     }
+
     if (doubtful.length === 0) return deadlines;
     try {
       const renewed = await this.core.send<api.SettledMany>(renewalCall(this.path, visibility, doubtful), options);

@@ -96,6 +96,7 @@ export class DeliveryRenewals {
       for (const [validity, until] of renewed) validity.extend(until, received);
       return;
     }
+
     // Only a request with a single receipt is rejected as stale. A 404 means that the source was deleted.
     const isStale = outcome.problem?.code === 'receipt_stale' || outcome.problem?.status === 404;
     for (const receipt of (JSON.parse(call.body as string) as { receipts: string[] }).receipts) {

@@ -120,12 +120,14 @@ export class WorkerWait<M extends Message> {
   async #ownSession(): Promise<Lease | undefined> {
     if (this.#options.session !== undefined) return undefined;
     if (!this.#isSessionRequired && now() < Math.max(this.#legacyUntil, this.#nextSession)) return undefined;
+
     if (this.#lease?.remaining() === 0) {
       // The cluster may still have the session, and its position in the wait queue.
       void this.#lease.close();
       this.#lease = undefined;
     }
     if (this.#lease) return this.#lease;
+
     const { core, path } = this.#inbox;
     const name = defaultSessionName(path);
     try {

@@ -68,6 +68,7 @@ export async function work<M extends Message>(
   ]);
   callable(handler, 'the handler');
   for (const name of ['onError', 'onGap'] as const) if (options[name] !== undefined) callable(options[name], name);
+
   // Closing the client waits until the worker has withdrawn its receive.
   await inForeground(inbox.core.track(new Worker(inbox, handler, options).run()));
 }
@@ -215,12 +216,14 @@ class Worker<M extends Message> {
     const limit = new Alarm(() => this.#exceed(job));
     // An acknowledgement frees the slot itself, together with those of its batch.
     const slot = { isHeld: true };
+
     try {
       await core.turns.take();
       this.#unstarted--;
       if (this.#isStopping || this.#options.signal?.aborted) state.interrupt(SHUTDOWN);
       job.check();
       if (this.#timeLimit < Infinity) limit.set(now() + this.#timeLimit);
+
       try {
         await this.#handler(job);
       } catch (error) {
@@ -229,6 +232,7 @@ class Worker<M extends Message> {
         this.#report(error, job);
         if (!state.isSettled) await this.#requeue(job, error, job.signal);
       }
+
       limit.clear();
       if (state.isSettled) return;
       // A handler that has seen its abort may have returned early, so its message must not be acknowledged.

@@ -93,6 +93,7 @@ export class HealthCheck {
     const timedOut = sleep(this.#timeout, [ender.signal], true).then(() => {
       throw new Error(`the health check timed out after ${formatDuration(this.#timeout, 'checkTimeout')}`);
     });
+
     try {
       // Calls never pile up: one that has outlasted its timeout must settle first, and its result is discarded.
       if (this.#call) await Promise.race([timedOut, this.#call.catch(() => undefined)]);

@@ -28,12 +28,14 @@ class Lottery {
     }
     this.#weigh(ticket, weight);
     if (weight > 0) return;
+
     this.#tickets.delete(id);
     const last = this.#tree.at(-1) ?? ticket;
     const lastWeight = last.weight;
     this.#weigh(last, 0);
     this.#tree.pop();
     if (last === ticket) return;
+
     last.index = ticket.index;
     last.total = ticket.total;
     this.#tree[last.index] = last;

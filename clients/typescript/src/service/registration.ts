@@ -96,6 +96,7 @@ export class Registration implements AsyncDisposable {
     const registration = new Registration(core, service, options);
     const keepAlive = await core.keepAlive(options.signal);
     registration.#stopListening = onAbort([core.closing], () => void registration.#deregister(CLIENT_CLOSED));
+
     try {
       // The request outlives an abort, because only its response has the generation to deregister.
       await inForeground(
@@ -177,6 +178,7 @@ export class Registration implements AsyncDisposable {
         // A renewal finds out whether to register again, and this update then follows.
         if (generation === this.#generation) this.#renewal?.update(this.#renewalCall(), 0);
       }
+
       if (now() >= deadline) throw new UnreachableError(`${this.#claim} could not be registered again in time`);
       await sleep(backoff.next(100), [this.#core.closing, options.signal]);
     }
@@ -216,6 +218,7 @@ export class Registration implements AsyncDisposable {
       [transport.closed],
       this.#core.timeoutOf(options),
     );
+
     const registered = this.#core.track(sent).then((reply) => {
       this.#generation = reply.data?.generation;
       if (this.#generation === undefined) throw new ProtocolError('the instance has no generation', 'unknown');
@@ -227,6 +230,7 @@ export class Registration implements AsyncDisposable {
         this.#onRenewal(keepAlive, result);
       });
     });
+
     this.#registering = registered.catch(() => undefined);
     return registered;
   }
@@ -275,6 +279,7 @@ export class Registration implements AsyncDisposable {
       if (this.#check?.contradicts(renewed?.status)) this.#correct();
       return;
     }
+
     this.#state = 'suspended';
     if (this.#standsBy && outcome.problem?.code === 'instance_replaced') {
       if (!this.#isDisplaced) warn(`${this.#claim} stands by until the process that replaced it is gone`);
@@ -282,12 +287,14 @@ export class Registration implements AsyncDisposable {
       this.#renewal?.update(this.#renewalCall());
       return;
     }
+
     const status = outcome.problem?.status;
     const isRefused = status === 403 || (status === 401 && !this.#core.transport.rejections.areReplaceable);
     if (status === 401 && !isRefused && !this.#isUnauthenticated) {
       this.#isUnauthenticated = true;
       warn(`${this.#claim} is not renewed until its credentials are accepted: ${outcome.detail}`);
     }
+
     if (!isRefused && !isRejection(outcome)) return;
     this.#renewal?.stop();
     this.#renewal = undefined;

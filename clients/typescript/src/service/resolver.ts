@@ -159,6 +159,7 @@ export class Resolver extends LocalCopy {
       const started = now();
       const wait = after === undefined ? 0 : WAIT_STEP;
       const call: Call = { method: 'GET', target: withQuery(this.#target, { after }), wait, background: true };
+
       try {
         const reply = await this.#core.send<api.ServiceInstances | undefined>(call, { ...this.#options, signal });
         if (reply.data && !Array.isArray(reply.data.items)) throw new ProtocolError('the service has no items');
@@ -172,6 +173,7 @@ export class Resolver extends LocalCopy {
         after = Number(error.problem['revision'] ?? 0);
         this.updated(after, hasChanged);
       }
+
       await sleep(Math.max(started + POLL_INTERVAL - now(), 0), [this.#core.closing, signal], true);
     }
   }

@@ -82,16 +82,19 @@ class RenewalLoop implements Renewal {
     const call = this.#call;
     const third = this.#ttl / 3;
     this.#due = Infinity;
+
     const renewal: Call = { ...call, kind: 'renewal', background: true };
     // What has already expired must not delay what can still be saved.
     const deadline = this.#expiry > now() ? this.#expiry : now() + this.#ttl;
     this.#inFlight = sendHedged(this.#transport, renewal, { ttl: this.#ttl, deadline, isRetry: this.#hasFailed });
     const outcome = await this.#inFlight.outcome;
     if (!outcome || this.#isStopped) return;
+
     const received = now();
     this.#listener({ call, outcome, received });
     this.#inFlight = undefined;
     this.#hasFailed = !outcome.ok;
+
     if (outcome.ok) {
       this.#backoff.reset();
       this.#expiry = outcome.sent + this.#ttl;

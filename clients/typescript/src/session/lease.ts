@@ -76,11 +76,13 @@ export class Lease implements WatchedSession {
     if (id === undefined || ttl === undefined || validFor === undefined) {
       throw new ProtocolError('the response to opening a session has no id, ttl or valid_for', 'unknown');
     }
+
     this.id = id;
     this.ttl = ttl;
     this.#core = core;
     this.#path = `/v1/sessions/${segment(id)}`;
     this.#lossesRevision = revision;
+
     const until = reply.sent + validFor;
     this.#validity = new Validity(keepAlive, ttl, until, (loss) => {
       this.end(loss);
@@ -88,6 +90,7 @@ export class Lease implements WatchedSession {
     this.#renewal = keepAlive.start(this.#renewalCall(), ttl, until - (ttl * 2) / 3 - now(), (result) => {
       this.#onRenewal(result);
     });
+
     const { switched } = core.transport.affinity;
     this.#stopListening = onAbort([closing, switched], () => {
       if (switched.aborted) this.end(SWITCHED);

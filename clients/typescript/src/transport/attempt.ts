@@ -77,6 +77,7 @@ function checkCluster(response: HttpResponse, route: Route, expected: string | u
 export function sendOnce(call: Call, token: string | undefined, attempt: Attempt): Promise<Reply | Failure> {
   const { route, timeout, signals } = attempt;
   if (isAborted(signals)) return Promise.reject(abortError(signals));
+
   const sent = now();
   const { affinity, contact } = route.network;
   const cluster = affinity.header;
@@ -90,11 +91,13 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
     const detail = error instanceof CoracleError ? error.message : `cannot send the request: ${messageOf(error)}`;
     return Promise.resolve({ ok: false, type, detail, effect: 'none', action: 'stop' });
   }
+
   const isRead = kindOf(call) === 'read';
   const effect = (): Effect => (!isRead && exchange.maybeSent() ? 'unknown' : 'none');
   const cancel = (): void => {
     exchange.cancel();
   };
+
   // A renewal is never a client's first call, although it is the first of the keep-alive thread.
   const isFirst = !contact.isMade && call.kind !== 'renewal';
   const onFirstEnd = isFirst ? contact.begin(() => Boolean(call.wait) && exchange.maybeSent()) : undefined;
@@ -111,11 +114,13 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       if (outcome instanceof CoracleError) reject(outcome);
       else resolve(outcome);
     };
+
     const giveUp = (detail: string): void => {
       if (hasFinished) return;
       finish({ ok: false, type: 'unreachable', detail, effect: effect(), action: 'fail_over' });
       cancel();
     };
+
     let received = 0;
     const onTimeout = (): void => {
       const hasProgressed = exchange.receivedBytes() - received >= PROGRESS_BYTES;
@@ -124,6 +129,7 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       if (extension > 0) timer = startTimer(extension);
       else giveUp(`${route.endpoint} did not respond within ${Math.round(timeout)} ms`);
     };
+
     const onResponse = (response: HttpResponse): void => {
       route.liveness.noteResponse();
       // This response may itself cause a switch.
@@ -138,12 +144,14 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       }
       if (!response.chunks) route.balancer?.noteReport(response);
     };
+
     const startTimer = (delay: number): ReturnType<typeof setTimeout> => {
       // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.
       const started = setTimeout(() => void platform.nextTurn().then(onTimeout), Math.min(delay, MAX_DELAY));
       if (call.background) platform.unref(started);
       return started;
     };
+
     let timer = startTimer(timeout);
     const stopTracking = route.liveness.track(() => giveUp(`${route.endpoint} is silent, and another node responds`));
     const stopListening = onAbort(signals, () => {
@@ -155,6 +163,7 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       finish({ ok: false, type: 'unreachable', detail, effect: effect(), action: 'repeat' });
       cancel();
     });
+
     exchange.response.then(onResponse, (error: unknown) => {
       if (hasFinished) return;
       if (exchange.maybeSent()) route.noteBroken();

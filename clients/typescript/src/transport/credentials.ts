@@ -74,9 +74,11 @@ export class Credentials {
         return { ok: false, type: 'invalid', detail: messageOf(error), effect: 'none', action: 'stop' };
       }
     }
+
     const [password, rejected] = [this.#password, this.#rejected];
     if (login.isBackground && rejected && rejected.password === password && now() < rejected.until)
       return rejected.failure;
+
     const outcome = await login.send({
       method: 'POST',
       target: '/v1/auth/login',
@@ -92,12 +94,14 @@ export class Credentials {
       }
       return outcome;
     }
+
     this.#rejected = undefined;
     const { token, valid_for } = outcome.data as Partial<LoggedIn>;
     if (typeof token !== 'string' || !/^[!-~]+$/.test(token)) {
       const detail = 'the login response contains no token';
       return { ok: false, type: 'protocol', detail, effect: 'none', action: 'stop' };
     }
+
     // Log in again early, so that a wait does not start with a token that is about to expire.
     this.#renewAt = outcome.sent + (parseDuration(valid_for) ?? Infinity) * 0.9;
     return this.#use(token);

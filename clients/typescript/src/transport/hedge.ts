@@ -32,6 +32,7 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
   const controller = new AbortController();
   const signals = [controller.signal, transport.closed];
   const timeout = Math.min(transport.attemptTimeout, Math.max(ttl / 3, 500));
+
   let running = 0;
   let started = 0;
   let first: Route;
@@ -48,6 +49,7 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
     if (outcome?.ok && route !== first) endpoints.failOver(first);
     if (!outcome || outcome.ok || outcome.action === 'stop' || running === 0) finish(outcome);
   };
+
   const hedge = (): void => {
     // One successful hedge causes a failover, after which all late renewals follow it.
     if (endpoints.current !== first) {
@@ -59,10 +61,12 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
       void start(endpoints.next).finally(() => transport.hedges--);
     }
   };
+
   const hedgeLater = (): void => {
     timer = setTimeout(hedge, Math.max(ttl / 12, 250));
     platform.unref(timer);
   };
+
   const startFirst = (): void => {
     first = endpoints.current;
     void start(first);
@@ -77,12 +81,14 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
       leaveUsualSlot();
     };
   });
+
   // A late renewal does without this slot, because a claim matters more than a connection.
   const patience = Math.max(0, Math.min(ttl, deadline - now())) / 12;
   const leaveUsualSlot = transport.usualRenewals.take({ deadline, patience }, () => {
     if (isRetry) leaveSlot = transport.retries.take({ deadline, patience: Infinity }, startFirst);
     else startFirst();
   });
+
   return {
     outcome,
     cancel() {

@@ -83,16 +83,19 @@ export class Lines {
       this.reason ??= reason;
       this.#stream.cancel();
     };
+
     // A short heartbeat must not end every connection before a buffering proxy is found.
     const silence = onBuffered ? Math.max(this.#silence, BUFFERED_PAUSE + PROBE_INTERVAL) : this.#silence;
     const timer = setTimeout(end, Math.min(silence, MAX_DELAY), `no data or heartbeat arrived for ${silence} ms`);
     platform.unref(timer);
     const stopSuspecting = onBuffered && suspectBuffering(this.#route, onBuffered);
     const stopTracking = liveness.track(() => end(`${endpoint} is silent, and another node responds`));
+
     const next = await this.#stream.chunks.next().catch((error: unknown) => {
       this.hasBroken = this.reason === undefined;
       this.reason ??= messageOf(error);
     });
+
     clearTimeout(timer);
     stopSuspecting?.();
     stopTracking();

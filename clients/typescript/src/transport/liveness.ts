@@ -116,6 +116,7 @@ export class Liveness {
     let took = Infinity;
     let next: Route | undefined;
     const found = new AbortController();
+
     // A probe that fails proves nothing, and the request that it stands for has its own time limit.
     const probe = async (route: Route, step = 0): Promise<HttpResponse> => {
       if (route.balancer && step > 0) await sleep(step * SEARCH_INTERVAL, [...signals, found.signal], true);
@@ -125,6 +126,7 @@ export class Liveness {
       route.balancer?.noteReport(response);
       return response;
     };
+
     const pause = (delay: number, signal?: AbortSignal): Promise<void> =>
       sleep(delay, [...signals, signal], true).catch(() => undefined);
     const isCleared = (): boolean => this.responses !== responses || this.#route.network.closed.aborted;
@@ -136,6 +138,7 @@ export class Liveness {
       },
       () => undefined,
     );
+
     await pause(PROBE_INTERVAL);
     if (!isCleared()) {
       candidates = this.#alternatives.candidates(this.#route);
@@ -153,12 +156,14 @@ export class Liveness {
       }
       await pause(PROBE_TIMEOUT - PROBE_INTERVAL, found.signal);
     }
+
     if (responsive) {
       await pause(this.#verdictDelay(took));
       // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.
       await platform.nextTurn();
       if (!isCleared()) next = responsive;
     }
+
     for (const exchange of probes) exchange.cancel();
     for (const candidate of candidates) if (candidate !== next) candidate.retire();
     if (this.#route.network.closed.aborted) this.#pending.clear();

@@ -41,6 +41,7 @@ export class RenewalSlots {
       if (hasSlot) this.#used++;
       start();
     };
+
     const waiter: Waiter = { deadline, admit };
     if (this.#used < this.#count) {
       admit();
@@ -51,6 +52,7 @@ export class RenewalSlots {
         platform.unref(timer);
       }
     }
+
     return () => {
       leaveQueue();
       if (!hasSlot) return;

@@ -35,6 +35,7 @@ export function classify(response: HttpResponse, call: Call, endpoint: string, s
     }
     return { ok: true, status, headers, data, sent };
   }
+
   const fields = parseObject(response.body);
   const failure =
     status >= 400 && typeof fields?.['code'] === 'string'

@@ -151,6 +151,7 @@ export class Transport {
       : sendOnce(call, this.#credentials.token, attempt);
     const isUrgent = call.background && !call.wait;
     if (isUrgent) this.#urgent.add(sending);
+
     let outcome;
     try {
       outcome = await sending;
@@ -160,6 +161,7 @@ export class Transport {
     } finally {
       if (isUrgent) this.#urgent.delete(sending);
     }
+
     if (!outcome.ok && this.#hasNewTlsFiles(outcome, tlsVersion)) {
       return { ...outcome, type: outcome.problem ? 'problem' : 'unreachable', action: 'repeat' };
     }
