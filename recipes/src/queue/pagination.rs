@@ -33,6 +33,13 @@ impl KeyStretch {
     fn within(prefix: &Key, from: Key) -> Self {
         Self { from, end: Key::after_prefix(prefix.as_bytes()) }
     }
+
+    /// The keys that consist of this prefix and a message ID. An ID starts with its revision, so a past view need not
+    /// look at the history of later messages.
+    fn by_id(view: View<'_>, prefix: Key) -> Self {
+        let later = MessageId { revision: view.revision().next(), number: u32::MAX };
+        Self { end: Some(prefix.extended(&[&later.bytes()])), from: prefix }
+    }
 }
 
 /// Returns a page of messages. The cost is proportional to the size of the page.
@@ -50,19 +57,20 @@ pub fn messages(view: View<'_>, queue: &str, request: &MessageQuery) -> Vec<Mess
 #[must_use]
 pub fn positions(view: View<'_>, queue: &str, request: &MessageQuery) -> Vec<Vec<u8>> {
     let keys = QueueKeys::current(view, queue);
+    let by_id = |part: Key| (part.clone(), vec![KeyStretch::by_id(view, part)]);
     let (part, stretches) = match request.state {
-        None => full_range(keys.bodies()),
+        None => by_id(keys.bodies()),
         Some(MessageStateKind::Ready) => (keys.all_ready(), ready(view, &keys, queue)),
         Some(MessageStateKind::Held) => (keys.all_ready(), held(view, &keys, queue)),
-        Some(MessageStateKind::Blocked) => full_range(keys.all_blocked()),
-        Some(MessageStateKind::Delayed) => full_range(keys.all_delayed()),
-        Some(MessageStateKind::InFlight) => full_range(keys.all_in_flight()),
+        Some(MessageStateKind::Blocked) => (keys.all_blocked(), blocked(view, &keys)),
+        Some(MessageStateKind::Delayed) => by_id(keys.all_delayed()),
+        Some(MessageStateKind::InFlight) => by_id(keys.all_in_flight()),
     };
 
     let behind = request.after.as_ref().map(|after| part.extended(&[after, &[0]]));
     let found = stretches.into_iter().flat_map(|KeyStretch { from, end }| {
         let from = behind.clone().map_or(from.clone(), |behind| behind.max(from));
-        view.seek(&from).map(|(key, _)| key).take_while(move |key| end.as_ref().is_none_or(|end| *key < end))
+        view.span(&from, end.as_ref()).map(|(key, _)| key)
     });
 
     // Batch and finalizer messages are not items, and are never held.
@@ -85,9 +93,9 @@ pub fn position_before(id: MessageId) -> Vec<u8> {
     before.bytes().to_vec()
 }
 
-fn full_range(part: Key) -> (Key, Vec<KeyStretch>) {
-    let all = KeyStretch::within(&part, part.clone());
-    (part, vec![all])
+fn blocked(view: View<'_>, keys: &QueueKeys) -> Vec<KeyStretch> {
+    let has_any = head(view, keys).is_some_and(|head| head.blocked > 0);
+    has_any.then(|| KeyStretch::within(&keys.all_blocked(), keys.all_blocked())).into_iter().collect()
 }
 
 /// Returns the ranges of deliverable messages. For a barrier queue, these are the front generation, reruns, and the
@@ -95,7 +103,9 @@ fn full_range(part: Key) -> (Key, Vec<KeyStretch>) {
 fn ready(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
     let head = head(view, keys).unwrap_or_default();
     let Some(barrier) = read::config(view, keys, queue).barrier else {
-        return full_range(keys.all_ready()).1;
+        let without_turn = (0..=9).map(|order| KeyStretch::by_id(view, keys.order(0, order)));
+        let with_turn = head.turns.map(|_| KeyStretch::within(&keys.all_ready(), keys.slot(1)));
+        return without_turn.chain(with_turn).collect();
     };
 
     let front = if head.front == head.filling {

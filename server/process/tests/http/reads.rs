@@ -2,6 +2,7 @@
 
 mod archived_causes;
 mod archived_changes;
+mod archived_queues;
 pub mod attention;
 mod catch_up;
 mod change_streams;
