@@ -86,7 +86,7 @@ pub use events::{is_message_event, sent_value, state_transition};
 pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};
 pub use forwarded::HeldBack;
 pub(crate) use forwarded::{
-    ForwardTarget, ForwardWriter, Obstacle, Occupancy, check_forward_target, obstacle,
+    ForwardTarget, ForwardWriter, Obstacle, Occupancy, check_forward_target, head_key, obstacle,
 };
 pub use groups::SCHEDULE_GROUP_PREFIX;
 pub use kept_position::{KeptPosition, kept_position};

@@ -28,13 +28,13 @@ use minicbor::{Decode, Encode};
 use super::log::{self, MessageIdentity, decoded, global_key, put};
 use super::position::{MessagePosition, PublishId};
 use super::retention::{TopicTimer, next_entry_time};
-use super::subscription::{Subscription, SubscriptionName};
+use super::subscription::{self, Subscription, SubscriptionName};
 use super::{RESOURCE_TYPE, subject_index};
 use crate::queue::HeldBack;
 use crate::shared::{names, timer};
 use behind::{Behind, Replay};
-use feed::Feed;
 pub(super) use feed::on_message_removed;
+use feed::{Feed, Wait};
 pub(crate) use feed::{check_invariants, on_queue_changed};
 
 const PROGRESS: u8 = b'x';
@@ -75,6 +75,13 @@ pub fn held_back(view: View<'_>, name: &SubscriptionName) -> Option<HeldBack> {
 #[must_use]
 pub fn is_forwarded(view: View<'_>, topic: &str) -> bool {
     !subject_index::covering(view, &global_key(FORWARDING, &[]), topic).is_empty()
+}
+
+/// Returns the queue of each subscription that forwards the messages of a topic.
+pub fn forwarding_targets<'v>(view: View<'v>, topic: &str) -> impl Iterator<Item = Box<str>> + use<'v> {
+    let subjects = subject_index::covering(view, &global_key(FORWARDING, &[]), topic);
+    let keys = subjects.into_iter().flat_map(move |subject| view.forward_from_prefix(subject));
+    keys.filter_map(move |(key, _)| subscription::read(view, &name_of(key)?)?.settings.forward_to)
 }
 
 /// Returns whether further rounds may forward messages that were published up to `revision`.
@@ -177,6 +184,14 @@ pub(super) fn spares(txn: &mut Txn<'_>, topic: &log::TopicHandle<'_>, seq: u64) 
     let Some(queue) = queue else { return false };
 
     put_marker(txn, spared_for(&queue).extended(&[topic.name.as_bytes()]));
+
+    // A paced feed may have no turn before its time is up.
+    let shrink = TopicTimer::Shrink(topic.name.into()).encode();
+    let end = message.published.after(feed::PACING_GRACE);
+    let is_paced = Feed::read(txn.view(), &queue).is_some_and(|feed| matches!(feed.wait, Wait::Role(_)));
+    if is_paced && !timer::is_set(txn.view(), end, RESOURCE_TYPE, &shrink) {
+        timer::set(txn, end, RESOURCE_TYPE, &shrink);
+    }
     true
 }
 

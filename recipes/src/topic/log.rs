@@ -104,6 +104,8 @@ pub(super) struct Publication {
 /// The fields of a message that are needed to remove it, decoded without copying.
 #[derive(Debug, Decode)]
 struct MessageFootprint<'b> {
+    #[n(0)]
+    time: Timestamp,
     #[n(1)]
     number: u64,
     #[b(2)]
@@ -121,6 +123,7 @@ struct MessageFootprint<'b> {
 /// What decides which subscriptions a message is for.
 pub(super) struct MessageIdentity {
     pub position: MessagePosition,
+    pub published: Timestamp,
     pub key: Option<Box<str>>,
     /// If it is a dead letter, the subscription that failed on it.
     pub dead_letter_of: Option<SubscriptionName>,
@@ -131,6 +134,7 @@ impl MessageIdentity {
         let message: MessageMetadata<'_> = decoded(&record.value);
         Self {
             position: MessagePosition { revision: record.mod_revision, number: message.number, seq },
+            published: message.time,
             key: message.key.map(Into::into),
             dead_letter_of: message.dead.map(|dead| dead.subscription),
         }
@@ -349,6 +353,7 @@ impl<'n> TopicHandle<'n> {
 
         Some(MessageIdentity {
             position: MessagePosition { revision: publish_id.revision, number: publish_id.number, seq },
+            published: message.time,
             key: message.key.map(Into::into),
             dead_letter_of: message.dead.map(|dead| dead.subscription),
         })

@@ -1,5 +1,7 @@
 //! Creates, changes, seeks and deletes [subscriptions](super::subscription).
 
+use std::collections::BTreeSet;
+
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{Cause, Principal, Purpose, Rejection as StoreRejection, Txn, View};
 
@@ -121,10 +123,14 @@ fn update_forwarding(
     }
 
     if is_redirected {
-        subscription.forwarder_roles = Some(txn.view().role_names(principal));
+        subscription.forwarder_roles = Some(Vec::new());
         suspects::release_all(txn, name, subscription);
     }
     if is_redirected || has_new_filter {
+        // Whoever changes the filter decides how much is forwarded too.
+        let earlier = subscription.forwarder_roles.take().unwrap_or_default();
+        let roles: BTreeSet<_> = earlier.into_iter().chain(txn.view().role_names(principal)).collect();
+        subscription.forwarder_roles = Some(roles.into_iter().collect());
         forwarding::start(txn, name, subscription, None);
     }
 }

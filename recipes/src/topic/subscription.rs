@@ -74,7 +74,7 @@ pub struct Subscription {
     /// At feature level 11, the principal that set `forward_to`.
     #[n(16)]
     pub(super) forwarder: Option<Principal>,
-    /// From level 12, the roles that it had then. Their limits apply to the forwarding.
+    /// From level 12, the roles of those who set `forward_to` or changed the filter since. Their limits apply to the forwarding.
     #[n(17)]
     pub(super) forwarder_roles: Option<Vec<Box<str>>>,
     /// Set while the subscription forwards, if whoever chose its dead-letter topic may not write that.

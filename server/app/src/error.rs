@@ -110,12 +110,10 @@ impl ApiError {
         self
     }
 
-    /// If the quota has rejected a message, names its queue or topic with the `size` of that backlog in bytes.
+    /// Names a queue or topic with the size of its backlog.
     #[must_use]
-    pub(crate) fn with_backlog(mut self, kind: &str, name: &str, size: impl FnOnce() -> u64) -> Self {
-        if self.code == ErrorCode::QuotaExceeded {
-            self.0.detail = format!("{} {kind}={name} {kind}_bytes={}", self.detail, size());
-        }
+    pub(crate) fn with_backlog(mut self, kind: &str, name: &str, bytes: u64) -> Self {
+        self.0.detail = format!("{} {kind}={name} {kind}_bytes={bytes}", self.detail);
         self
     }
 

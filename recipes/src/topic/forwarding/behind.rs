@@ -105,14 +105,14 @@ pub(super) fn queues(view: View<'_>) -> impl Iterator<Item = Box<str>> {
 
 /// Returns a queue for which retention must leave a message.
 ///
-/// A subscriber's own limits must not suspend the retention of other people's topics. So one that they hold back loses
-/// the message, and is not looked at again before its next turn.
+/// A subscription whose feed [may not await](Feed::may_await) it is not looked at again before its next turn.
 pub(super) fn queue_awaiting(txn: &mut Txn<'_>, topic: &str, message: &MessageIdentity) -> Option<Box<str>> {
     for interest in interests::matching(txn.view(), &global_key(AWAITED, &[]), topic, message) {
         while let Some((key, passed, queue)) = first_awaited(txn.view(), &interest)
             && passed < message.position
         {
-            if !Feed::read(txn.view(), &queue).is_some_and(|feed| feed.is_at_own_limit()) {
+            if Feed::read(txn.view(), &queue).is_none_or(|feed| feed.may_await(txn.view(), message.published))
+            {
                 return Some(queue);
             }
             txn.delete(&key, Cause::Command);

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::iter;
 
 use coracle_store::invariants::check_equal;
-use coracle_store::{Cause, Key, Revision, Timestamp, Txn, View};
+use coracle_store::{Cause, Key, Millis, Revision, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::behind;
@@ -28,6 +28,8 @@ const BY_WAIT: u8 = b'p';
 const BY_BLOCKER: u8 = b'B';
 /// More feeds than can have a turn in one entry.
 const MAX_LISTED: usize = 512;
+/// For how long after its publication retention leaves a message that waits for a write rate.
+pub(super) const PACING_GRACE: Millis = Millis(30_000);
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Feed {
@@ -124,9 +126,14 @@ impl Feed {
         }
     }
 
-    /// Whether a setting of the queue or of a role holds the feed back, as opposed to the cluster's quota.
-    pub fn is_at_own_limit(&self) -> bool {
-        matches!(self.wait, Wait::Queue | Wait::Role(_))
+    /// Whether retention must leave a message that the feed has yet to forward. A subscriber's own limits must not
+    /// suspend the retention of other people's topics, but its write rate may spread a burst over some time.
+    pub fn may_await(&self, view: View<'_>, published: Timestamp) -> bool {
+        match self.wait {
+            Wait::Turn | Wait::Quota(_) => true,
+            Wait::Queue => false,
+            Wait::Role(_) => self.wait.end(view).is_some() && view.now() < published.after(PACING_GRACE),
+        }
     }
 
     fn index_keys(&self) -> impl Iterator<Item = Key> + use<> {

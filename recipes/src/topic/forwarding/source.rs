@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use coracle_store::{Cause, Revision, Txn, View};
 
 use super::behind::Behind;
+use crate::queue;
 use crate::topic::log::{MessageIdentity, TopicHandle};
 use crate::topic::position::MessagePosition;
 use crate::topic::read::{self, LocatedMessage, ScanLimits};
@@ -23,6 +24,8 @@ pub(super) struct Source {
     subscription: Subscription,
     stored: Subscription,
     behind: Behind,
+    /// The roles whose limits apply to all its messages.
+    roles: Vec<Box<str>>,
     /// The next messages. If the subscription has requeued ones, this is the first of those.
     ahead: VecDeque<LocatedMessage>,
     /// What opening it has added to the history. Charging that at once could use up the rate before any message moves.
@@ -43,7 +46,10 @@ impl Source {
             // The publishes in between were examined, and none matched.
             subscription.cursor = subscription.cursor.max(behind.passed);
         }
+
+        let authors = subscription.forwarder_roles.as_deref().unwrap_or_default();
         Self {
+            roles: txn.view().accountable_roles(authors, || queue::head_key(&behind.queue)),
             name,
             subscription,
             stored,
@@ -66,8 +72,7 @@ impl Source {
     /// The roles whose limits apply to the next message.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
         let replay = self.behind.replay.iter().filter(|replay| self.passed().revision <= replay.upto);
-        let own = self.subscription.forwarder_roles.iter().flatten();
-        own.chain(replay.flat_map(|replay| &replay.roles)).map(|role| &**role)
+        self.roles.iter().chain(replay.flat_map(|replay| &replay.roles)).map(|role| &**role)
     }
 
     /// Looks for the next messages, and may only get closer to them. Returns how many messages it has scanned.

@@ -16,6 +16,7 @@ use coracle_recipes::queue::{
 };
 use coracle_store::{FeatureLevel, Millis, Revision, Selection, SessionId, View};
 
+use super::backlog::{Destination, name_largest};
 use crate::request::objects::ObjectReader;
 use crate::request::visibility::Visibility;
 use crate::request::write::AppReply;
@@ -91,13 +92,15 @@ pub async fn send(app: &App, caller: Caller, request: Send) -> Result<AppReply<V
         app.require_rule(FeatureLevel::replaces_messages, caller.deadline).await?;
     }
 
-    let name = request.queue.clone();
-    let size = || app.node.read(|store| queue::size_with_dead_letters(store.view(), &name));
+    let principal = caller.principal.clone();
+    let destination = [Destination::Queue(request.queue.clone())];
     let sent = app.run_recipe(caller, Operation::Send(request)).await;
-    sent.map_err(|error| error.with_backlog("queue", &name, size))?.and_then(|outcome| match outcome {
-        Outcome::Sent(sent) => Ok(sent),
-        other => Err(ApiError::unexpected_outcome(&other)),
-    })
+    sent.map_err(|error| name_largest(app, &principal, &destination, error))?.and_then(
+        |outcome| match outcome {
+            Outcome::Sent(sent) => Ok(sent),
+            other => Err(ApiError::unexpected_outcome(&other)),
+        },
+    )
 }
 
 /// Acknowledges deliveries, which removes their messages.

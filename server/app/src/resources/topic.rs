@@ -12,6 +12,7 @@ use coracle_api::ErrorCode;
 use coracle_recipes::topic::{self, Operation, Outcome, Publish, Retention, TopicDetails};
 use coracle_store::Revision;
 
+use super::backlog::{Destination, name_largest};
 use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
@@ -67,12 +68,14 @@ pub async fn publish(
     caller: Caller,
     publish: Publish,
 ) -> Result<AppReply<PublishedRange>, ApiError> {
-    let name = publish.topic.clone();
-    let size = || app.node.read(|store| Some(topic::read(store.view(), &name)?.log?.bytes)).unwrap_or(0);
+    let principal = caller.principal.clone();
+    let destination = [Destination::Topic(publish.topic.clone())];
     let published = app.run_recipe(caller, Operation::Publish(publish)).await;
-    published.map_err(|error| error.with_backlog("topic", &name, size))?.and_then(|outcome| match outcome {
-        Outcome::Published { first, last } => Ok(PublishedRange { first, last }),
-        other => Err(ApiError::unexpected_outcome(&other)),
+    published.map_err(|error| name_largest(app, &principal, &destination, error))?.and_then(|outcome| {
+        match outcome {
+            Outcome::Published { first, last } => Ok(PublishedRange { first, last }),
+            other => Err(ApiError::unexpected_outcome(&other)),
+        }
     })
 }
 

@@ -5,6 +5,7 @@ use coracle_store::command::Transaction;
 use coracle_store::command::reply::TransactionOutcome;
 use coracle_store::{Action, FeatureLevel, Key, Operation, Outcome, Rejection, limits};
 
+use super::backlog::{Destination, name_largest};
 use crate::error::rejection::too_large;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
@@ -24,11 +25,17 @@ pub async fn run(
         }
     }
 
+    let principal = caller.principal.clone();
+    let operations = transaction.then.iter().chain(&transaction.otherwise);
+    let destinations: Vec<_> = operations.filter_map(Destination::of).collect();
+
     let reply = app.propose(caller, Action::Transaction(transaction)).await?;
     if matches!(reply.result, Err(Rejection::ResponseTooLarge(_))) {
         return Err(response_too_large().at_revision(reply.revision));
     }
-    AppReply::of(reply)?.and_then(|outcome| match outcome {
+
+    let reply = AppReply::of(reply).map_err(|error| name_largest(app, &principal, &destinations, error))?;
+    reply.and_then(|outcome| match outcome {
         Outcome::Transaction(done) => Ok(done),
         other => Err(ApiError::unexpected_outcome(&other)),
     })

@@ -8,17 +8,20 @@ use coracle_store::{FeatureLevel, Key, Rejection as StoreRejection, ResourceType
 
 use super::*;
 
-/// The driver's own principal is an administrator. The team may use the names that start with `a.`.
-fn cluster(level: FeatureLevel, limits: RoleLimits) -> Driver {
-    let mut driver = Driver::at(level);
+/// The team may use the names that start with `a.`.
+fn team_role(limits: RoleLimits) -> Role {
     let verbs = [Verb::Read, Verb::Write, Verb::Configure, Verb::Purge]
         .into_iter()
         .fold(Verbs::default(), Verbs::with);
     let own = Rule { verbs, names: NameSet::Prefix(Key::new(ResourceType::ANY, b"a.")) };
-    let roles = [
-        ("admin", Role { rules: vec![Rule::admin()], ..Role::default() }),
-        ("team", Role { rules: vec![own], limits }),
-    ];
+    Role { rules: vec![own], limits }
+}
+
+/// The driver's own principal is an administrator.
+fn cluster(level: FeatureLevel, limits: RoleLimits) -> Driver {
+    let mut driver = Driver::at(level);
+    let roles =
+        [("admin", Role { rules: vec![Rule::admin()], ..Role::default() }), ("team", team_role(limits))];
 
     for (digest, (name, role)) in (1..).zip(roles) {
         let token = AccessToken::new([digest; 32].into(), None, vec![name.into()]);
@@ -65,6 +68,77 @@ fn a_byte_limit_outlasts_the_token_that_set_up_the_forwarding() {
         assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
         assert!((1..20).contains(&subscription(&driver, "a.t").acked));
         assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_byte_limit_applies_whoever_set_up_the_forwarding() {
+    let replace_role: fn(&mut Driver) = |driver| {
+        as_team(driver, |driver| forward(driver, "a.t", "a.q"));
+        delete_team_token(driver);
+        let role = team_role(RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
+        let changes = vec![
+            AuthChange::Remove(AuthKeyKind::Role, "team".into()),
+            AuthChange::Role { name: "successor".into(), role, precondition: Precondition::None },
+        ];
+        driver.action(Action::Auth(changes)).unwrap();
+    };
+    let widen_filter: fn(&mut Driver) = |driver| {
+        let forward_to = Some("a.q".into());
+        declare(
+            driver,
+            "a.t",
+            SettingsChange { filter: Some("rare".into()), forward_to, ..Default::default() },
+        );
+        as_team(driver, |driver| {
+            declare(driver, "a.t", SettingsChange { resets: true, ..Default::default() });
+        });
+    };
+    let without_authentication: fn(&mut Driver) = |driver| {
+        driver.action(Action::Auth(vec![AuthChange::SetEnabled { is_enabled: false }])).unwrap();
+        driver.principal = Driver::at(FeatureLevel::NEWEST).principal;
+        forward(driver, "a.t", "a.q");
+        driver.principal = Principal::token("admin");
+        driver.action(Action::Auth(vec![AuthChange::SetEnabled { is_enabled: true }])).unwrap();
+    };
+
+    for (case, set_up) in [replace_role, widen_filter, without_authentication].into_iter().enumerate() {
+        let mut driver =
+            cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
+        set_up(&mut driver);
+
+        publish_backlog(&mut driver);
+        driver.wait(20);
+        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit), "{case}");
+        assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>(), "{case}");
+    }
+}
+
+#[test]
+fn retention_waits_for_a_write_rate_for_a_limited_time() {
+    for (write_rate, is_in_time) in [(10_000, true), (10, false)] {
+        let limits = RoleLimits { write_rate: Some(write_rate), ..RoleLimits::default() };
+        let mut driver = cluster(FeatureLevel::NEWEST, limits);
+        as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
+        retain(&mut driver, "a.t", Retention { max_messages: Some(5), ..Retention::default() });
+
+        for number in 0..50 {
+            let large = NewTopicMessage { body: format!("{number:2000}").into_bytes().into(), ..draft(0) };
+            try_publish(&mut driver, "a.t", vec![large]).unwrap();
+            driver.wait(20);
+        }
+        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
+        assert_eq!(lost(&driver, "a.t"), 0);
+
+        for _ in 0..35 {
+            driver.wait(1_000);
+        }
+        assert_eq!(retained(&driver, "a.t"), 5);
+
+        let arrived = drain(&mut driver, "a.q").len() as u64;
+        let waiting = if is_in_time { 0 } else { 5 };
+        assert_eq!(arrived == 50, is_in_time);
+        assert_eq!(arrived + waiting + lost(&driver, "a.t"), 50);
     }
 }
 

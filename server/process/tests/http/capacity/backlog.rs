@@ -59,6 +59,19 @@ async fn a_backlog_stops_only_itself_and_its_rejection_names_it() {
 }
 
 #[tokio::test]
+async fn a_rejected_publish_or_transaction_names_the_large_queue() {
+    let (server, _) = start_full("/v1/queues/jobs/messages").await;
+    server.expect(201, "PUT", "/v1/topics/events/subscriptions/s", r#"{"forward_to":"jobs"}"#).await;
+
+    let rejection = server.expect(507, "POST", "/v1/topics/events/messages", vec![b'x'; 60_000]).await.text();
+    assert!(rejection.contains("queue=jobs queue_bytes="), "{rejection}");
+
+    let sends = ["jobs", "other"].map(|queue| json!({ "op": "send", "queue": queue, "value": "a" }));
+    let rejection = server.expect(507, "POST", "/v1/txn", json!({ "then": sends }).to_string()).await.text();
+    assert!(rejection.contains("queue=jobs queue_bytes="), "{rejection}");
+}
+
+#[tokio::test]
 async fn coordination_and_remedies_work_and_the_summary_names_the_backlog() {
     for (object, limit) in
         [("/v1/queues/jobs", r#"{"max_length":500}"#), ("/v1/topics/jobs", r#"{"max_messages":500}"#)]
