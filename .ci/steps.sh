@@ -22,7 +22,7 @@ release=(
 )
 on_change=(
 	'client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m half_failure_sizes:60m
-	generators:10m compatibility_self_test:15m | injected_bugs:90m debug_simulation:120m doc_links:20m other_systems:30m'
+	tracing:15m generators:10m compatibility_self_test:15m | injected_bugs:90m debug_simulation:120m doc_links:20m other_systems:30m'
 	'debug_crashes:40m threaded_faults:45m memory:90m memory_soak:60m instructions:45m openapi_fuzzing:40m
 	client_console:40m client_mutations:45m library_benchmarks:30m job_benchmarks:30m packages:60m kubernetes:150m'
 )
@@ -74,7 +74,7 @@ step_lint_scripts() {
 	install_packages shellcheck pyflakes3
 	need_python
 	git grep -lE '^#!.*(bash|/sh)|^# shellcheck shell' -- ':!*.rs' ':!*.md' ':!examples' | xargs shellcheck --external-sources
-	pyflakes3 deploy/checks tests/fixtures/record tests/schemathesis tests/generators
+	pyflakes3 deploy/checks tests/fixtures/record tests/schemathesis tests/generators tests/tracing
 	with_tool actionlint 1.7.12 actionlint
 	with_tool just 1.48.1 just --summary
 	with_tool kubernetes-helm 4.2 deploy/kubernetes/generate --check
@@ -227,6 +227,9 @@ step_celery_oldest() { need_python && with_release clients/python/adapters/run o
 
 inputs[airflow]=$celery
 step_airflow() { need_python && with_release clients/python/adapters/run airflow; }
+
+inputs[tracing]="$libraries clients/with-node docs/operations/tracing.md tests/tracing"
+step_tracing() { need_python && need_maven && with_release tests/tracing/run; }
 
 inputs[half_failure_sizes]='Cargo.lock core/raft tests/half_failures'
 step_half_failure_sizes() { run_half_failures --nodes 1 && run_half_failures --nodes 5; }

@@ -68,7 +68,32 @@ shared_fields! {
         /// When the written key expires, if it has a deadline.
         #[added]
         pub expires_at: Option<Instant>,
+        /// Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven.
+        #[added]
+        pub origin: Option<Box<MessageOrigin>>,
     }
+}
+
+/// Where a message was before it entered its queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct MessageOrigin {
+    /// The topic from which it was forwarded, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// Its sequence number in that topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seq: Option<u64>,
+    /// The queue in which it became a dead letter, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
+    /// Its ID in that queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// Its message group, which for a forwarded message is its key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -154,6 +179,9 @@ pub(crate) struct EventWire {
     /// When the written key expires, if it has a deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires_at: Option<Instant>,
+    /// Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    origin: Option<Box<MessageOrigin>>,
     /// This and `time` belong to a [`crate::HistoryEvent`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(skip))]
@@ -186,6 +214,7 @@ impl From<EventInfo> for EventWire {
             status,
             size,
             expires_at,
+            origin,
             ..
         } = event;
 
@@ -216,6 +245,7 @@ impl From<EventInfo> for EventWire {
             status,
             size,
             expires_at,
+            origin,
             revision: None,
             time: None,
         }
@@ -250,6 +280,7 @@ impl TryFrom<EventWire> for EventInfo {
             status: wire.status,
             size: wire.size,
             expires_at: wire.expires_at,
+            origin: wire.origin,
         })
     }
 }

@@ -45,7 +45,7 @@ pub use cluster_status::{ClusterInfo, HistoryStatus, SettingsInfo, SettingsUpdat
 pub use code::{Effect, ErrorCode, Retry, UnknownCode};
 #[doc(hidden)]
 pub use compat::*;
-pub use event::EventInfo;
+pub use event::{EventInfo, MessageOrigin};
 pub use frame::{ByeReason, WatchFrame};
 pub use history::{History, HistoryEvent};
 pub use kv::{DeleteResult, Deleted, Entry, KvHistory, KvPage, KvVersion, ListedEntry, Prefix, Put};

@@ -82,6 +82,8 @@ func readJob(d *fastjson.Decoder) *Job {
 			job.Topic = d.Text()
 		case "seq":
 			job.Seq = d.Int()
+		case "traceparent":
+			job.Traceparent = d.Text()
 		case "sent":
 			job.Sent = d.Time()
 		case "since":
@@ -127,6 +129,8 @@ func readTopicMessage(d *fastjson.Decoder) api.TopicMessage {
 			message.Receipt = d.Text()
 		case "deliveries":
 			message.Deliveries = d.Int()
+		case "traceparent":
+			message.Traceparent = d.Text()
 		case "time":
 			message.Time = d.Time()
 		case "until":

@@ -57,6 +57,7 @@ pub struct EventDetails {
     pub owner: Option<Box<str>>,
     /// The status of a service instance after the event.
     pub status: Option<service::Status>,
+    pub origin: Option<queue::MessageOrigin>,
 }
 
 /// Returns the details of the event at `position` in `change`.
@@ -73,7 +74,10 @@ pub fn event_details(change: &Change, position: usize) -> EventDetails {
         lock::RESOURCE_TYPE => add_claim::<lock::Mode>(&mut details, change, event),
         semaphore::RESOURCE_TYPE => add_claim::<semaphore::Permits>(&mut details, change, event),
         election::RESOURCE_TYPE => add_claim::<election::Candidacy>(&mut details, change, event),
-        queue::RESOURCE_TYPE => details.owner = queue::event_owner(event),
+        queue::RESOURCE_TYPE => {
+            details.owner = queue::event_owner(event);
+            details.origin = queue::event_origin(event);
+        }
         barrier::RESOURCE_TYPE => details.reason = barrier::break_reason(event).map(|it| it.name().into()),
         service::RESOURCE_TYPE => {
             details.status = service::instance_change(event).and_then(|(_, _, now)| Some(now?.status()));

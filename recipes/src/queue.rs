@@ -81,8 +81,8 @@ pub use barrier::progress::{
 };
 pub use barrier::{BarrierQueueConfig, Generation};
 pub(crate) use dropped::delete_if_unused;
-pub(crate) use events::{describe, event_owner};
-pub use events::{is_message_event, sent_value, state_transition};
+pub use events::{MessageOrigin, is_message_event, sent_value, state_transition};
+pub(crate) use events::{describe, event_origin, event_owner};
 pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};
 pub use forwarded::HeldBack;
 pub(crate) use forwarded::{

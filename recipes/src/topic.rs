@@ -295,7 +295,8 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
     let before = log.bytes;
     let count = messages.len() as u64;
     let published = PublishSummary::of(&messages);
-    topic.append(txn, &mut log, messages);
+    let trace = txn.message_trace();
+    topic.append(txn, &mut log, messages, trace);
     let first = log.last_seq + 1 - count;
     let last = log.last_seq;
 

@@ -226,6 +226,8 @@ pub struct MessageInfo {
     pub seq: Option<u64>,
     /// The origin of that topic's message. Only present if it is a dead letter from a subscription.
     pub topic_dead: Option<crate::DeadLetter>,
+    /// The W3C `traceparent` of the call that sent or published the message, if it was traced.
+    pub traceparent: Option<String>,
 }
 
 impl From<Message> for MessageInfo {
@@ -241,6 +243,7 @@ impl From<Message> for MessageInfo {
             topic: None,
             seq: None,
             topic_dead: None,
+            traceparent: None,
         }
     }
 }
@@ -258,6 +261,7 @@ impl From<MessageInfo> for MessageWire {
             topic,
             seq,
             topic_dead,
+            traceparent,
         } = info;
 
         // The beginning of a value must not be mistaken for the whole text or JSON document.
@@ -270,6 +274,7 @@ impl From<MessageInfo> for MessageWire {
             topic,
             seq,
             topic_dead,
+            traceparent,
             valid_for,
             owner,
             ..wire
@@ -292,6 +297,7 @@ impl TryFrom<MessageWire> for MessageInfo {
             topic: wire.topic.take(),
             seq,
             topic_dead: wire.topic_dead.take(),
+            traceparent: wire.traceparent.take(),
             message: wire.try_into()?,
         })
     }
@@ -380,6 +386,9 @@ struct MessageWire {
     /// The origin of that topic's message. Only present if it is a dead letter from a subscription.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     topic_dead: Option<crate::DeadLetter>,
+    /// The W3C `traceparent` of the call that sent or published the message, if it was traced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    traceparent: Option<String>,
     /// When the message expires and is no longer delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<Instant>,
@@ -459,6 +468,7 @@ impl From<Message> for MessageWire {
             topic: None,
             seq: None,
             topic_dead: None,
+            traceparent: None,
             expires,
             until,
             valid_for: None,

@@ -214,7 +214,7 @@ pub struct TopicDelivery {
     pub message: TopicMessage,
 }
 
-/// A [`TopicDelivery`] with the time for which it is valid.
+/// A [`TopicDelivery`] with the time for which it is valid, and its trace context.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "MessageWire", try_from = "MessageWire")]
 #[non_exhaustive]
@@ -223,25 +223,31 @@ pub struct TopicDeliveryInfo {
     /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
     /// A delivery with a session ends with the session or after `valid_for`, whichever is first.
     pub valid_for: Option<Span>,
+    /// The W3C `traceparent` of the call that published the message, if it was traced.
+    pub traceparent: Option<String>,
 }
 
 impl From<TopicDelivery> for TopicDeliveryInfo {
     fn from(delivery: TopicDelivery) -> Self {
-        Self { delivery, valid_for: None }
+        Self { delivery, valid_for: None, traceparent: None }
     }
 }
 
 impl From<TopicDeliveryInfo> for MessageWire {
-    fn from(TopicDeliveryInfo { delivery, valid_for }: TopicDeliveryInfo) -> Self {
-        Self { valid_for, ..delivery.into() }
+    fn from(TopicDeliveryInfo { delivery, valid_for, traceparent }: TopicDeliveryInfo) -> Self {
+        Self { valid_for, traceparent, ..delivery.into() }
     }
 }
 
 impl TryFrom<MessageWire> for TopicDeliveryInfo {
     type Error = String;
 
-    fn try_from(wire: MessageWire) -> Result<Self, String> {
-        Ok(Self { valid_for: wire.valid_for, delivery: wire.try_into()? })
+    fn try_from(mut wire: MessageWire) -> Result<Self, String> {
+        Ok(Self {
+            valid_for: wire.valid_for,
+            traceparent: wire.traceparent.take(),
+            delivery: wire.try_into()?,
+        })
     }
 }
 
@@ -262,6 +268,9 @@ struct MessageWire {
     /// A delivery with a session ends with the session or after `valid_for`, whichever is first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     valid_for: Option<Span>,
+    /// For a subscription's delivery, the W3C `traceparent` of the call that published the message, if it was traced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    traceparent: Option<String>,
     /// The name of the topic that the message was published to.
     topic: String,
     /// The message's sequence number in its topic.
@@ -305,6 +314,7 @@ impl From<TopicMessage> for MessageWire {
             deliveries: None,
             until: None,
             valid_for: None,
+            traceparent: None,
             topic,
             seq,
             revision,

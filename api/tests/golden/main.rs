@@ -309,6 +309,10 @@ fn queues() {
     golden::<MessageInfo>(
         r#"{"id":"9-0","value_base64":"MTIz","content_type":"application/json","value_size":7,"truncated":true,"deliveries":1,"sent":"2026-11-22T05:40:11Z","owner":"w"}"#,
     );
+    golden::<MessageInfo>(
+        r#"{"id":"9-0","value":"a","content_type":"text/plain","deliveries":1,"sent":"2026-11-22T05:40:11Z","traceparent":"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}"#,
+    );
+    golden::<coracle_api::MessageOrigin>(r#"{"topic":"t","seq":1,"queue":"q","id":"9-0","group":"k"}"#);
     golden::<Controlled>(r#"{"paused":false,"revision":831}"#);
     golden::<Controlled>(r#"{"paused":false,"generation":3,"released":true,"count":10,"revision":831}"#);
     golden::<Consuming>(r#"{"consumer":"7587d8aa00000001","valid_for":"15s","revision":831}"#);

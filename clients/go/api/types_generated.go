@@ -986,6 +986,8 @@ type Event struct {
 	Version int64 `json:"version,omitzero"`
 	// When the written key expires, if it has a deadline.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Where a message that is sent or removed came from, if it was forwarded, dead-lettered or redriven.
+	Origin *MessageOrigin `json:"origin,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -1227,6 +1229,8 @@ type HistoryEvent struct {
 	Version int64 `json:"version,omitzero"`
 	// When the written key expires, if it has a deadline.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Where a message that is sent or removed came from, if it was forwarded, dead-lettered or redriven.
+	Origin *MessageOrigin `json:"origin,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -1994,6 +1998,20 @@ type MemberSummary struct {
 	Problem string `json:"problem,omitzero"`
 	// The member's software version.
 	Version string `json:"version,omitzero"`
+}
+
+// MessageOrigin: Where a message was before it entered its queue.
+type MessageOrigin struct {
+	// Its message group, which for a forwarded message is its key.
+	Group string `json:"group,omitzero"`
+	// Its ID in that queue.
+	ID string `json:"id,omitzero"`
+	// The queue in which it became a dead letter, if any.
+	Queue string `json:"queue,omitzero"`
+	// Its sequence number in that topic.
+	Seq int64 `json:"seq,omitzero"`
+	// The topic from which it was forwarded, if any.
+	Topic string `json:"topic,omitzero"`
 }
 
 // NewBarrier: Body of PUT /v1/barriers/{name}.
@@ -2819,6 +2837,8 @@ type QueueMessage struct {
 	Topic string `json:"topic,omitzero"`
 	// The origin of that topic's message. Only present if it is a dead letter from a subscription.
 	TopicDead *TopicDeadLetter `json:"topic_dead,omitzero"`
+	// The W3C traceparent of the call that sent or published the message, if it was traced.
+	Traceparent string `json:"traceparent,omitzero"`
 	// Why the message has not been delivered. Only present when a waiting message is read.
 	WaitingFor QueueWaitingFor `json:"waiting_for,omitzero"`
 }
@@ -4108,6 +4128,8 @@ type TopicDelivery struct {
 	ValidFor Duration `json:"valid_for,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
+	// For a subscription's delivery, the W3C traceparent of the call that published the message, if it was traced.
+	Traceparent string `json:"traceparent,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -4165,6 +4187,8 @@ type TopicMessage struct {
 	ValidFor Duration `json:"valid_for,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
+	// For a subscription's delivery, the W3C traceparent of the call that published the message, if it was traced.
+	Traceparent string `json:"traceparent,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].

@@ -38,6 +38,16 @@
         </dependency>
       </dependencies>
     </profile>
+    <profile>
+      <id>opentelemetry</id>
+      <dependencies>
+        <dependency>
+          <groupId>io.opentelemetry</groupId>
+          <artifactId>opentelemetry-sdk-trace</artifactId>
+          <version>1.68.0</version>
+        </dependency>
+      </dependencies>
+    </profile>
     <!-- The oldest supported Jackson, and that of Spring Boot 3.2. -->
     <profile>
       <id>jackson-2.14</id>

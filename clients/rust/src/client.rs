@@ -44,6 +44,7 @@ pub struct Coracle {
     pub(crate) warnings: warnings::Warnings,
     deadline: Duration,
     trace: Option<TraceParent>,
+    current_trace: fn() -> Option<TraceParent>,
 }
 
 /// Configures a [`Coracle`] client. Create it with [`Coracle::builder`].
@@ -58,6 +59,7 @@ pub struct Builder {
     fail_fast: bool,
     on_waiting: Option<fn(&str)>,
     on_rejected: Option<fn(&str)>,
+    current_trace: fn() -> Option<TraceParent>,
     on_token_expiry: Option<fn(coracle_api::Instant)>,
     show_only: bool,
     stale: bool,
@@ -91,6 +93,7 @@ impl Coracle {
             fail_fast: false,
             on_waiting: None,
             on_rejected: None,
+            current_trace: || None,
             on_token_expiry: None,
             show_only: false,
             stale: false,
@@ -364,7 +367,7 @@ impl Coracle {
     }
 
     pub(crate) fn traced(&self, call: ApiCall) -> ApiCall {
-        match self.trace {
+        match self.trace.or_else(self.current_trace) {
             Some(trace) => call.header("traceparent", trace.to_string()),
             None => call,
         }

@@ -397,5 +397,7 @@ rules! {
         counts_all_losses,
         /// Short queues and topics share an allowance beyond a full quota. Below, all sends and publishes are rejected.
         allows_short_sends,
+        /// A message keeps the trace context of its send, and a redriven one its former ID.
+        follows_messages,
     }
 }

@@ -82,7 +82,7 @@ pub struct State {
     /// A reusable buffer for the events of an entry.
     pub(crate) scratch: Vec<Event>,
     pub(crate) annotations: AnnotationPool,
-    /// The trace context of the entry that is being applied. It is only copied into the entry's change.
+    /// The trace context of the entry that is being applied.
     pub(crate) trace: Option<Trace>,
     /// The token or password of the entry that is being applied, for [`crate::Txn::record_waiter`].
     pub(crate) credential: Option<CredentialId>,

@@ -1,11 +1,16 @@
-//! Carries the trace context of a request from its log entry to the change in memory (ADR 0026).
+//! Carries the trace context of a request from its log entry to its change and its messages (ADR 0026).
 //!
-//! The context follows the encoded command, where older versions ignore it. It is not part of the state: no rule reads
-//! it, and it is in no row or hash. A change that was loaded from a checkpoint has none.
+//! The context follows the encoded command, where older versions ignore it. Only messages store it, so a change that was
+//! loaded from a checkpoint has none.
+
+use minicbor::{Decode, Encode};
+
+use crate::txn::Txn;
 
 /// Trace id, span id and flags of W3C Trace Context.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Trace(pub [u8; 25]);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Trace(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 25]);
 
 /// The CBOR header of a byte string of length 25.
 const HEAD: [u8; 2] = [0x58, 25];
@@ -28,5 +33,13 @@ impl Trace {
     pub fn seems_sampled(entry: &[u8]) -> bool {
         let end = entry.last_chunk::<27>().and_then(|end| Self::read(end));
         end.is_some_and(|Self([.., flags])| flags & 1 != 0)
+    }
+}
+
+impl Txn<'_> {
+    /// Returns the trace context that the messages of this entry keep.
+    #[must_use]
+    pub fn message_trace(&self) -> Option<Trace> {
+        self.state.trace.filter(|_| self.level().follows_messages())
     }
 }

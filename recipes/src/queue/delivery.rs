@@ -352,6 +352,7 @@ impl QueueTxn<'_, '_> {
                 .and_then(|arrival| read::generation_info(self.txn.view(), &self.keys, arrival)),
             death: body.death,
             source: body.source,
+            trace: body.trace,
         }
     }
 }

@@ -3,7 +3,7 @@
 use coracle_store::{Cause, Event, Record, Value};
 
 use super::barrier::{Generation, GenerationStage};
-use super::keys::{QueueKeyKind, QueueKeys};
+use super::keys::{MessageId, QueueKeyKind, QueueKeys};
 use super::state::{DeliveryHistory, InFlightMessage, MessageBody, ReceiverRecord};
 use super::{MessageStateKind, NAME, decoded};
 use crate::EventDescription;
@@ -60,6 +60,27 @@ pub(crate) fn event_owner(event: &Event) -> Option<Box<str>> {
         QueueKeyKind::Waiter => decoded::<ReceiverRecord>(&record.value).owner,
         _ => None,
     }
+}
+
+/// Where a message was before it entered its queue. At least one of the two places is set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MessageOrigin {
+    /// The topic and seq from which it was forwarded.
+    pub topic: Option<(Box<str>, u64)>,
+    /// Its queue and ID before it became a dead letter.
+    pub queue: Option<(Box<str>, MessageId)>,
+    pub group: Option<Box<str>>,
+}
+
+/// Returns the origin of the message that an event adds or removes, unless it was sent to its queue.
+pub(crate) fn event_origin(event: &Event) -> Option<MessageOrigin> {
+    let Some((_, QueueKeyKind::Body(_))) = QueueKeys::parse(&event.key) else { return None };
+    let body: MessageBody<'_> = decoded(&event.record.as_ref().or(event.previous.as_ref())?.value);
+
+    let group = body.group.map(Into::into).or_else(|| body.death.as_ref()?.group.clone());
+    let topic = body.source.map(|source| (source.topic, source.seq));
+    let queue = body.death.map(|death| (death.queue, death.id)).or(body.redriven_from);
+    (topic.is_some() || queue.is_some()).then_some(MessageOrigin { topic, queue, group })
 }
 
 /// Returns whether an in-flight record starts a new delivery, rather than updating the previous one.

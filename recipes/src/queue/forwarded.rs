@@ -237,6 +237,7 @@ fn draft_of(found: &LocatedMessage, keeps_origin: bool) -> NewMessage<'_> {
     NewMessage {
         group: message.key.as_deref(),
         expires: message.expires,
+        trace: message.trace,
         source: Some(TopicSource { topic: Box::from(&**topic), seq: position.seq, dead }),
         ..NewMessage::plain(&message.body, content_type.clone(), message.headers.iter().map(header).collect())
     }

@@ -1,6 +1,6 @@
 //! The outcomes and rejections of queue operations.
 
-use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
+use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Trace, Value};
 use minicbor::{Decode, Encode};
 
 use super::barrier::rerun::ItemBinding;
@@ -168,6 +168,8 @@ pub struct Delivery {
     /// Set if a subscription has forwarded the message.
     #[n(13)]
     pub source: Option<TopicSource>,
+    #[n(14)]
+    pub trace: Option<Trace>,
 }
 
 /// The topic message that a subscription has forwarded.

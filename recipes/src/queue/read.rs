@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_store::limits::VALUE_BYTES;
-use coracle_store::{ContentType, Key, Record, Revision, SessionId, Timestamp, Value, View};
+use coracle_store::{ContentType, Key, Record, Revision, SessionId, Timestamp, Trace, Value, View};
 
 use super::barrier::{self, Generation};
 use super::keys::{MessageId, QueueKeys};
@@ -140,6 +140,7 @@ pub struct MessageDetails {
     pub dedup_id: Option<Box<str>>,
     /// Set if a subscription has forwarded the message.
     pub source: Option<TopicSource>,
+    pub trace: Option<Trace>,
     /// The pagination cursor that continues after this message.
     pub position: Vec<u8>,
 }
@@ -434,6 +435,7 @@ impl MessageHandle {
             content_type: self.record.content_type.clone(),
             dedup_id: body.dedup_id.or_else(|| body.death.as_ref()?.dedup_id.as_deref()).map(Into::into),
             source: body.source,
+            trace: body.trace,
             death: body.death,
             generation_info: self.generation_info.clone(),
             name: body.item.and_then(|arrival| arrival.id).map(Into::into),

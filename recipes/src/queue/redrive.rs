@@ -247,11 +247,13 @@ impl RedrivenMessage {
         let mut queue_txn = QueueTxn::open(txn, &self.target);
         let kind = queue_txn.config.kind;
         let was = self.death.as_ref();
+        let follows_messages = queue_txn.txn.level().follows_messages();
 
         let draft = NewMessage {
             priority: was.and_then(|was| was.priority).filter(|_| kind == Kind::Priority).unwrap_or(0),
             group: was.and_then(|was| was.group.as_deref()).filter(|_| kind != Kind::Barrier),
             dedup_id: was.and_then(|was| was.dedup_id.as_deref()),
+            redriven_from: was.filter(|_| follows_messages).map(|was| (was.queue.clone(), was.id)),
             ..NewMessage::copy_of(body, &self.record)
         };
 

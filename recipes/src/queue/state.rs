@@ -1,6 +1,6 @@
 //! The records that are stored under a queue's keys.
 
-use coracle_store::{Millis, Revision, SessionId, Timestamp};
+use coracle_store::{Millis, Revision, SessionId, Timestamp, Trace};
 use minicbor::{Decode, Encode};
 
 use super::dropped::DroppedCount;
@@ -119,6 +119,12 @@ pub(super) struct MessageBody<'b> {
     /// Set if a subscription has forwarded the message.
     #[n(11)]
     pub source: Option<TopicSource>,
+    /// The trace context of the call that sent or published it.
+    #[n(12)]
+    pub trace: Option<Trace>,
+    /// If it was redriven, its queue and ID before it became a dead letter.
+    #[n(13)]
+    pub redriven_from: Option<(Box<str>, MessageId)>,
 }
 
 impl MessageBody<'_> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coracle_store::{Cause, ContentType, Key, Millis, Record, Timestamp, Txn, Value};
+use coracle_store::{Cause, ContentType, Key, Millis, Record, Timestamp, Trace, Txn, Value};
 
 use super::barrier::ItemOutcome;
 use super::keys::{MessageId, QueueKeys, ReadyPosition};
@@ -40,6 +40,8 @@ pub(super) struct NewMessage<'d> {
     pub dedup_id: Option<&'d str>,
     pub schedule: Option<SendingSchedule<'d>>,
     pub source: Option<TopicSource>,
+    pub trace: Option<Trace>,
+    pub redriven_from: Option<(Box<str>, MessageId)>,
     /// Whether an item of a barrier queue was sent for one generation.
     pub names_generation: bool,
 }
@@ -58,13 +60,16 @@ impl<'d> NewMessage<'d> {
             dedup_id: None,
             schedule: None,
             source: None,
+            trace: None,
+            redriven_from: None,
             names_generation: false,
         }
     }
 
     /// Creates a message with the content of a stored one, for another queue or generation.
     pub fn copy_of(body: MessageBody<'d>, record: &Record) -> Self {
-        Self { source: body.source, ..Self::plain(body.value, record.content_type.clone(), body.headers) }
+        let content = Self::plain(body.value, record.content_type.clone(), body.headers);
+        Self { source: body.source, trace: body.trace, ..content }
     }
 }
 
@@ -185,6 +190,8 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             schedule: draft.schedule.map(|it| it.name),
             max_deliveries: draft.schedule.and_then(|it| it.max_attempts),
             source: draft.source,
+            trace: draft.trace,
+            redriven_from: draft.redriven_from,
         };
 
         if let Some(at) = body.expires {

@@ -177,7 +177,7 @@ fn publish(
         return;
     };
 
-    let Message { key, headers, body, dead: before, .. } = message;
+    let Message { key, headers, body, dead: before, trace, .. } = message;
     let before = before.filter(|_| txn.level().dead_letter_history()).map(|dead| {
         let mut names = dead.earlier_subscriptions.unwrap_or_default();
         names.push(dead.subscription);
@@ -202,7 +202,7 @@ fn publish(
     let retention = Retention { max_bytes, overflow: Overflow::DropOldest, ..bounds };
 
     let published = PublishSummary::of(std::slice::from_ref(&draft));
-    topic.append(txn, &mut log, vec![draft]);
+    topic.append(txn, &mut log, vec![draft], trace);
     unconsumed::mark_unreceived(txn, &topic, log.last_seq);
     let kept = retention::enforce(txn, &topic, &mut log, &retention, &published);
     debug_assert!(kept.is_ok(), "`DropOldest` never rejects a publish");

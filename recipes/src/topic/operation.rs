@@ -1,6 +1,6 @@
 //! The operations, outcomes and rejections of topics.
 
-use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
+use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Trace, Value};
 use minicbor::{Decode, Encode};
 
 use super::{
@@ -110,6 +110,9 @@ pub struct Message {
     pub body: Value,
     #[n(6)]
     pub dead: Option<DeadLetterInfo>,
+    /// The trace context of the call that published it.
+    #[n(7)]
+    pub trace: Option<Trace>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

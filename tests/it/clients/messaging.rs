@@ -59,6 +59,14 @@ async fn each_output_format_has_all_items() {
 }
 
 #[tokio::test]
+async fn a_command_continues_the_trace_of_its_sender() {
+    let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    let send = format!("(export TRACEPARENT={trace}; quiet queue send q a)");
+    let work = "c queue work q --once -- printenv TRACEPARENT";
+    prints(&Scene::new().await, &[(&send, ""), (work, &format!("{trace}\n"))]);
+}
+
+#[tokio::test]
 async fn a_subscription_forwards_until_it_is_told_to_stop() {
     let set = "c topic subscription set 'o.*' s -o table";
     let held_back = "timeout 60 sh -c \"until coracle topic subscription ls 'o.*' -o table | grep -q 'q  *queue_full'; \

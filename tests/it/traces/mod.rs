@@ -2,6 +2,7 @@
 
 pub mod collector;
 mod export;
+mod handlers;
 mod propagation;
 mod spans;
 

@@ -159,6 +159,7 @@ pub fn event_subject(event: &EventInfo) -> String {
 /// Returns the optional fields of an event, each as `name=value`.
 pub fn event_details(event: &EventInfo) -> Vec<String> {
     let text = |text: &Option<String>| text.as_ref().map(|text| readable(text.as_bytes()));
+    let origin = event.origin.as_deref().cloned().unwrap_or_default();
     let fields = [
         ("session", event.session.map(|session| session.to_string())),
         ("token", event.token.map(|token| token.to_string())),
@@ -169,6 +170,11 @@ pub fn event_details(event: &EventInfo) -> Vec<String> {
         ("size", event.size.map(|size| size.to_string())),
         ("principal", text(&event.principal)),
         ("reason", text(&event.reason)),
+        ("from_topic", text(&origin.topic)),
+        ("from_seq", origin.seq.map(|seq| seq.to_string())),
+        ("from_queue", text(&origin.queue)),
+        ("from_id", text(&origin.id)),
+        ("group", text(&origin.group)),
     ];
     fields.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?))).collect()
 }

@@ -106,6 +106,9 @@ function details(event) {
     event.status && word(event.status),
     event.cause !== event.op && event.cause && word(event.cause),
     event.reason && ['“', prose(event.reason, 200), '”'],
+    event.origin?.topic && ['from topic ', name(event.origin.topic), ` #${event.origin.seq}`],
+    event.origin?.id && ['formerly ', name(event.origin.id), ' in ', name(event.origin.queue ?? '')],
+    event.origin?.group && ['group ', name(event.origin.group)],
     event.token && `${HAS_GENERATIONS.has(event.family) ? 'generation' : 'token'} ${event.token}`,
     typeof event.size === 'number' && bytes(event.size),
   ];

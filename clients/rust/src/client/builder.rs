@@ -134,6 +134,13 @@ impl Builder {
         self
     }
 
+    /// Sets a function that returns the trace context of the current call. [`Coracle::with_traceparent`] overrides it.
+    #[must_use]
+    pub fn traceparent(mut self, current: fn() -> Option<coracle_api::TraceParent>) -> Self {
+        self.current_trace = current;
+        self
+    }
+
     /// Sends no requests. Each call instead returns [`Error::Shown`] with the equivalent curl command.
     #[must_use]
     #[doc(alias("dry run", "curl"))]
@@ -182,6 +189,7 @@ impl Builder {
             warnings: super::warnings::Warnings::default(),
             deadline: self.deadline,
             trace: None,
+            current_trace: self.current_trace,
         })
     }
 }

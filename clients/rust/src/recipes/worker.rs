@@ -20,7 +20,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use coracle_api::queue::{Message, MessageInfo, ReceivedBatch};
-use coracle_api::{Effect, ErrorCode, Gap, Span, TopicBatch, TopicDelivery};
+use coracle_api::{Effect, ErrorCode, Gap, Span, TopicBatch, TopicDelivery, TopicDeliveryInfo};
 use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -174,11 +174,16 @@ macro_rules! run_methods {
 run_methods! {
     Message, ReceivedBatch, without_info;
     MessageInfo, ReceivedBatch, std::convert::identity;
-    TopicDelivery, TopicBatch, std::convert::identity;
+    TopicDelivery, TopicBatch, without_delivery_info;
+    TopicDeliveryInfo, TopicBatch, std::convert::identity;
 }
 
 fn without_info(info: MessageInfo) -> Message {
     info.message
+}
+
+fn without_delivery_info(info: TopicDeliveryInfo) -> TopicDelivery {
+    info.delivery
 }
 
 impl Worker<Message> {
@@ -189,8 +194,27 @@ impl Worker<Message> {
         self
     }
 
-    /// Gives the handler a [`MessageInfo`], which also has the `topic` and `seq` of a forwarded message.
+    /// Gives the handler a [`MessageInfo`], which also has the `traceparent`, and the `topic` of a forwarded message.
     pub fn with_info(self) -> Worker<MessageInfo> {
+        self.with_message_type()
+    }
+}
+
+impl Worker<TopicDelivery> {
+    /// Sets a callback for each range of messages that retention removed before they were delivered.
+    pub fn on_gap(mut self, callback: impl Fn(&Gap) + Send + Sync + 'static) -> Self {
+        self.on_gap = Some(Arc::new(callback));
+        self
+    }
+
+    /// Gives the handler a [`TopicDeliveryInfo`], which also has the `traceparent`.
+    pub fn with_info(self) -> Worker<TopicDeliveryInfo> {
+        self.with_message_type()
+    }
+}
+
+impl<M> Worker<M> {
+    fn with_message_type<N>(self) -> Worker<N> {
         let Self {
             source, concurrency, visibility, owner, session, time_limit, grace, on_error, on_gap, ..
         } = self;
@@ -208,17 +232,7 @@ impl Worker<Message> {
             messages,
         }
     }
-}
 
-impl Worker<TopicDelivery> {
-    /// Sets a callback for each range of messages that retention removed before they were delivered.
-    pub fn on_gap(mut self, callback: impl Fn(&Gap) + Send + Sync + 'static) -> Self {
-        self.on_gap = Some(Arc::new(callback));
-        self
-    }
-}
-
-impl<M> Worker<M> {
     async fn run_until_closed<B, F, E>(
         &self,
         stop: impl Future,

@@ -708,6 +708,8 @@ export interface Event {
   version?: number;
   /** When the written key expires, if it has a deadline. */
   expires_at?: string;
+  /** Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven. */
+  origin?: MessageOrigin;
 }
 
 /** The number of objects of one resource type, including those that the caller may not read. */
@@ -908,6 +910,8 @@ export interface HistoryEvent {
   version?: number;
   /** When the written key expires, if it has a deadline. */
   expires_at?: string;
+  /** Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven. */
+  origin?: MessageOrigin;
 }
 
 /** The retained history on one node. */
@@ -1616,6 +1620,20 @@ export interface MemberSummary {
   problem?: string;
   /** The member's software version. */
   version?: string;
+}
+
+/** Where a message was before it entered its queue. */
+export interface MessageOrigin {
+  /** Its message group, which for a forwarded message is its key. */
+  group?: string;
+  /** Its ID in that queue. */
+  id?: string;
+  /** The queue in which it became a dead letter, if any. */
+  queue?: string;
+  /** Its sequence number in that topic. */
+  seq?: number;
+  /** The topic from which it was forwarded, if any. */
+  topic?: string;
 }
 
 /** Body of `PUT /v1/barriers/{name}`. */
@@ -2363,6 +2381,8 @@ export interface QueueMessage {
   topic?: string;
   /** The origin of that topic's message. Only present if it is a dead letter from a subscription. */
   topic_dead?: TopicDeadLetter;
+  /** The W3C `traceparent` of the call that sent or published the message, if it was traced. */
+  traceparent?: string;
   /** Why the message has not been delivered. Only present when a waiting message is read. */
   waiting_for?: Open<QueueWaitingFor>;
 }
@@ -3677,6 +3697,8 @@ export interface TopicDelivery {
   valid_for?: string;
   /** The stored value and its content type. */
   value?: Value;
+  /** For a subscription's delivery, the W3C `traceparent` of the call that published the message, if it was traced. */
+  traceparent?: string;
 }
 
 /** A message of a topic. */
@@ -3713,6 +3735,8 @@ export interface TopicMessage {
   valid_for?: string;
   /** The stored value and its content type. */
   value?: Value;
+  /** For a subscription's delivery, the W3C `traceparent` of the call that published the message, if it was traced. */
+  traceparent?: string;
 }
 
 /** A page of `GET /v1/topics/{topic}/messages`. */

@@ -58,6 +58,7 @@ pub fn definitions() -> Value {
         "Coracle-Seq": header("With `format=raw`, the message's sequence number.", number),
         "Coracle-Session": header("The session that the key or delivery is attached to.", &json!({ "type": "string", "pattern": schema::SESSION })),
         "Coracle-Topic": header("With `format=raw`, the message's topic, percent-encoded.", text),
+        "Coracle-Traceparent": header("With `format=raw`, the trace context of the call that sent the message, if it was traced.", text),
         "Coracle-Valid-For": header("With `format=raw`, the time until the delivery's visibility timeout ends, if it has one.", text),
         "Coracle-Version": header("The number of writes to the key since it was created.", number),
         "Coracle-Waited": header("How long the request waited. `valid_for` and visibility timeouts count from the time the request was sent plus this duration.", text),

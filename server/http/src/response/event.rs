@@ -1,6 +1,5 @@
 //! Serializes events, for streams and for the history.
 
-use coracle_api::TraceParent;
 use coracle_app::resources::history::SessionTransition;
 use coracle_app::resources::history::attribution::Attribution;
 use coracle_recipes::{EventDescription, EventDetails, counter, election, group};
@@ -148,7 +147,7 @@ pub fn named_event(out: &mut Vec<u8>, event: &Event, described: &EventDescriptio
 
 /// Adds the author, cause and other details of the event at `index` in `change` to the JSON object at the end of `out`.
 pub fn add_details(out: &mut Vec<u8>, attribution: &Attribution, change: &Change, index: usize) {
-    let EventDetails { cause, reason, owner, status } = attribution.details(change, index);
+    let EventDetails { cause, reason, owner, status, origin } = attribution.details(change, index);
     // The store's own cause has been written already.
     let cause = cause.filter(|_| change.events[index].cause == Cause::Command);
     let principal = attribution.author(change, index).map(|author| &*author.0);
@@ -161,8 +160,12 @@ pub fn add_details(out: &mut Vec<u8>, attribution: &Attribution, change: &Change
         json::field(out, "status");
         json::to_json(out, &wire::instance_status(status));
     }
+    if let Some(origin) = origin {
+        json::field(out, "origin");
+        json::to_json(out, &wire::message_origin(origin));
+    }
     out.push(b'}');
     if let Some(trace) = &change.trace {
-        json::add_traceparent(out, &TraceParent::from_bytes(trace.0).to_string());
+        json::add_traceparent(out, &wire::traceparent(**trace));
     }
 }

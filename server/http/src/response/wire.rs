@@ -6,14 +6,27 @@ use coracle_app::calendar::instant;
 use coracle_app::error::claim::Blocker;
 use coracle_app::wait::wakeup::EvictionReason;
 use coracle_recipes::lock::Mode;
+use coracle_recipes::queue::MessageOrigin;
 use coracle_recipes::service::Status;
 use coracle_recipes::service::{Settings, Strategy};
-use coracle_store::{Cause, Millis, Revision, Session, SessionId};
+use coracle_store::{Cause, Millis, Revision, Session, SessionId, Trace};
 
 /// # Panics
 /// Never panics: the invalid ID 0 is converted to 1.
 pub fn session(id: SessionId) -> api::SessionId {
     api::SessionId::new(id.0.max(1)).expect("every non-zero value is a valid session ID")
+}
+
+pub fn traceparent(trace: Trace) -> String {
+    api::TraceParent::from_bytes(trace.0).to_string()
+}
+
+pub fn message_origin(MessageOrigin { topic, queue, group }: MessageOrigin) -> api::MessageOrigin {
+    let mut origin = api::MessageOrigin::default();
+    (origin.topic, origin.seq) = topic.map(|(topic, seq)| (topic.into(), seq)).unzip();
+    (origin.queue, origin.id) = queue.map(|(queue, id)| (queue.into(), id.to_string())).unzip();
+    origin.group = group.map(Into::into);
+    origin
 }
 
 pub fn optional(text: &str) -> Option<String> {

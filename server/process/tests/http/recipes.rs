@@ -8,6 +8,7 @@ mod idle_receivers;
 mod idle_waiters;
 mod lock_break;
 mod lock_nesting;
+mod message_traces;
 mod queues;
 mod service_lists;
 mod service_watches;

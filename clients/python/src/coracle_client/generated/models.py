@@ -357,6 +357,7 @@ class Event(Model):
     value: Value | None
     version: int | None
     expires_at: datetime | None
+    origin: MessageOrigin | None
 
 
 class FamilyCount(Model):
@@ -471,6 +472,7 @@ class HistoryEvent(Model):
     value: Any
     version: int | None
     expires_at: datetime | None
+    origin: MessageOrigin | None
 
 
 class HistoryStatus(Model):
@@ -837,6 +839,15 @@ class MemberSummary(Model):
     version: str | None
 
 
+class MessageOrigin(Model):
+    """Where a message was before it entered its queue."""
+    group: str | None
+    id: str | None
+    queue: str | None
+    seq: int | None
+    topic: str | None
+
+
 class OperationResult(Model):
     """Result of one operation."""
     op: str
@@ -1120,6 +1131,7 @@ class QueueMessage(Model):
     seq: int | None
     topic: str | None
     topic_dead: TopicDeadLetter | None
+    traceparent: str | None
     waiting_for: str | None
 
 
@@ -1700,6 +1712,7 @@ class TopicDelivery(Model):
     until: datetime | None
     valid_for: timedelta | None
     value: Value
+    traceparent: str | None
 
 
 class TopicMessage(Model):
@@ -1717,6 +1730,7 @@ class TopicMessage(Model):
     until: datetime | None
     valid_for: timedelta | None
     value: Value
+    traceparent: str | None
 
 
 class TopicMessages(Model):

@@ -112,6 +112,11 @@ class BaseJob:
         return self._message.seq
 
     @property
+    def traceparent(self) -> str | None:
+        """The W3C trace context of the call that sent or published the message."""
+        return self._message.traceparent
+
+    @property
     def value(self) -> Value:
         return self._message.value
 

@@ -29,6 +29,7 @@ pub struct Job {
     topic: Option<String>,
     seq: Option<u64>,
     topic_dead: Option<Box<coracle_api::DeadLetter>>,
+    traceparent: Option<String>,
     /// The revision of the response that delivered it.
     revision: u64,
     lost: watch::Receiver<Option<LossReason>>,
@@ -42,7 +43,7 @@ pub struct Job {
 impl Job {
     pub(super) fn new(
         queue: Queue,
-        MessageInfo { message, topic, seq, topic_dead, .. }: MessageInfo,
+        MessageInfo { message, topic, seq, topic_dead, traceparent, .. }: MessageInfo,
         revision: u64,
         requested: Option<Duration>,
         since: BootInstant,
@@ -90,6 +91,7 @@ impl Job {
             topic,
             seq,
             topic_dead: topic_dead.map(Box::new),
+            traceparent,
             revision,
             lost,
             until,
@@ -124,6 +126,12 @@ impl Job {
     #[must_use]
     pub fn topic_dead(&self) -> Option<&coracle_api::DeadLetter> {
         self.topic_dead.as_deref()
+    }
+
+    /// Returns the W3C `traceparent` of the call that sent or published the message, if it was traced.
+    #[must_use]
+    pub fn traceparent(&self) -> Option<&str> {
+        self.traceparent.as_deref()
     }
 
     /// Returns the message's payload. That of a batch has only its counts, and the values are in [`Message::items`].

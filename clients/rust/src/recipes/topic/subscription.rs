@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use coracle_api::{
-    Deleted, Gap, ReceiptResults, SubscriptionInfo, SubscriptionSpec, TopicBatch, TopicDelivery,
+    Deleted, Gap, ReceiptResults, SubscriptionInfo, SubscriptionSpec, TopicBatch, TopicDeliveryInfo,
     TopicMessage, TopicReceived,
 };
 use reqwest::Method;
@@ -158,7 +158,7 @@ impl DeliveryBatch for TopicReceived {
 #[doc(alias = "consumer")]
 pub struct Consume {
     receive: Receive<Subscription>,
-    ready: VecDeque<TopicDelivery>,
+    ready: VecDeque<TopicDeliveryInfo>,
     acks: Vec<String>,
     /// Shared with cancelled receives, because the server reports a gap only once.
     gap: watch::Sender<Option<Gap>>,
@@ -178,8 +178,8 @@ impl Consume {
     /// See [`Error`].
     pub async fn next(&mut self) -> Result<Delivery, Error> {
         loop {
-            if let Some(delivery) = self.ready.pop_front() {
-                return Ok(Delivery { subscription: self.receive.source.clone(), delivery });
+            if let Some(info) = self.ready.pop_front() {
+                return Ok(Delivery { subscription: self.receive.source.clone(), info });
             }
             if self.acks.len() > MAX_ACKS_IN_QUERY {
                 self.flush().await?;
@@ -192,8 +192,7 @@ impl Consume {
             }
 
             let gap = self.gap.clone();
-            let note_gap =
-                move |received: &TopicReceived| gap.send_modify(|gap| *gap = received.gap.or(*gap));
+            let note_gap = move |received: &TopicBatch| gap.send_modify(|gap| *gap = received.gap.or(*gap));
             let result = self
                 .receive
                 .source
@@ -211,7 +210,7 @@ impl Consume {
 
     /// Marks a delivery as finished. It is acknowledged with the next receive, or by [`Consume::flush`].
     pub fn done(&mut self, delivery: Delivery) {
-        self.acks.push(delivery.delivery.receipt);
+        self.acks.push(delivery.info.delivery.receipt);
     }
 
     /// Acknowledges the finished deliveries now.
@@ -247,7 +246,7 @@ impl Drop for Consume {
         for done in self.acks.chunks(MAX_ACKS_PER_REQUEST) {
             drop(inbox.ack_later(done.to_vec()));
         }
-        drop(inbox.requeue(self.ready.drain(..).map(|delivery| delivery.receipt).collect()));
+        drop(inbox.requeue(self.ready.drain(..).map(|info| info.delivery.receipt).collect()));
     }
 }
 
@@ -255,45 +254,51 @@ impl Drop for Consume {
 #[derive(Debug, Clone)]
 pub struct Delivery {
     subscription: Subscription,
-    delivery: TopicDelivery,
+    info: TopicDeliveryInfo,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Delivery {
     #[must_use]
     pub fn message(&self) -> &TopicMessage {
-        &self.delivery.message
+        &self.info.delivery.message
     }
 
     /// Returns the message's payload.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
-        &self.delivery.message.value.bytes
+        &self.info.delivery.message.value.bytes
+    }
+
+    /// Returns the W3C `traceparent` of the call that published the message, if it was traced.
+    #[must_use]
+    pub fn traceparent(&self) -> Option<&str> {
+        self.info.traceparent.as_deref()
     }
 
     /// Returns how many times the message has been delivered, starting at 1.
     #[must_use]
     pub fn deliveries(&self) -> u64 {
-        self.delivery.deliveries
+        self.info.delivery.deliveries
     }
 
     #[must_use]
     pub fn receipt(&self) -> &str {
-        &self.delivery.receipt
+        &self.info.delivery.receipt
     }
 
     /// Acknowledges the message. Fails with `receipt_stale` if it has been redelivered in the meantime.
     pub async fn ack(self) -> Result<(), Error> {
-        self.subscription.ack_all(vec![self.delivery.receipt]).await.map(drop)
+        self.subscription.ack_all(vec![self.info.delivery.receipt]).await.map(drop)
     }
 
     /// Returns the message to the subscription for redelivery.
     pub async fn nack(self, nack: &Nack) -> Result<(), Error> {
-        self.subscription.nack_all(vec![self.delivery.receipt], nack).await.map(drop)
+        self.subscription.nack_all(vec![self.info.delivery.receipt], nack).await.map(drop)
     }
 
     /// Restarts the visibility timeout. `visibility` defaults to the subscription's setting.
     pub async fn renew(&self, visibility: Option<Duration>) -> Result<(), Error> {
-        self.subscription.renew_all(vec![self.delivery.receipt.clone()], visibility).await.map(drop)
+        self.subscription.renew_all(vec![self.info.delivery.receipt.clone()], visibility).await.map(drop)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coracle_api::queue::{Message, MessageInfo, ReceivedBatch};
-use coracle_api::{Gap, ReceiptResult, Span, TopicBatch, TopicDelivery, TopicDeliveryInfo};
+use coracle_api::{Gap, ReceiptResult, Span, TopicBatch, TopicDeliveryInfo};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -148,7 +148,7 @@ impl WorkBatch for ReceivedBatch {
 }
 
 impl WorkBatch for TopicBatch {
-    type Message = TopicDelivery;
+    type Message = TopicDeliveryInfo;
 
     const KEEPS_POSITION: bool = false;
 
@@ -168,15 +168,15 @@ impl WorkBatch for TopicBatch {
         self.gap
     }
 
-    fn into_items(self) -> Result<Vec<(TopicDelivery, DeliveryTerms)>, Error> {
-        let item = |TopicDeliveryInfo { delivery, valid_for, .. }| {
+    fn into_items(self) -> Result<Vec<(TopicDeliveryInfo, DeliveryTerms)>, Error> {
+        let item = |info: TopicDeliveryInfo| {
             let terms = DeliveryTerms {
-                receipt: delivery.receipt.clone(),
-                deliveries: delivery.deliveries,
+                receipt: info.delivery.receipt.clone(),
+                deliveries: info.delivery.deliveries,
                 revision: self.revision,
-                valid_for,
+                valid_for: info.valid_for,
             };
-            (delivery, terms)
+            (info, terms)
         };
         Ok(self.items.into_iter().map(item).collect())
     }

@@ -37,6 +37,7 @@ pub fn deliveries(received: &QueueReceived) -> impl Iterator<Item = (MessageId, 
     delivered.messages.iter().zip(visibility_left).map(|(it, valid_for)| {
         let mut message = with_source(delivery(it, delivered.session), it.source.as_ref());
         message.valid_for = *valid_for;
+        message.traceparent = it.trace.map(ids::traceparent);
         (it.id, message)
     })
 }
@@ -114,6 +115,7 @@ fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Message {
 pub fn browsed(details: &MessageDetails, is_preview: bool) -> wire::MessageInfo {
     let mut message = with_source(item(details), details.source.as_ref());
     message.dedup_id = text(details.dedup_id.as_deref());
+    message.traceparent = details.trace.map(ids::traceparent);
     message.owner = text(details.owner.as_deref());
     message.waiting_for = details.waiting_for.map(flow::waiting_for);
     message.value_size = is_preview.then_some(details.value_size as u64);

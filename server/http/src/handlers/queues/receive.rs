@@ -33,6 +33,7 @@ pub fn routes() -> Routes {
                 "Coracle-Valid-For",
                 "Coracle-Topic",
                 "Coracle-Seq",
+                "Coracle-Traceparent",
                 "Coracle-Meta-Name",
             ])
             .responds(200, Content::Value)
@@ -213,6 +214,9 @@ fn raw(mut done: AppReply<QueueReceived>, is_once: bool) -> Reply<api::queue::Re
     if let Some(source) = &message.source {
         add("coracle-topic", &topic_header(&source.topic));
         add("coracle-seq", &source.seq.to_string());
+    }
+    if let Some(trace) = message.trace {
+        add("coracle-traceparent", &crate::response::wire::traceparent(trace));
     }
     if lacks_items {
         add(

@@ -19,6 +19,7 @@ const RECEIPT: HeaderName = HeaderName::from_static("coracle-receipt");
 const TOPIC: HeaderName = HeaderName::from_static("coracle-topic");
 const GAP: HeaderName = HeaderName::from_static("coracle-gap");
 const SEQ: HeaderName = HeaderName::from_static("coracle-seq");
+const TRACEPARENT: HeaderName = HeaderName::from_static("coracle-traceparent");
 const DELIVERIES: HeaderName = HeaderName::from_static("coracle-deliveries");
 const SESSION: HeaderName = HeaderName::from_static("coracle-session");
 
@@ -167,6 +168,7 @@ pub fn deliveries(deliveries: &[Delivery], visibility_left: &[Option<Span>]) -> 
             message: message(&found(delivery)),
         });
         item.valid_for = *valid_for;
+        item.traceparent = delivery.message.trace.map(wire::traceparent);
         item
     };
     deliveries.iter().zip(visibility_left).map(convert).collect()
@@ -207,6 +209,7 @@ pub fn raw_delivery(done: &AppReply<SubscriptionReceived>) -> Reply<api::TopicBa
         .header(RECEIPT, Some(receipts::encode(got.receipt)))
         .header(TOPIC, Some(topic_header(&got.topic)))
         .header(SEQ, Some(got.receipt.position.seq))
+        .header(TRACEPARENT, got.message.trace.map(wire::traceparent))
         .header(DELIVERIES, Some(got.deliveries))
         .header(respond::VALID_FOR, visibility_left.first().copied().flatten().map(|it| it.to_string()))
         .header(SESSION, session.map(|(session, _)| session.to_string()))

@@ -28,6 +28,7 @@ pub fn routes() -> Routes {
                 "Coracle-Receipt",
                 "Coracle-Topic",
                 "Coracle-Seq",
+                "Coracle-Traceparent",
                 "Coracle-Deliveries",
                 "Coracle-Valid-For",
                 "Coracle-Session",

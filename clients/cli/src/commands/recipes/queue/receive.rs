@@ -117,5 +117,6 @@ fn with_topic(job: &Job) -> MessageInfo {
     info.topic = job.topic().map(str::to_owned);
     info.seq = job.seq();
     info.topic_dead = job.topic_dead().cloned();
+    info.traceparent = job.traceparent().map(str::to_owned);
     info
 }

@@ -45,7 +45,7 @@ anyway, the command gets SIGKILL.
 
 CORACLE_MESSAGE_GROUP has the message's group, and CORACLE_MESSAGE_HEADERS its headers as a JSON object. Each \
 header also has a variable, such as CORACLE_MESSAGE_HEADER_TRACE_ID for trace-id. A message that a subscription has \
-forwarded also has CORACLE_MESSAGE_TOPIC and CORACLE_MESSAGE_SEQ.
+forwarded also has CORACLE_MESSAGE_TOPIC and CORACLE_MESSAGE_SEQ. TRACEPARENT continues the sender's trace.
 
 For a batch of a barrier queue, standard input has the values of all items in order, each ending with a newline. \
 To get binary or multi-line values unchanged, read the temporary files:

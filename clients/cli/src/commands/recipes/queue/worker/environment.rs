@@ -36,5 +36,9 @@ pub fn describe<'a>(mut command: SupervisedCommand<'a>, job: &FedJob) -> Supervi
     if let Some(seq) = job.info().seq {
         command = command.env(format!("{PREFIX}SEQ"), seq.to_string());
     }
+    if let Some(traceparent) = &job.info().traceparent {
+        // An inherited state belongs to another trace.
+        command = command.env("TRACEPARENT", traceparent).env_remove("TRACESTATE");
+    }
     command.env(format!("{PREFIX}HEADERS"), serde_json::json!(message.headers).to_string())
 }

@@ -21,7 +21,9 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
+import org.jspecify.annotations.Nullable;
 
 /** The settings of a client. The client copies them when it is created, and reads files only when it needs them. */
 public final class Config {
@@ -32,6 +34,7 @@ public final class Config {
     private Credentials credentials = new Credentials.None();
     private Tls tls = new Tls(null, null, null, null);
     private boolean combinesSends = true;
+    private Supplier<@Nullable String> traceparent = () -> null;
     private InstantSource wallClock = InstantSource.system();
 
     /** Creates the default settings, which ignore the environment. */
@@ -154,6 +157,12 @@ public final class Config {
         return this;
     }
 
+    /** Sets a function that returns the calling thread's W3C {@code traceparent}, or null if it has none. */
+    public Config traceparent(Supplier<@Nullable String> current) {
+        traceparent = Arguments.required("the traceparent function", current);
+        return this;
+    }
+
     /** Authenticates with an access token. */
     public Config token(String token) {
         if (Text.checked("the access token", token).isBlank()) {
@@ -212,7 +221,8 @@ public final class Config {
     }
 
     Context newContext() {
-        return new Context(new Engine(endpoints, credentials, tls, timeout, wallClock, combinesSends), timeout, null);
+        var engine = new Engine(endpoints, credentials, tls, timeout, wallClock, combinesSends);
+        return new Context(engine, timeout, traceparent);
     }
 
     /** Describes the settings without any secret. */

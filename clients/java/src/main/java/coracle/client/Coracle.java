@@ -60,8 +60,8 @@ public final class Coracle implements AutoCloseable {
 
     /** Returns a view of this client whose calls carry a W3C trace context. Closing the view closes the client. */
     public Coracle withTraceparent(String traceparent) {
-        return new Coracle(
-                new Context(context.engine(), context.timeout(), Text.header("traceparent", traceparent)), description);
+        String checked = Text.header("traceparent", traceparent);
+        return new Coracle(new Context(context.engine(), context.timeout(), () -> checked), description);
     }
 
     public Kv kv() {

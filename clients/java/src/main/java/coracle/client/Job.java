@@ -47,7 +47,8 @@ public final class Job<M> implements AutoCloseable {
             Map<String, String> headers,
             long deliveries,
             @Nullable String topic,
-            @Nullable Long seq) {
+            @Nullable Long seq,
+            @Nullable String traceparent) {
         static <M> Content<M> of(Map<?, ?> json, Function<Map<?, ?>, M> decoder) {
             var fields = new Fields(json);
             return new Content<>(
@@ -57,7 +58,8 @@ public final class Job<M> implements AutoCloseable {
                     fields.map("headers", Fields.STRING),
                     Objects.requireNonNullElse(fields.optional("deliveries", Fields.LONG), 1L),
                     fields.optional("topic", Fields.STRING),
-                    fields.optional("seq", Fields.LONG));
+                    fields.optional("seq", Fields.LONG),
+                    fields.optional("traceparent", Fields.STRING));
         }
     }
 
@@ -99,6 +101,11 @@ public final class Job<M> implements AutoCloseable {
     public OptionalLong seq() {
         Long seq = content.seq();
         return seq == null ? OptionalLong.empty() : OptionalLong.of(seq);
+    }
+
+    /** Returns the W3C trace context of the call that sent or published the message, if that was traced. */
+    public Optional<String> traceparent() {
+        return Optional.ofNullable(content.traceparent());
     }
 
     public Map<String, String> headers() {

@@ -1091,6 +1091,7 @@ public final class Model {
                     in.optional("status", Fields.STRING), in.optional("token", Fields.LONG),
                     in.optional("traceparent", Fields.STRING), in.value(), in.optional("version", Fields.LONG));
             EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
+            ORIGIN.set(decoded, in.optional("origin", Fields.struct(MessageOrigin::fromJson)));
             return decoded;
         }
 
@@ -1102,6 +1103,15 @@ public final class Model {
          */
         public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
 
+        private static final AddedField<@Nullable MessageOrigin> ORIGIN = new AddedField<>(null);
+
+        /**
+         * Where a message that is <code>sent</code> or <code>removed</code> came from, if it was forwarded,
+         * dead-lettered or redriven.
+         * It is not a component of this record.
+         */
+        public @Nullable MessageOrigin origin() { return ORIGIN.get(this); }
+
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "op", op(), "cause", cause(), "create", create(),
                     "item", item(), "key", key(), "key_base64", keyBytes(), "mode", mode(), "name", name(),
@@ -1109,7 +1119,7 @@ public final class Model {
                     "priority", priority(), "progress", progress(), "reason", reason(), "session", session(),
                     "size", size(), "state", state(), "status", status(), "token", token(),
                     "traceparent", traceparent(), "value", value(), "version", version(),
-                    "expires_at", expiresAt());
+                    "expires_at", expiresAt(), "origin", origin());
         }
 
         @Override public String toString() {
@@ -1120,7 +1130,7 @@ public final class Model {
                     "priority=" + priority(), "progress=" + progress(), "reason=" + reason(),
                     "session=" + session(), "size=" + size(), "state=" + state(), "status=" + status(),
                     "token=" + token(), "traceparent=" + traceparent(), "value=" + value(),
-                    "version=" + version(), "expiresAt=" + expiresAt()) + "]";
+                    "version=" + version(), "expiresAt=" + expiresAt(), "origin=" + origin()) + "]";
         }
     }
 
@@ -1420,6 +1430,7 @@ public final class Model {
                     in.optional("traceparent", Fields.STRING), in.optional("value", Fields.ANY),
                     in.optional("version", Fields.LONG));
             EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
+            ORIGIN.set(decoded, in.optional("origin", Fields.struct(MessageOrigin::fromJson)));
             return decoded;
         }
 
@@ -1431,6 +1442,15 @@ public final class Model {
          */
         public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
 
+        private static final AddedField<@Nullable MessageOrigin> ORIGIN = new AddedField<>(null);
+
+        /**
+         * Where a message that is <code>sent</code> or <code>removed</code> came from, if it was forwarded,
+         * dead-lettered or redriven.
+         * It is not a component of this record.
+         */
+        public @Nullable MessageOrigin origin() { return ORIGIN.get(this); }
+
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "op", op(), "revision", revision(), "time", time(),
                     "cause", cause(), "create", create(), "item", item(), "key", key(), "key_base64", keyBytes(),
@@ -1438,7 +1458,7 @@ public final class Model {
                     "principal", principal(), "priority", priority(), "progress", progress(), "reason", reason(),
                     "session", session(), "size", size(), "state", state(), "status", status(), "token", token(),
                     "traceparent", traceparent(), "value", value(), "version", version(),
-                    "expires_at", expiresAt());
+                    "expires_at", expiresAt(), "origin", origin());
         }
 
         @Override public String toString() {
@@ -1449,7 +1469,7 @@ public final class Model {
                     "principal=" + principal(), "priority=" + priority(), "progress=" + progress(),
                     "reason=" + reason(), "session=" + session(), "size=" + size(), "state=" + state(),
                     "status=" + status(), "token=" + token(), "traceparent=" + traceparent(), "value=" + value(),
-                    "version=" + version(), "expiresAt=" + expiresAt()) + "]";
+                    "version=" + version(), "expiresAt=" + expiresAt(), "origin=" + origin()) + "]";
         }
     }
 
@@ -2580,6 +2600,60 @@ public final class Model {
         }
     }
 
+    /** Where a message was before it entered its queue. */
+    public static final class MessageOrigin implements JsonResponse {
+        private final @Nullable String group;
+        private final @Nullable String id;
+        private final @Nullable String queue;
+        private final @Nullable Long seq;
+        private final @Nullable String topic;
+
+        private MessageOrigin(Fields in) {
+            this.group = in.optional("group", Fields.STRING);
+            this.id = in.optional("id", Fields.STRING);
+            this.queue = in.optional("queue", Fields.STRING);
+            this.seq = in.optional("seq", Fields.LONG);
+            this.topic = in.optional("topic", Fields.STRING);
+        }
+
+        public static MessageOrigin fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new MessageOrigin(in);
+        }
+
+        /** Its message group, which for a forwarded message is its key. */
+        public @Nullable String group() { return group; }
+
+        /** Its ID in that queue. */
+        public @Nullable String id() { return id; }
+
+        /** The queue in which it became a dead letter, if any. */
+        public @Nullable String queue() { return queue; }
+
+        /** Its sequence number in that topic. */
+        public @Nullable Long seq() { return seq; }
+
+        /** The topic from which it was forwarded, if any. */
+        public @Nullable String topic() { return topic; }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("group", group(), "id", id(), "queue", queue(), "seq", seq(), "topic", topic());
+        }
+
+        @Override public String toString() {
+            return "MessageOrigin[" + String.join(", ", "group=" + group(), "id=" + id(), "queue=" + queue(),
+                    "seq=" + seq(), "topic=" + topic()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
     /**
      * Result of one operation.
      * @param op The operation that this is the result of.
@@ -3472,6 +3546,7 @@ public final class Model {
             SEQ.set(decoded, in.optional("seq", Fields.LONG));
             TOPIC.set(decoded, in.optional("topic", Fields.STRING));
             TOPIC_DEAD.set(decoded, in.optional("topic_dead", Fields.struct(TopicDeadLetter::fromJson)));
+            TRACEPARENT.set(decoded, in.optional("traceparent", Fields.STRING));
             WAITING_FOR.set(decoded, in.optional("waiting_for", Fields.STRING));
             return decoded;
         }
@@ -3508,6 +3583,14 @@ public final class Model {
          */
         public @Nullable TopicDeadLetter topicDead() { return TOPIC_DEAD.get(this); }
 
+        private static final AddedField<@Nullable String> TRACEPARENT = new AddedField<>(null);
+
+        /**
+         * The W3C <code>traceparent</code> of the call that sent or published the message, if it was traced.
+         * It is not a component of this record.
+         */
+        public @Nullable String traceparent() { return TRACEPARENT.get(this); }
+
         private static final AddedField<@Nullable String> WAITING_FOR = new AddedField<>(null);
 
         /**
@@ -3527,7 +3610,7 @@ public final class Model {
                     "session", session(), "since", since(), "size", size(), "state", state(),
                     "truncated", truncated(), "until", until(), "valid_for", validFor(), "value", value(),
                     "value_size", valueSize(), "dedup_id", dedupId(), "seq", seq(), "topic", topic(),
-                    "topic_dead", topicDead(), "waiting_for", waitingFor());
+                    "topic_dead", topicDead(), "traceparent", traceparent(), "waiting_for", waitingFor());
         }
 
         @Override public String toString() {
@@ -3539,7 +3622,7 @@ public final class Model {
                     "size=" + size(), "state=" + state(), "truncated=" + truncated(), "until=" + until(),
                     "validFor=" + validFor(), "value=" + value(), "valueSize=" + valueSize(),
                     "dedupId=" + dedupId(), "seq=" + seq(), "topic=" + topic(), "topicDead=" + topicDead(),
-                    "waitingFor=" + waitingFor()) + "]";
+                    "traceparent=" + traceparent(), "waitingFor=" + waitingFor()) + "]";
         }
     }
 
@@ -5271,20 +5354,40 @@ public final class Model {
             @Nullable Instant until, @Nullable Duration validFor, @Nullable Value value) implements JsonResponse {
         public static TopicDelivery fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TopicDelivery(in.required("revision", Fields.LONG), in.required("seq", Fields.LONG),
-                    in.required("time", Fields.INSTANT), in.required("topic", Fields.STRING),
+            var decoded = new TopicDelivery(in.required("revision", Fields.LONG),
+                    in.required("seq", Fields.LONG), in.required("time", Fields.INSTANT),
+                    in.required("topic", Fields.STRING),
                     in.optional("dead", Fields.struct(TopicDeadLetter::fromJson)),
                     in.optional("deliveries", Fields.LONG), in.optional("expires", Fields.INSTANT),
                     in.map("headers", Fields.STRING), in.optional("key", Fields.STRING),
                     in.optional("receipt", Fields.STRING), in.optional("until", Fields.INSTANT),
                     in.optional("valid_for", Fields.DURATION), in.value());
+            TRACEPARENT.set(decoded, in.optional("traceparent", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable String> TRACEPARENT = new AddedField<>(null);
+
+        /**
+         * For a subscription's delivery, the W3C <code>traceparent</code> of the call that published the message,
+         * if it was traced.
+         * It is not a component of this record.
+         */
+        public @Nullable String traceparent() { return TRACEPARENT.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "seq", seq(), "time", time(), "topic", topic(),
                     "dead", dead(), "deliveries", deliveries(), "expires", expires(), "headers", headers(),
                     "key", key(), "receipt", receipt(), "until", until(), "valid_for", validFor(),
-                    "value", value());
+                    "value", value(), "traceparent", traceparent());
+        }
+
+        @Override public String toString() {
+            return "TopicDelivery[" + String.join(", ", "revision=" + revision(), "seq=" + seq(),
+                    "time=" + time(), "topic=" + topic(), "dead=" + dead(), "deliveries=" + deliveries(),
+                    "expires=" + expires(), "headers=" + headers(), "key=" + key(), "receipt=" + receipt(),
+                    "until=" + until(), "validFor=" + validFor(), "value=" + value(),
+                    "traceparent=" + traceparent()) + "]";
         }
     }
 
@@ -5315,20 +5418,39 @@ public final class Model {
             @Nullable Instant until, @Nullable Duration validFor, @Nullable Value value) implements JsonResponse {
         public static TopicMessage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TopicMessage(in.required("revision", Fields.LONG), in.required("seq", Fields.LONG),
+            var decoded = new TopicMessage(in.required("revision", Fields.LONG), in.required("seq", Fields.LONG),
                     in.required("time", Fields.INSTANT), in.required("topic", Fields.STRING),
                     in.optional("dead", Fields.struct(TopicDeadLetter::fromJson)),
                     in.optional("deliveries", Fields.LONG), in.optional("expires", Fields.INSTANT),
                     in.map("headers", Fields.STRING), in.optional("key", Fields.STRING),
                     in.optional("receipt", Fields.STRING), in.optional("until", Fields.INSTANT),
                     in.optional("valid_for", Fields.DURATION), in.value());
+            TRACEPARENT.set(decoded, in.optional("traceparent", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable String> TRACEPARENT = new AddedField<>(null);
+
+        /**
+         * For a subscription's delivery, the W3C <code>traceparent</code> of the call that published the message,
+         * if it was traced.
+         * It is not a component of this record.
+         */
+        public @Nullable String traceparent() { return TRACEPARENT.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "seq", seq(), "time", time(), "topic", topic(),
                     "dead", dead(), "deliveries", deliveries(), "expires", expires(), "headers", headers(),
                     "key", key(), "receipt", receipt(), "until", until(), "valid_for", validFor(),
-                    "value", value());
+                    "value", value(), "traceparent", traceparent());
+        }
+
+        @Override public String toString() {
+            return "TopicMessage[" + String.join(", ", "revision=" + revision(), "seq=" + seq(),
+                    "time=" + time(), "topic=" + topic(), "dead=" + dead(), "deliveries=" + deliveries(),
+                    "expires=" + expires(), "headers=" + headers(), "key=" + key(), "receipt=" + receipt(),
+                    "until=" + until(), "validFor=" + validFor(), "value=" + value(),
+                    "traceparent=" + traceparent()) + "]";
         }
     }
 

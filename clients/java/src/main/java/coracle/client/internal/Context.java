@@ -25,10 +25,11 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /** One view of a client: the shared engine, and the settings that apply to its calls. */
-public record Context(Engine engine, Duration timeout, @Nullable String traceparent) {
+public record Context(Engine engine, Duration timeout, Supplier<@Nullable String> traceparent) {
     /** The longest wait of one request. Longer waits take several. */
     public static final Duration WAIT_STEP = Duration.ofSeconds(10);
 
@@ -61,9 +62,15 @@ public record Context(Engine engine, Duration timeout, @Nullable String tracepar
         }
     }
 
-    /** Adds the trace context to a call. */
+    /** Adds the trace context to a call. A failure of the application's tracing does not fail the call. */
     public Call traced(Call call) {
-        return traceparent == null ? call : call.header("traceparent", traceparent);
+        try {
+            String current = traceparent.get();
+            return current == null ? call : call.header("traceparent", current);
+        } catch (RuntimeException error) {
+            Engine.LOG.log(Level.DEBUG, "the traceparent function failed", error);
+            return call;
+        }
     }
 
     /** Sends a call as one step of an operation. */

@@ -52,7 +52,7 @@ public final class Engine {
         transport = new Transport(endpoints, credentials, tls, timeout, scheduler, background);
         var shared = new SharedRequests(transport, timeout, background);
         combiner = new SendCombiner(transport, scheduler, shared, calls, combinesSends);
-        losses = new LossChannels(new Context(this, timeout, null));
+        losses = new LossChannels(new Context(this, timeout, () -> null));
     }
 
     public LossChannels losses() {
