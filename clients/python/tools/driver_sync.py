@@ -19,12 +19,12 @@ import coracle_client as cc
 POLL = 0.01
 
 
-def is_notified(command: Command, subject: cc.Held | cc.Job) -> bool:
+def is_notified(command: Command, subject: cc.Held | cc.Job, pause: float = POLL) -> bool:
     """Waits briefly for the loss of a claim or job, unless the command ignores it."""
     if command.get("ignore_cancel"):
-        time.sleep(POLL)
+        time.sleep(pause)
         return False
-    return subject.lost.wait(POLL)
+    return subject.lost.wait(pause)
 
 
 class SyncDriver:
@@ -100,7 +100,8 @@ class SyncDriver:
             write(id=command["id"], event="acquired", token=held.token, session=held.session_id)
             cancelled = self.cancelled[command["id"]]
             while (command["id"], None) not in self.finished and not cancelled.is_set():
-                if is_notified(command, held):
+                # Hundreds of threads that each poll often would starve the keep-alive thread.
+                if is_notified(command, held, POLL * len(self.running) / 2):
                     break
 
     def do_check(self, command: Command) -> None:
