@@ -13,6 +13,7 @@ from .wire import Message
 
 _CERTIFIED_HOSTS = {
     "tls": ["127.0.0.1", names.HOST],
+    "tls-three": ["127.0.0.1"],
     "tls-wrong-name": ["other.invalid", *names.ADDRESSES.values()],
 }
 
@@ -29,7 +30,7 @@ class Cluster:
         self.ports = Ports()
         self._flags = [*SMALL, "--log-level", "warn", "--allowed-host", names.HOST]
         self._tls: ssl.SSLContext | None = None
-        count = {"three": 3, "separate": 2}.get(kind, 1)
+        count = {"three": 3, "tls-three": 3, "separate": 2}.get(kind, 1)
         self.nodes = new_nodes(count, directory, self.ports)
 
     def url(self) -> str:
@@ -37,9 +38,9 @@ class Cluster:
 
     async def start(self) -> None:
         """Starts the nodes and waits until they are ready. The leader is then first in `nodes`."""
-        if self._kind == "three":
+        if self._kind.endswith("three"):
             self._flags += initial_cluster(self.nodes)
-        elif self._kind in ("auth", "jwt"):
+        if self._kind in ("auth", "jwt"):
             (self._directory / "admin.token").touch(0o600)
             (self._directory / "admin.token").write_text(self.token)
             self._flags += ["--admin-token-file", "admin.token"]

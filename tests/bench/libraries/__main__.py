@@ -9,6 +9,8 @@ from functools import partial
 from . import costs, freeze, locks, resolvers, workers
 from .testbed import DRIVERS
 
+# In the driver of Python's blocking client, each block polls on a thread of its own.
+MANY_LOCKS = [name for name in DRIVERS if name != "python"]
 # Each measurement with its default libraries.
 MEASUREMENTS: dict[str, tuple[Callable[[str], Coroutine[None, None, str]], list[str]]] = {
     "freeze": (freeze.measure, [*DRIVERS]),
@@ -17,9 +19,10 @@ MEASUREMENTS: dict[str, tuple[Callable[[str], Coroutine[None, None, str]], list[
     "change-bytes": (resolvers.change_bytes, [*DRIVERS]),
     # One process stands in for 500 here, which needs a fast language.
     "replacement": (resolvers.replacement, ["go"]),
-    # In the driver of Python's blocking client, each block polls on a thread of its own.
-    "locks": (locks.measure, [name for name in DRIVERS if name != "python"]),
-    "freeze-holders": (freeze.holders, [name for name in DRIVERS if name != "python"]),
+    "locks": (locks.measure, MANY_LOCKS),
+    "freeze-holders": (freeze.holders, MANY_LOCKS),
+    "freeze-distant": (freeze.distant_holders, MANY_LOCKS),
+    "freeze-distant-tls": (partial(freeze.distant_holders, kind="tls-three"), MANY_LOCKS),
     "drain": (workers.drain, [*DRIVERS]),
     "costs": (costs.measure, ["go"]),
 }

@@ -7,13 +7,15 @@ import signal
 from collections.abc import Awaitable
 
 from company.application import Application
+from runner.driver import Command
 from runner.nodes import Node
 from runner.timeline import DEADLINE
 
-from .testbed import TTL_MS, Testbed, create_many, hold, next_event, now, testbed
+from .testbed import SETTLE_SECONDS, TTL_MS, Testbed, create_many, hold, next_event, now, testbed
 
 POLL_SECONDS = 0.02
 HOLDERS = 1000
+ROUND_TRIP = 0.8
 
 
 async def measure(library: str, setup: str = "nodes") -> str:
@@ -40,10 +42,38 @@ async def _lost_locks(library: str, setup: str) -> int:
         held = await create_many(HOLDERS, lambda number: hold(client, f"l{number}"))
         await asyncio.sleep(random.uniform(5, 10))
 
-        assert bed.nodes[0].process
-        bed.nodes[0].process.send_signal(signal.SIGSTOP)
-        await asyncio.sleep(1.5 * TTL_MS / 1000)
-        return sum(command.reply is not None for command in held)
+        await _freeze_leader(bed)
+        return _count_lost(held)
+
+
+async def distant_holders(library: str, kind: str = "three") -> str:
+    """Counts the locks that a distant client has lost before and after two leaders have frozen."""
+    async with testbed(kind) as bed:
+        client, balancer = await bed.connect_distant(library)
+        held = await create_many(HOLDERS, lambda number: hold(client, f"l{number}"))
+        # Acquiring the locks at a distance would take minutes.
+        balancer.round_trip = ROUND_TRIP
+
+        lost = {}
+        for phase in "first", "second":
+            await asyncio.sleep(SETTLE_SECONDS + random.uniform(0, 5))
+            lost[f"before_{phase}"] = _count_lost(held)
+            await _freeze_leader(bed)
+            lost[f"after_{phase}"] = _count_lost(held)
+    return f"locks lost of {HOLDERS}: " + " ".join(f"{phase}={n}" for phase, n in lost.items())
+
+
+async def _freeze_leader(bed: Testbed) -> None:
+    """Returns when the leader has been frozen for longer than a TTL, and runs again."""
+    leader = await bed.leader()
+    assert leader.process
+    leader.process.send_signal(signal.SIGSTOP)
+    await asyncio.sleep(1.5 * TTL_MS / 1000)
+    leader.process.send_signal(signal.SIGCONT)
+
+
+def _count_lost(held: list[Command]) -> int:
+    return sum(command.reply is not None for command in held)
 
 
 async def _freeze_first_node(bed: Testbed, client: Application) -> dict[str, float]:

@@ -19,6 +19,7 @@ from runner.matching import Failure
 from runner.nodes import Node
 from runner.timeline import Timeline
 
+from .distance import DistantBalancer
 from .relay import Relay
 
 T = TypeVar("T")
@@ -48,6 +49,10 @@ class Testbed(Cluster):
     async def connect(self, library: str, urls: Iterable[str] = ()) -> Application:
         """Starts a client. By default it has the URLs of all nodes, in their order."""
         settings = {"CORACLE_URL": ",".join(urls or (node.url for node in self.nodes))}
+        if self.is_tls:
+            files = {"CACERT": "nodes-ca.pem", "CERT": "ann.pem", "KEY": "ann.key"}
+            settings |= {f"CORACLE_{name}": str(self._directory / it) for name, it in files.items()}
+
         timeline = Timeline()
         command = DRIVERS[library]
         if names.HOST in settings["CORACLE_URL"]:
@@ -81,6 +86,12 @@ class Testbed(Cluster):
         relay = Relay()
         self._cleanup.push_async_callback(relay.close)
         return await self.connect(library, [await relay.listen(it) for it in self.nodes]), relay
+
+    async def connect_distant(self, library: str) -> tuple[Application, DistantBalancer]:
+        """Starts a client whose single URL has an adjustable round trip."""
+        balancer = DistantBalancer(self.nodes, self._cleanup)
+        url = f"{'https' if self.is_tls else 'http'}://127.0.0.1:{await balancer.listen()}"
+        return await self.connect(library, [url]), balancer
 
     async def request(
         self, method: str, target: str, body: str = "", node: Node | None = None
