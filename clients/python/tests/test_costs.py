@@ -210,6 +210,33 @@ def test_the_retry_with_the_least_time_left_goes_first(monkeypatch):
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("others_succeed", [False, True])
+def test_a_slow_renewal_fails_over_only_if_none_succeeds(coracle, monkeypatch, others_succeed):
+    routes = coracle._core.engine.keepalive.routes
+    old = routes.current
+    used = []
+
+    async def attempt(route, request, *_):
+        if request == "other":
+            # Its connection is from before the latest failover.
+            routes.fail_over(route)
+        else:
+            used.append(route)
+            if len(used) == 1:
+                await wait_async(())
+
+    async def run():
+        transport = SimpleNamespace(routes=routes, attempt=attempt, own_delay=lambda: 0)
+        if others_succeed:
+            await hedge._send(transport, "other", 1, DEADLINE, ())
+            assert routes.current is not old
+        await hedge._send(transport, "slow", 1, DEADLINE, ())
+
+    monkeypatch.setattr(hedge, "now", lambda: 0.0)
+    asyncio.run(run())
+    assert (used[1] is used[0]) == others_succeed
+
+
 @pytest.mark.parametrize(("fails_first", "at_once"), [(True, 128), (False, 200)])
 def test_only_retried_renewals_wait_in_the_client(coracle, monkeypatch, fails_first, at_once):
     failed = set()

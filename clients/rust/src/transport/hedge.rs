@@ -4,6 +4,7 @@
 //! attempt early would never succeed on a cluster that is slow everywhere. So earlier attempts continue, and the first
 //! response wins.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -36,16 +37,21 @@ impl Transport {
 
         loop {
             let left = timeout.saturating_sub(hedge_delay * begun);
+            let successes = self.renewal_turns.successes.load(Relaxed);
             tokio::select! {
                 biased;
                 Some(result) = attempts.next() => {
+                    self.renewal_turns.successes.fetch_add(matches!(result, Ok(Ok(_))).into(), Relaxed);
                     let may_pass = matches!(&result, Ok(Err(failure)) if failure.retry().0);
                     if !may_pass || attempts.is_empty() {
                         return result;
                     }
                 }
                 () = sleep_until(next), if begun < MAX_ATTEMPTS && left >= hedge_delay => {
-                    self.routes.fail_over(route);
+                    // A failover closes all connections. Far from the cluster, each new one would cause the next.
+                    if self.renewal_turns.successes.load(Relaxed) == successes {
+                        self.routes.fail_over(route);
+                    }
                     route = self.routes.in_use();
                     next = Instant::now() + hedge_delay;
                     begun += 1;

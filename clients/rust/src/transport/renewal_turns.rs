@@ -1,6 +1,7 @@
 //! Limits how many renewals are in flight, so that many sessions and registrations share a few connections.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ const MAX_RETRIES: usize = 128;
 pub(crate) struct RenewalTurns {
     usual: Semaphore,
     retries: Mutex<Retries>,
+    /// How many renewals have succeeded, on any route.
+    pub(super) successes: AtomicUsize,
 }
 
 /// A retry's deadline, and its number in the order of arrival.
@@ -37,7 +40,11 @@ pub(crate) struct RetrySlot<'a> {
 
 impl Default for RenewalTurns {
     fn default() -> Self {
-        Self { usual: Semaphore::new(USUAL_RENEWALS), retries: Mutex::default() }
+        Self {
+            usual: Semaphore::new(USUAL_RENEWALS),
+            retries: Mutex::default(),
+            successes: AtomicUsize::new(0),
+        }
     }
 }
 

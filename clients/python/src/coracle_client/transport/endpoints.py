@@ -117,8 +117,6 @@ class Route:
         """Whether a connection broke after the address had responded. The next route keeps it."""
         self.own_idle: deque[Connection] | None = None
         """Where a pinned route keeps its idle socket, so that any thread can use it."""
-        self.last_renewal = -math.inf
-        """When a renewal last succeeded here."""
         self.last_response = -math.inf
         self.silent_since: float | None = None
         """When the first abandoned attempt since the last response began."""

@@ -67,7 +67,7 @@ async def _send(
             if not (may_pass or first.done()):
                 first.set_exception(error)
         else:
-            via.last_renewal = now()
+            routes.last_renewal = now()
             if not first.done():
                 first.set_result(response)
 
@@ -89,9 +89,9 @@ async def _send(
         nonlocal timer
         if len(attempts) == _MAX_ATTEMPTS or now() >= end or first.done() or any_set(aborts):
             return
-        if now() - route.last_renewal >= delay:
+        if now() - routes.last_renewal >= delay:
             routes.fail_over(route)
-        elif may_postpone:
+        elif may_postpone and route is routes.current:
             # The node is responding to other renewals, so it or this process is only busy.
             # More requests and new connections would make that worse.
             timer = loop.call_later(delay, lambda: hedge(may_postpone=False))

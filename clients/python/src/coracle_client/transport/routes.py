@@ -43,6 +43,8 @@ class Routes:
             lambda: self._current, self._restart if self.is_single_url else None, background, closed
         )
         self._mutex = Mutex()
+        self.last_renewal = -math.inf
+        """When a renewal last succeeded on any route. A new one can take long to connect."""
         self._paused_until: dict[Endpoint, float] = {}
         self._avoided_until: dict[Endpoint, float] = {}
         self.monitor: Callable[[Route], None] = lambda _: None

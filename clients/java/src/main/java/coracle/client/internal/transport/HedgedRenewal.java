@@ -85,9 +85,13 @@ final class HedgedRenewal<T> {
         Routes.Route route = transport.routes().current();
         running.incrementAndGet();
         if (number < MAX_ATTEMPTS) {
+            long successes = transport.successfulRenewals.get();
             Runnable cancelTimer = scheduler.after(delay, () -> {
                 if (!result.isDone()) {
-                    transport.routes().failOver(route);
+                    // A failover closes all connections. Far from the cluster, each new one would cause the next.
+                    if (transport.successfulRenewals.get() == successes) {
+                        transport.routes().failOver(route);
+                    }
                     if (number == 1) {
                         transport.hedgeSlots().acquire(deadline, losers, () -> start(2));
                     } else {
@@ -105,6 +109,7 @@ final class HedgedRenewal<T> {
                 .thenApply(reader)
                 .whenComplete((value, failure) -> {
                     if (failure == null) {
+                        transport.successfulRenewals.incrementAndGet();
                         result.complete(value);
                     } else {
                         onFailure(route, Futures.cause(failure));

@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -39,6 +40,8 @@ public final class Transport {
         RENEWAL,
         STREAM
     }
+
+    final AtomicLong successfulRenewals = new AtomicLong();
 
     private final Scheduler scheduler;
     private final Routes routes;
