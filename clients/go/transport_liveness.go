@@ -116,7 +116,7 @@ func (t *transport) probeProven(quiet *route, round int) {
 	if idle := t.routes.proven.take(); idle != nil && t.prove(ctx, idle) {
 		quiet.liveness.noteHeard()
 	} else {
-		t.startProbe(round)
+		go t.probeNew(round)
 	}
 	<-ctx.Done()
 }

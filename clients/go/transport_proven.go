@@ -4,8 +4,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -15,7 +13,8 @@ const (
 	proofLifetime = 8 * time.Second
 	// proofPatience is how long an attempt waits for a proven connection, unless it is a wait or a stream.
 	proofPatience = 3 * time.Second
-	maxProbes     = 128
+	// maxProbes proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node.
+	maxProbes = 512
 )
 
 // connection is a pool that one request uses at a time, so that it has a single connection.
@@ -25,20 +24,11 @@ type connection struct {
 	responded time.Time
 }
 
-// openProbe is a probe in flight on a new connection.
-type openProbe struct {
-	started time.Time
-	cancel  context.CancelFunc
-}
-
 // provenConnections has the connections that have responded since the silence began. They outlast a failover.
 type provenConnections struct {
 	idle chan *connection
-
-	mu     sync.Mutex
-	probes []*openProbe
-	// A probe from before overtaken is probably at the silent node, so it makes room for another at the limit.
-	overtaken time.Time
+	// probes counts those in flight on new connections.
+	probes atomic.Int64
 }
 
 // take returns an idle connection, or nil.
@@ -112,45 +102,24 @@ func (t *transport) connectionFor(ctx context.Context, isLong bool) (*connection
 // probeUntil probes new connections at growing intervals, until ctx is done or no proof is needed.
 func (t *transport) probeUntil(ctx context.Context, giveUp func()) {
 	defer giveUp()
-	for sent := 0; ctx.Err() == nil && t.routes.balancer.needsProof(); {
-		delay := searchInterval
-		if t.startProbe(sent) {
-			delay <<= min(sent, 3)
-			sent++
-		}
-		sleep(ctx, delay)
+	for sent := 0; ctx.Err() == nil && t.routes.balancer.needsProof(); sent++ {
+		go t.probeNew(sent)
+		sleep(ctx, searchInterval<<min(sent, 3))
 	}
 }
 
-// startProbe probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it.
-func (t *transport) startProbe(skipped int) bool {
-	p := &t.routes.proven
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.probes) == maxProbes {
-		if p.probes[0].started.After(p.overtaken) {
-			return false
-		}
-		p.probes[0].cancel()
-		p.probes = p.probes[1:]
+// probeNew probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it.
+func (t *transport) probeNew(skipped int) {
+	defer t.routes.proven.probes.Add(-1)
+	if t.routes.proven.probes.Add(1) > maxProbes {
+		return
 	}
 
 	ctx, cancel := context.WithTimeout(t.routes.open, attemptTimeout)
-	probe := &openProbe{time.Now(), cancel}
-	p.probes = append(p.probes, probe)
-	go func() {
-		defer cancel()
-		created, err := t.routes.newConnection(skipped)
-		isProven := err == nil && t.prove(ctx, created)
-
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.probes = slices.DeleteFunc(p.probes, func(other *openProbe) bool { return other == probe })
-		if isProven {
-			p.overtaken = probe.started.Add(-searchInterval)
-		}
-	}()
-	return true
+	defer cancel()
+	if created, err := t.routes.newConnection(skipped); err == nil {
+		t.prove(ctx, created)
+	}
 }
 
 func (t *transport) prove(ctx context.Context, probed *connection) bool {

@@ -10,7 +10,7 @@ import (
 
 // maxRetries limits the renewals in flight that follow a failed one. If a backlog waited at a starved node instead of
 // here, each request would time out before its turn, and the retries would keep it that way.
-const maxRetries = 128
+const maxRetries = 256
 
 // retrySlots admits maxRetries renewals at once. Of the others, the one with the earliest deadline goes first, so that
 // a short TTL does not run out behind long ones.

@@ -237,7 +237,7 @@ def test_a_slow_renewal_fails_over_only_if_none_succeeds(coracle, monkeypatch, o
     assert (used[1] is used[0]) == others_succeed
 
 
-@pytest.mark.parametrize(("fails_first", "at_once"), [(True, 128), (False, 200)])
+@pytest.mark.parametrize(("fails_first", "at_once"), [(True, 256), (False, 300)])
 def test_only_retried_renewals_wait_in_the_client(coracle, monkeypatch, fails_first, at_once):
     failed = set()
     exchange, held, renewed, recovered = Routes.exchange, Counter(), set(), Signal()
@@ -256,7 +256,7 @@ def test_only_retried_renewals_wait_in_the_client(coracle, monkeypatch, fails_fi
 
     with contextlib.ExitStack() as stack:
         service = coracle.service("web")
-        for port in range(1, 201):
+        for port in range(1, 301):
             stack.enter_context(service.register(address="h", port=port, ttl="6s", linger=0))
         monkeypatch.setattr(Routes, "exchange", stall)
         stack.callback(recovered.set)
@@ -264,7 +264,7 @@ def test_only_retried_renewals_wait_in_the_client(coracle, monkeypatch, fails_fi
         until(lambda: sum(count > 1 for count in list(held.values())) >= at_once)
         assert len(held) == at_once
         recovered.set()
-        until(lambda: len(renewed) == 200)
+        until(lambda: len(renewed) == 300)
 
 
 def instance(id, weight=1, zone=None):

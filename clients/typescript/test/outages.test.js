@@ -114,10 +114,10 @@ test('a backlog of retried renewals waits in the client, and is sent when the no
   });
   const c = connect(t, { url });
   const register = (_, i) => c.service('backlog').register({ id: `i${i}`, address: 'h', ttl: '9s' });
-  await Promise.all(Array.from({ length: 200 }, register));
-  await until(() => beforeTimeout && renewed.size === 200);
+  await Promise.all(Array.from({ length: 330 }, register));
+  await until(() => beforeTimeout && renewed.size === 330);
   // The next renewals can overtake the news of a closed connection.
-  assert.ok(beforeTimeout < 150, `${beforeTimeout} renewals at once`);
+  assert.ok(beforeTimeout < 280, `${beforeTimeout} renewals at once`);
   await c.close();
 });
 

@@ -24,7 +24,8 @@ const PROOF_PERIOD: Duration = Duration::from_secs(30);
 const PROOF_LIFETIME: Duration = Duration::from_secs(8);
 /// How long an attempt waits for a proven connection, unless it is a wait or a stream.
 const PROOF_PATIENCE: Duration = Duration::from_secs(3);
-const MAX_PROBES: usize = 128;
+/// Proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node.
+const MAX_PROBES: usize = 512;
 /// How many new connections may look for a node that responds.
 const SEARCH_WIDTH: u32 = 8;
 /// A search this soon after another means that the URL is slow or down as a whole.
@@ -46,10 +47,8 @@ pub(super) struct Balancer {
     searched: Option<Instant>,
     /// The proven connections, which outlast a failover, with the time of their last response.
     idle: VecDeque<(Connection, Instant)>,
-    /// The probes on new connections, with the time at which each started.
-    probes: VecDeque<(JoinHandle<()>, Instant)>,
-    /// When the latest successful probe started. One from well before is probably at the silent node.
-    overtaken: Option<Instant>,
+    /// The probes on new connections.
+    probes: Vec<JoinHandle<()>>,
 }
 
 impl Balancer {
@@ -59,7 +58,7 @@ impl Balancer {
 
     pub(super) fn disconnect(&mut self) {
         self.idle.clear();
-        self.probes.drain(..).for_each(|(probe, _)| probe.abort());
+        self.probes.drain(..).for_each(|probe| probe.abort());
     }
 
     /// Starts a search for a node that responds, and returns how many connections it may open.
@@ -158,32 +157,22 @@ impl Routes {
     async fn keep_probing(self: &Arc<Self>) {
         let mut sent = 0;
         while self.balancer().needs_proof() {
-            let is_sent = self.start_probe(sent);
-            sleep(SEARCH_INTERVAL * if is_sent { 1 << sent.min(3) } else { 1 }).await;
-            sent += usize::from(is_sent);
+            self.start_probe(sent);
+            sleep(SEARCH_INTERVAL * (1 << sent.min(3))).await;
+            sent += 1;
         }
     }
 
     /// Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it.
-    pub(super) fn start_probe(self: &Arc<Self>, skipped: usize) -> bool {
+    pub(super) fn start_probe(self: &Arc<Self>, skipped: usize) {
         let mut balancer = self.balancer();
-        let Balancer { probes, overtaken, .. } = &mut *balancer;
-        probes.retain(|(probe, _)| !probe.is_finished());
-        if probes.len() >= MAX_PROBES {
-            let oldest = probes.pop_front_if(|(_, started)| Some(*started + SEARCH_INTERVAL) <= *overtaken);
-            let Some((probe, _)) = oldest else { return false };
-            probe.abort();
+        balancer.probes.retain(|probe| !probe.is_finished());
+        if balancer.probes.len() < MAX_PROBES {
+            let routes = Arc::clone(self);
+            balancer.probes.push(tokio::spawn(async move {
+                routes.prove(routes.new_connection(skipped), PROBE_TIMEOUT).await;
+            }));
         }
-
-        let routes = Arc::clone(self);
-        let started = Instant::now();
-        let probe = tokio::spawn(async move {
-            if routes.prove(routes.new_connection(skipped), PROBE_TIMEOUT).await == Some(true) {
-                routes.balancer().overtaken = Some(started);
-            }
-        });
-        probes.push_back((probe, started));
-        true
     }
 
     /// Returns whether there is an idle connection that responds to a probe.

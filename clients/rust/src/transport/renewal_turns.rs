@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 const USUAL_RENEWALS: usize = 8;
 
 /// The most renewals in flight that follow a failed one. At a starved node, a longer backlog would only time out.
-const MAX_RETRIES: usize = 128;
+const MAX_RETRIES: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct RenewalTurns {

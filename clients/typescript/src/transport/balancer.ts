@@ -19,7 +19,8 @@ const PROOF_PERIOD = 30_000;
 const PROOF_LIFETIME = 8000;
 /** How long an attempt waits for a proven connection, unless it is a wait or a stream. */
 const PROOF_PATIENCE = 3000;
-const MAX_PROBES = 128;
+/** Proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node. */
+const MAX_PROBES = 512;
 export const PROBE_TIMEOUT = 6000;
 /** The time between the first probes on new connections. */
 export const SEARCH_INTERVAL = 200;
@@ -65,10 +66,8 @@ export class Balancer {
   /** The proven connections, which outlast a failover, with the time of their last response. */
   readonly #idle = new Map<Connection, number>();
   readonly #waiting = new Set<(proven: Connection) => void>();
-  /** What cancels each probe on a new connection, and when that probe started. */
-  readonly #probes = new Map<AbortController, number>();
-  /** An earlier probe is probably at the silent node, so it makes room for another at the limit. */
-  #overtaken = -Infinity;
+  /** How many probes are in flight on new connections. */
+  #probes = 0;
   #restarted = -Infinity;
   #proofUntil = -Infinity;
   #searched = -Infinity;
@@ -148,12 +147,14 @@ export class Balancer {
         resolve(proven);
       };
       const probe = (sent: number): void => {
-        if (now() >= end || !this.needsProof) finish();
-        else if (this.startProbe(sent)) later(SEARCH_INTERVAL * 2 ** Math.min(sent, 3), sent + 1);
-        else later(SEARCH_INTERVAL, sent);
-      };
-      const later = (delay: number, sent: number): void => {
-        timer = setTimeout(probe, Math.max(Math.min(delay, end - now()), 0), sent);
+        if (now() >= end || !this.needsProof) {
+          finish();
+          return;
+        }
+
+        this.startProbe(sent);
+        const delay = Math.min(SEARCH_INTERVAL * 2 ** Math.min(sent, 3), end - now());
+        timer = setTimeout(probe, Math.max(delay, 0), sent + 1);
         platform.unref(timer);
       };
 
@@ -164,22 +165,12 @@ export class Balancer {
   }
 
   /** Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it. */
-  startProbe(skipped: number): boolean {
-    const [oldest] = this.#probes;
-    if (oldest && this.#probes.size >= MAX_PROBES) {
-      if (oldest[1] > this.#overtaken) return false;
-      this.#probes.delete(oldest[0]);
-      oldest[0].abort();
-    }
+  startProbe(skipped: number): void {
+    if (this.#probes >= MAX_PROBES) return;
 
-    const controller = new AbortController();
-    const started = now();
-    this.#probes.set(controller, started);
-    void this.#prove(this.#current().newConnection(skipped), PROBE_TIMEOUT, controller.signal).then((isProven) => {
-      this.#probes.delete(controller);
-      if (isProven) this.#overtaken = started - SEARCH_INTERVAL;
-    });
-    return true;
+    const connection = this.#current().newConnection(skipped);
+    this.#probes++;
+    void this.#prove(connection, PROBE_TIMEOUT).finally(() => this.#probes--);
   }
 
   /** Returns whether an idle connection responds to a probe within `limit`. */
@@ -188,8 +179,8 @@ export class Balancer {
     return idle !== undefined && (await this.#prove(idle, limit));
   }
 
-  async #prove(connection: Connection, limit: number, signal?: AbortSignal): Promise<boolean> {
-    const response = await probeWithin(connection.pool, limit, [signal, this.#current().network.closed]);
+  async #prove(connection: Connection, limit: number): Promise<boolean> {
+    const response = await probeWithin(connection.pool, limit, [this.#current().network.closed]);
     if (response) this.noteReport(response);
     return this.#keep(connection, response);
   }

@@ -5,7 +5,7 @@ import { platform } from '#platform';
 /** How many connections the renewals share while the cluster keeps up. */
 export const USUAL_RENEWALS = 8;
 /** Limits renewals that follow a failed one. At a starved node, more would only time out. */
-export const MAX_RETRIES = 128;
+export const MAX_RETRIES = 256;
 
 interface Waiter {
   readonly deadline: number;

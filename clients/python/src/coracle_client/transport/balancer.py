@@ -29,7 +29,8 @@ _PROOF_PERIOD = 30.0
 _PROOF_LIFETIME = 8.0
 _PROOF_PATIENCE = 3.0
 """How long an attempt waits for a proven connection, unless it is a wait or a stream."""
-_MAX_PROBES = 128
+_MAX_PROBES = 512
+"""Proves enough connections for 1,000 distant sessions, although some probes get no response."""
 SEARCH_INTERVAL = 0.2
 """The time between the first probes on new connections."""
 _SEARCH_WIDTH = 8
@@ -56,10 +57,8 @@ class Balancer:
         self._idle = {False: deque[Route](), True: deque[Route]()}
         """The proven connections of aiohttp, and of the socket wires. They outlast a failover."""
         self._waiting = {False: deque[Signal](), True: deque[Signal]()}
-        self._probes: dict[Signal, float] = {}
-        """What cancels each probe on a new connection, and when that probe started."""
-        self._overtaken = -math.inf
-        """An earlier probe is probably at the silent node, so it makes room at the limit."""
+        self._probes = 0
+        """How many probes are in flight on new connections."""
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
@@ -111,39 +110,37 @@ class Balancer:
 
     async def _acquire(self, wire: Wire, end: float, aborts: Sequence[Signal]) -> Route:
         """Returns the first proven connection from any source, or else a new one."""
-        sent, due = 0, now()
-        while not (proven := self.take(wire)) and now() < end:
-            if any_set(aborts) or not self.needs_proof:
-                break
-            self._waiting[isinstance(wire, SocketWire)].append(woken := Signal())
-            # A probe outlasts its attempt, but must not delay the end of a closed client.
-            abort = woken if self._closed.is_set else self._closed
-            if now() >= due and self.start_probe(wire, sent, abort):
-                due = now() + SEARCH_INTERVAL * 2 ** min(sent, 3)
+        waiting = self._waiting[isinstance(wire, SocketWire)]
+        waiting.append(woken := Signal())
+        sent = 0
+        try:
+            while not (proven := self.take(wire)) and now() < end:
+                if any_set(aborts) or not self.needs_proof:
+                    break
+                if woken.is_set:  # Another attempt has taken the connection.
+                    waiting.appendleft(woken := Signal())
+
+                # A probe outlasts its attempt, but must not delay the end of a closed client.
+                self.start_probe(wire, sent, woken if self._closed.is_set else self._closed)
+                pause = SEARCH_INTERVAL * 2 ** min(sent, 3)
+                await wire.wait((woken, *aborts), min(pause, end - now()))
                 sent += 1
-            try:
-                await wire.wait((woken, *aborts), max(min(due, end) - now(), SEARCH_INTERVAL))
-            finally:
-                woken.set()
+        finally:
+            woken.set()
         return proven or self._current().pinned(0)
 
-    def start_probe(self, wire: Wire, skipped: int, abort: Signal) -> bool:
+    def start_probe(self, wire: Wire, skipped: int, abort: Signal) -> None:
         """Probes a new connection in the background, unless too many probes are in flight."""
-        cancel, started = Signal(), now()
-        with self._mutex:
-            if len(self._probes) >= _MAX_PROBES:
-                if self._probes[oldest := next(iter(self._probes))] > self._overtaken:
-                    return False
-                del self._probes[oldest]
-                oldest.set()
-            self._probes[cancel] = started
 
         async def run(via: Wire) -> None:
-            pinned = self._current().pinned(skipped)
-            if await self.prove(via, pinned, ATTEMPT_TIMEOUT, [cancel, abort]):
-                self._overtaken = started - SEARCH_INTERVAL
             with self._mutex:
-                self._probes.pop(cancel, None)
+                self._probes += 1
+            try:
+                if self._probes <= _MAX_PROBES:
+                    await self.prove(via, self._current().pinned(skipped), ATTEMPT_TIMEOUT, [abort])
+            finally:
+                with self._mutex:
+                    self._probes -= 1
 
         if isinstance(wire, SocketWire):
             with contextlib.suppress(ClosedError, RuntimeError):  # The interpreter is exiting.
@@ -151,7 +148,6 @@ class Balancer:
         else:
             self._tasks.add(task := asyncio.create_task(run(wire)))
             task.add_done_callback(self._tasks.remove)
-        return True
 
     async def prove(self, wire: Wire, pinned: Route, limit: float, aborts: list[Signal]) -> bool:
         return self._keep(wire, pinned, await self.probe(wire, pinned, limit, aborts))

@@ -11,7 +11,7 @@ from ..runtime.signal import Signal, wait_async
 
 USUAL_RENEWALS = 8
 """How many connections the renewals share while the cluster keeps up."""
-MAX_RETRIES = 128
+MAX_RETRIES = 256
 """Limits renewals that follow a failed one. At a starved node, more would only time out."""
 
 

@@ -50,12 +50,12 @@ class RenewalBacklogTest {
                 }
                 return target;
             });
-            IntStream.rangeClosed(1, 200)
+            IntStream.rangeClosed(1, 300)
                     .mapToObj(port -> coracle.async().service("web").register("h", port))
                     .toList()
                     .forEach(CompletableFuture::join);
-            eventually("all are renewed", () -> stalled.isDone() && attempts.size() == 200);
-            assertTrue(stalled.join() <= 128, stalled.join() + " renewals at once");
+            eventually("all are renewed", () -> stalled.isDone() && attempts.size() == 300);
+            assertTrue(stalled.join() <= 256, stalled.join() + " renewals at once");
         } finally {
             stalled.complete(0);
         }

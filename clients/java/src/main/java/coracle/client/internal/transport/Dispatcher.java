@@ -6,12 +6,9 @@ import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
-import java.util.Collections;
-import java.util.LinkedHashMap;
-import java.util.Map;
 import java.util.Optional;
-import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
 
 /** Chooses the address and the connections for each exchange, and sends the probes that this takes. */
@@ -22,7 +19,8 @@ final class Dispatcher {
     /** How long an attempt waits for a proven connection, unless it is a wait or a stream. */
     private static final Duration PROOF_PATIENCE = Duration.ofSeconds(3);
 
-    private static final int MAX_PROBES = 128;
+    /** Proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node. */
+    private static final int MAX_PROBES = 512;
 
     /** Where an exchange goes. If it {@code isOwn}, the exchange has a connection to itself, and must {@link #finish}. */
     record Target(ConnectionPool pool, String url, long address, boolean isOwn) {}
@@ -33,10 +31,7 @@ final class Dispatcher {
     private final Addresses addresses;
     private final Affinity affinity;
     private final Cancellation background;
-    /** What cancels each probe on a new connection, and when that probe started. */
-    private final Map<Cancellation, Long> probes = Collections.synchronizedMap(new LinkedHashMap<>());
-    /** An earlier probe is probably at the silent node, so it makes room for another at the limit. */
-    private volatile long overtakenNanos = System.nanoTime();
+    private final Semaphore probes = new Semaphore(MAX_PROBES);
 
     Dispatcher(
             Scheduler scheduler,
@@ -75,37 +70,17 @@ final class Dispatcher {
             return;
         }
 
-        boolean isSent = startProbe(lease, sent);
-        Duration delay = SEARCH_INTERVAL.multipliedBy(isSent ? 1L << Math.min(sent, 3) : 1);
-        scheduler.after(delay, () -> scheduler.execute(() -> probeUntil(proven, lease, isSent ? sent + 1 : sent)));
+        startProbe(lease, sent);
+        Duration delay = SEARCH_INTERVAL.multipliedBy(1L << Math.min(sent, 3));
+        scheduler.after(delay, () -> scheduler.execute(() -> probeUntil(proven, lease, sent + 1)));
     }
 
     /** Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it. */
-    boolean startProbe(Routes.Lease attempt, int skipped) {
-        var replaced = new Cancellation();
-        long started = System.nanoTime();
-        synchronized (probes) {
-            if (probes.size() >= MAX_PROBES) {
-                Cancellation oldest = probes.keySet().iterator().next();
-                if (probes.get(oldest) - overtakenNanos > 0) {
-                    return false;
-                }
-                probes.remove(oldest);
-                scheduler.execute(() -> oldest.cancel(new CancellationException("a later probe has responded")));
-            }
-            probes.put(replaced, started);
+    void startProbe(Routes.Lease attempt, int skipped) {
+        if (probes.tryAcquire()) {
+            var target = Futures.attempt(() -> locate(routes.leaseOwn(attempt, skipped), true));
+            prove(attempt, target, Transport.ATTEMPT_TIMEOUT, background).thenRun(probes::release);
         }
-
-        var target = Futures.attempt(() -> locate(routes.leaseOwn(attempt, skipped), true));
-        background
-                .orElse(replaced, either -> prove(attempt, target, Transport.ATTEMPT_TIMEOUT, either))
-                .thenAccept(isProven -> {
-                    probes.remove(replaced);
-                    if (isProven) {
-                        overtakenNanos = started - SEARCH_INTERVAL.toNanos();
-                    }
-                });
-        return true;
     }
 
     /** Probes a connection, and returns whether that has proved it. */

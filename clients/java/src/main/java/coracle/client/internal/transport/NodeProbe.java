@@ -70,7 +70,11 @@ final class NodeProbe {
                 .take()
                 .map(idle -> dispatcher.prove(suspect, completedFuture(idle), Liveness.PROBE_INTERVAL, cancellation))
                 .orElse(completedFuture(false))
-                .thenApply(isProven -> isProven || dispatcher.startProbe(suspect, skipped))
+                .thenAccept(isProven -> {
+                    if (!isProven) {
+                        dispatcher.startProbe(suspect, skipped);
+                    }
+                })
                 .whenComplete((ignored, error) -> suspect.pool().release())
                 .thenCombine(pause, (ignored, slept) -> false);
     }

@@ -29,7 +29,7 @@ public final class Transport {
     private static final int USUAL_RENEWALS = 8;
 
     /** Limits renewals that follow a failed one. At a starved node, more would only time out. */
-    private static final int MAX_RETRIES = 128;
+    private static final int MAX_RETRIES = 256;
 
     /** Keeps a client with many sessions from multiplying the load on a slow cluster. */
     private static final int MAX_HEDGED_RENEWALS = 64;

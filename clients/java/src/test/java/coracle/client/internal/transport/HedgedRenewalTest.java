@@ -25,7 +25,7 @@ class HedgedRenewalTest {
                     new Transport(urls, new Credentials.None(), new Tls(null, null, null, null), ttl, scheduler, all);
             var first = new Cancellation();
             transport.retrySlots().acquire(scheduler.now().plus(ttl), first, () -> {});
-            for (int i = 0; i < 200; i++) {
+            for (int i = 0; i < 300; i++) {
                 transport.usualSlots().acquire(scheduler.now().plus(ttl), all, () -> {});
                 transport.retrySlots().acquire(scheduler.now().plus(ttl), all, () -> {});
             }
