@@ -8,6 +8,7 @@ enum Harm {
     /// The cluster itself has failed, or is about to.
     Cluster,
     RequestsFail,
+    MessagesAreLost,
     WorkIsStuck,
     /// The cluster works, but has less redundancy, capacity or time left than it should.
     Risk,
@@ -44,8 +45,8 @@ kinds! {
     Stalled "stalled" WorkIsStuck;
     FillsQuota "fills_quota" Risk;
     UnhealthyInstances "unhealthy_instances" Risk;
-    DroppedMessages "dropped_messages" WorkHasFailed;
-    UnlistedLosses "unlisted_losses" WorkHasFailed;
+    DroppedMessages "dropped_messages" MessagesAreLost;
+    UnlistedLosses "unlisted_losses" MessagesAreLost;
     DeadLetters "dead_letters" WorkHasFailed;
     BrokenGeneration "broken_generation" WorkHasFailed;
     RunFailed "run_failed" WorkHasFailed;
@@ -91,6 +92,7 @@ mod tests {
             of_cluster("no_leader", Severity::Critical),
             aged(Kind::Deadlock, 9),
             Kind::Full.item(String::new()),
+            aged(Kind::DroppedMessages, 8),
             aged(Kind::Waiters, 2),
             aged(Kind::NoConsumer, 3),
             of_cluster("certificate", Severity::Warning),
