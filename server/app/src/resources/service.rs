@@ -101,6 +101,11 @@ pub async fn register(
         register.note = None;
     }
 
+    if let Attach::Private(open) = &mut register.attach {
+        // With up to four bytes per character, this fits a session's name.
+        open.name = format!("{:.64}@{:.63}", register.named.id, register.description.address).into();
+    }
+
     let caller = caller.renewing(&register.attach);
     let named = InstanceRef { generation: None, ..register.named.clone() };
     let resource = |session| service::claimed_resource(&named.service, &named.id, session);

@@ -15,7 +15,7 @@ use coracle_recipes as recipes;
 use coracle_recipes::queue::{
     self, Delivered, Delivery, Nack, Operation, Outcome, QueueReceiveOptions, Receipt, Receipts,
 };
-use coracle_store::{Attach, FeatureLevel};
+use coracle_store::{Attach, FeatureLevel, SessionId};
 
 use super::generation::Batches;
 use crate::claim::{WaitLoop, WaitOptions};
@@ -70,11 +70,16 @@ pub async fn receive(
     mut options: WaitOptions,
     request: ReceiveRequest,
 ) -> Result<Deferred<AppReply<QueueReceived>>, ApiError> {
-    let ReceiveRequest { queue, mut terms, acks, owner } = request;
+    let ReceiveRequest { queue, mut terms, acks, mut owner } = request;
     check_owner_supported(app, &caller, owner.as_deref()).await?;
 
-    if !terms.bound && matches!(options.attach, Attach::Session(_)) {
+    if !terms.bound
+        && let Attach::Session(session) = options.attach
+    {
         terms.bound = app.node.read(|store| queue::config(store.view(), &queue).single_active);
+        if owner.is_none() {
+            owner = default_owner(app, &caller, session).await?;
+        }
     }
 
     let wait = options.wait.is_some_and(|wait| !wait.is_zero());
@@ -121,6 +126,19 @@ pub async fn receive(
             ReceiveWaiter::new(receiver, wait_loop, session, replayed).start(revision).await
         }
     }
+}
+
+/// Returns the name of the session, because a detached delivery does not refer to it, and may outlast it.
+async fn default_owner(app: &App, caller: &Caller, session: SessionId) -> Result<Option<Box<str>>, ApiError> {
+    // The session may have just been opened through another node.
+    if app.node.read(|store| store.session(session).is_none()) {
+        app.read_barrier(caller.deadline).await?;
+    }
+
+    Ok(app.node.read(|store| {
+        let name = &store.session(session)?.name;
+        (store.level().receiver_owners() && !name.is_empty()).then(|| name.clone())
+    }))
 }
 
 /// Rejects an `owner` while some member may be unable to store it.

@@ -230,6 +230,27 @@ async fn detached_deliveries_outlast_their_session_and_are_replayed_after_it() {
 }
 
 #[tokio::test]
+async fn a_detached_delivery_keeps_the_name_of_its_session() {
+    let server = start_with_queue().await;
+    let opened = server.expect(201, "POST", "/v1/sessions", r#"{"name":"mailer"}"#).await.json();
+    let session = opened["id"].as_str().unwrap();
+    let path = keeping(session, "detach=true&visibility=1h");
+
+    let waiting = start_waiting(&server, format!("{path}&wait=1m"), "first").await;
+    for text in ["awaited", "ready", "named"] {
+        send(&server, text).await;
+    }
+    waiting.await.unwrap();
+    receive(&server, &path).await;
+    receive(&server, &format!("{path}&owner=ann")).await;
+    server.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+
+    let messages = server.expect(200, "GET", "/v1/queues/jobs/messages", "").await.json();
+    let owners: Value = messages["items"].as_array().unwrap().iter().map(|it| it["owner"].clone()).collect();
+    assert_eq!(owners, json!(["mailer", "mailer", "ann"]));
+}
+
+#[tokio::test]
 async fn a_detached_wait_gets_an_attached_delivery_once_the_queue_is_single_active() {
     let server = start_with_queue().await;
     let session = server.session().await;

@@ -144,3 +144,13 @@ async fn metrics_count_instances_by_status() {
         assert!(page.lines().any(|it| it == line), "{line} is not in {page}");
     }
 }
+
+#[tokio::test]
+async fn the_session_of_a_registration_is_named_after_its_instance() {
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/services/web/instances/web-1?ttl=1m", r#"{"address":"10.0.0.7"}"#).await;
+
+    let sessions = server.expect(200, "GET", "/v1/sessions", "").await.json();
+    assert_eq!(sessions["items"][0]["name"], "web-1@10.0.0.7");
+    server.stop().await;
+}
