@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use barrier::{Barrier, BarrierMode, Delivery, Draining, Filling, Finalizer, Names, OnBreak, OnDeadline};
 pub use flow::{QueueDedup, QueueFlow, QueueOrder, QueueSpec, WaitingFor};
 pub use message::{DeadLetter, Message, MessageInfo, MessageRole, MessageState, Send, SendMany};
-pub use status::{ConsumerInfo, QueueInfo, Totals};
+pub use status::{ConsumerInfo, QueueInfo, Source, Sources, Totals};
 
 #[doc(hidden)]
 pub use crate::compat::queue::*;

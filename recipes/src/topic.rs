@@ -72,7 +72,9 @@ pub use delivery::{
     DeadLetterInfo, Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Nack, Receipt, Receive, Received, Settle,
     is_current, receipts, visibility_end,
 };
-pub use forwarding::{forwarding_targets, held_back, is_forwarded, is_forwarding_pending};
+pub use forwarding::{
+    forwarding_subscriptions, forwarding_targets, held_back, is_forwarded, is_forwarding_pending,
+};
 pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG, PendingLag};
 use log::TopicHandle;
 pub(crate) use log::key_group;

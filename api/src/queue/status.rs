@@ -167,3 +167,28 @@ impl ConsumerInfo {
         Self { session, since, max, owner: None }
     }
 }
+
+/// Response of `GET /v1/queues/{name}/sources`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueSources"))]
+#[non_exhaustive]
+pub struct Sources {
+    /// The first 100 subscriptions whose topic the caller may read.
+    pub items: Vec<Source>,
+    /// The number of all subscriptions that forward into the queue.
+    pub total: u64,
+}
+
+/// A subscription that forwards into a queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueSource"))]
+#[non_exhaustive]
+pub struct Source {
+    /// The topic or pattern that it subscribes to.
+    pub topic: String,
+    /// The subscription's name.
+    pub name: String,
+    /// The pattern that a message's key must match, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<String>,
+}

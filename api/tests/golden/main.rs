@@ -305,6 +305,9 @@ fn queues() {
     golden::<ConsumerInfo>(
         r#"{"session":"7587d8aa00000001","since":"2026-11-22T05:40:11Z","max":1,"owner":"w"}"#,
     );
+    golden::<queue::Sources>(
+        r#"{"items":[{"topic":"orders.*","name":"billing","filter":"eu.>"}],"total":2}"#,
+    );
     golden::<Totals>(r#"{"sent":4,"acked":3,"failed":2,"dead":1,"since":"2026-11-22T05:40:11Z"}"#);
     golden::<MessageInfo>(
         r#"{"id":"9-0","value_base64":"MTIz","content_type":"application/json","value_size":7,"truncated":true,"deliveries":1,"sent":"2026-11-22T05:40:11Z","owner":"w"}"#,

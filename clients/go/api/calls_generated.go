@@ -1332,6 +1332,18 @@ func (c *Client) QueuesRenew(ctx context.Context, name string, body *ReceiptsReq
 	return call[SettledMany](ctx, c, wire.New("POST", "/v1/queues/{name}/renew", name).JSON(body).Params(params))
 }
 
+// QueuesSourcesParams are the query parameters of [Client.QueuesSources].
+type QueuesSourcesParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
+
+// QueuesSources sends GET /v1/queues/{name}/sources. List the subscriptions that forward into a queue.
+func (c *Client) QueuesSources(ctx context.Context, name string, params *QueuesSourcesParams) (*QueueSources, error) {
+	return call[QueueSources](ctx, c, wire.New("GET", "/v1/queues/{name}/sources", name).Params(params))
+}
+
 // QueuesTransferParams are the query parameters of [Client.QueuesTransfer].
 type QueuesTransferParams struct {
 	Session string   `query:"session,required"`

@@ -3005,6 +3005,24 @@ type QueueSkipped struct {
 	Reason QueueSkipReason `json:"reason"`
 }
 
+// QueueSource: A subscription that forwards into a queue.
+type QueueSource struct {
+	// The subscription's name.
+	Name string `json:"name"`
+	// The topic or pattern that it subscribes to.
+	Topic string `json:"topic"`
+	// The pattern that a message's key must match, if any.
+	Filter string `json:"filter,omitzero"`
+}
+
+// QueueSources: Response of GET /v1/queues/{name}/sources.
+type QueueSources struct {
+	// The first 100 subscriptions whose topic the caller may read.
+	Items []QueueSource `json:"items"`
+	// The number of all subscriptions that forward into the queue.
+	Total int64 `json:"total"`
+}
+
 // QueueTotals: Counters that start when a queue is created. They restart when it is deleted, and when an
 // unconfigured queue disappears because it has no messages and no waiting receivers. Compare two readings only
 // if since is the same.

@@ -84,6 +84,17 @@ pub fn forwarding_targets<'v>(view: View<'v>, topic: &str) -> impl Iterator<Item
     keys.filter_map(move |(key, _)| subscription::read(view, &name_of(key)?)?.settings.forward_to)
 }
 
+/// Lists the forwarding subscriptions of all topics and patterns that sort after `after`.
+pub fn forwarding_subscriptions<'a>(
+    view: View<'a>,
+    after: Option<&SubscriptionName>,
+) -> impl Iterator<Item = SubscriptionName> + use<'a> {
+    let all = global_key(FORWARDING, &[]);
+    let start = after.map_or_else(|| all.clone(), |name| key(FORWARDING, name).extended(&[&[0]]));
+    let keys = view.seek(&start).take_while(move |(key, _)| key.as_bytes().starts_with(all.as_bytes()));
+    keys.filter_map(|(key, _)| name_of(key))
+}
+
 /// Returns whether further rounds may forward messages that were published up to `revision`.
 #[must_use]
 pub fn is_forwarding_pending(view: View<'_>, revision: Revision) -> bool {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coracle_api::queue::{
     Controlled, Count, Message, MessageInfo, MessageState, OnBreak, QueueFlow, QueueInfo, QueueSpec,
-    ReceivedBatch, RedriveResult, Send, SendMany, SentMany,
+    ReceivedBatch, RedriveResult, Send, SendMany, SentMany, Sources,
 };
 use coracle_api::{DeleteResult, Deleted, ReceiptResults, Value};
 use reqwest::Method;
@@ -111,6 +111,11 @@ impl Queue {
     #[doc(alias = "show")]
     pub async fn info(&self) -> Result<QueueInfo, Error> {
         self.client.request_json(ApiCall::get(self.path(""))).await
+    }
+
+    /// Returns the subscriptions that forward into the queue. A server before 0.1.7 responds with `route_not_found`.
+    pub async fn sources(&self) -> Result<Sources, Error> {
+        self.client.request_json(ApiCall::get(self.path("/sources"))).await
     }
 
     /// Replaces the queue's configuration. Settings of flow control that are `None` keep their values, and the

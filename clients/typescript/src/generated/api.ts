@@ -593,6 +593,11 @@ export class Api extends ApiBase {
     return this.call('POST /v1/queues/{name}/renew', params, options, { kind: 'renewal', body: 'json' });
   }
 
+  /** List the subscriptions that forward into a queue. */
+  queuesSources(params: { name: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number }, options?: CallOptions): Promise<api.QueueSources> {
+    return this.call('GET /v1/queues/{name}/sources', params, options);
+  }
+
   /** Make another session the single active consumer. */
   queuesTransfer(params: { name: string; session: string; to: string }, options?: WriteOptions): Promise<api.QueueConsuming> {
     return this.call('POST /v1/queues/{name}/transfer', params, options);

@@ -2522,6 +2522,24 @@ export interface QueueSkipped {
   reason: Open<QueueSkipReason>;
 }
 
+/** A subscription that forwards into a queue. */
+export interface QueueSource {
+  /** The subscription's name. */
+  name: string;
+  /** The topic or pattern that it subscribes to. */
+  topic: string;
+  /** The pattern that a message's key must match, if any. */
+  filter?: string;
+}
+
+/** Response of `GET /v1/queues/{name}/sources`. */
+export interface QueueSources {
+  /** The first 100 subscriptions whose topic the caller may read. */
+  items: QueueSource[];
+  /** The number of all subscriptions that forward into the queue. */
+  total: number;
+}
+
 /**
  * Counters that start when a queue is created. They restart when it is deleted, and when an unconfigured queue
  * disappears because it has no messages and no waiting receivers. Compare two readings only if `since` is the same.

@@ -8,6 +8,7 @@ mod messages;
 pub mod receive;
 mod redrive;
 mod search;
+mod sources;
 
 use coracle_api::{ErrorCode, Span};
 use coracle_recipes::queue::{
@@ -37,6 +38,7 @@ pub(crate) use receive::KeptPositions;
 pub use receive::{QueueReceived, ReceiveRequest, receive};
 pub use redrive::{RedriveRequest, Redriven, redrive, redrive_ids};
 pub use search::{MessageFilter, SearchEnd};
+pub use sources::sources;
 
 /// A queue as clients see it.
 pub struct QueueSnapshot {

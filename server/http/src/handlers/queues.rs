@@ -16,6 +16,7 @@ use coracle_api::ErrorCode::{
 };
 use coracle_api::queue as wire;
 use coracle_app::resources::queue::{self as app, QUEUE, QUEUES, QueueSnapshot};
+use coracle_app::resources::topic::TOPICS;
 use coracle_recipes::queue::barrier::{Control, ControlAction, OnBreak};
 use coracle_recipes::queue::{self, MAX_DURATION};
 use coracle_store::View;
@@ -52,6 +53,8 @@ fn routes() -> Routes {
             .with_values()
             .watches::<wire::QueueInfo>()
             .problems(&[QueueNotFound]),
+        Endpoint::get("/v1/queues/{name}/sources", sources, Object(Verb::Read))
+            .summary("List the subscriptions that forward into a queue."),
         Endpoint::put("/v1/queues/{name}", configure, Object(Verb::Configure))
             .summary("Configure a queue.")
             .audited(Audit::InFile)
@@ -107,6 +110,18 @@ async fn show(
     call: Call,
 ) -> ApiResult<wire::QueueInfo> {
     ONE.show(name, query, call, app::not_found).await
+}
+
+async fn sources(
+    PathParams(name): PathParams<String>,
+    QueryParams(freshness): QueryParams<Freshness>,
+    call: Call,
+) -> ApiResult<wire::Sources> {
+    call.await_freshness(&TOPICS.selection("")?, freshness).await?;
+
+    let revision = call.state.revision();
+    let sources = app::sources(&call.state, &name, &call.auth.read_filter()).await;
+    Ok(Reply::read(revision, &sources))
 }
 
 async fn configure(

@@ -128,6 +128,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/queues/{name}/receive", Large("queue_responses_have_bounded_cost")),
     ("POST", "/v1/queues/{name}/redrive", Small),
     ("POST", "/v1/queues/{name}/renew", Small),
+    ("GET", "/v1/queues/{name}/sources", Small),
     ("POST", "/v1/queues/{name}/transfer", Small),
     ("GET", "/v1/rates", Paged),
     ("DELETE GET", "/v1/rates/{name}", Small),

@@ -1210,6 +1210,16 @@ class AsyncApi(PlainCalls):
             "visibility": milliseconds(visibility, "visibility"), "if_held": if_held}, json=body,
         )
 
+    async def queues_sources(
+        self, name: str, *, consistency: str | None = None, max_stale: Duration | None = None,
+        min_revision: int | None = None,
+    ) -> models.QueueSources:
+        """List the subscriptions that forward into a queue."""
+        return await self._call(
+            "GET", f"/v1/queues/{segment(name, 'name')}/sources", models.QueueSources, {"consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision},
+        )
+
     async def queues_transfer(
         self, name: str, *, session: str, to: str, if_held: Sequence[str] | None = None,
     ) -> models.QueueConsuming:
@@ -2100,6 +2110,7 @@ class Api(PlainCalls):
     queues_receive = blocking(AsyncApi.queues_receive)
     queues_redrive = blocking(AsyncApi.queues_redrive)
     queues_renew = blocking(AsyncApi.queues_renew)
+    queues_sources = blocking(AsyncApi.queues_sources)
     queues_transfer = blocking(AsyncApi.queues_transfer)
     rates_delete = blocking(AsyncApi.rates_delete)
     rates_get = blocking(AsyncApi.rates_get)

@@ -1196,6 +1196,19 @@ class QueueSkipped(Model):
     reason: str
 
 
+class QueueSource(Model):
+    """A subscription that forwards into a queue."""
+    name: str
+    topic: str
+    filter: str | None
+
+
+class QueueSources(Model):
+    """Response of `GET /v1/queues/{name}/sources`."""
+    items: list[QueueSource]
+    total: int
+
+
 class QueueTotals(Model):
     """Counters that start when a queue is created."""
     acked: int

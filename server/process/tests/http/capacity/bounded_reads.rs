@@ -173,6 +173,7 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
     ),
     ("queues", "/v1/queues/{name}/messages/{id}", &["{message}"]),
     ("queues", "/v1/queues/{name}/receipts", &["/v1/queues/crowded/receipts?session={receiver}"]),
+    ("topics", "/v1/queues/{name}/sources", &["/v1/queues/crowded/sources"]),
     ("topics", "/v1/topics", &["/v1/topics?limit=1000", "/v1/topics?watch=true"]),
     (
         "topics",

@@ -186,3 +186,23 @@ async fn forwarding_needs_the_permission_to_send_only_when_it_is_changed() {
     assert_eq!(received["items"][0]["topic"], "orders");
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_queue_counts_all_its_sources_and_names_the_readable_ones() {
+    let (server, admin) = start_with_auth().await;
+    let billing = admin.token_with_rules("billing", &["read queues/q", "read topics/orders"]).await;
+    for number in 0..70 {
+        admin
+            .expect_ok(&format!("PUT /v1/topics/audit/subscriptions/s{number}"), r#"{"forward_to":"q"}"#)
+            .await;
+    }
+    admin.expect_ok("PUT /v1/topics/orders/subscriptions/plain", "{}").await;
+    admin.expect_ok(&format!("PUT {SUBSCRIPTION}"), r#"{"forward_to":"q","filter":"eu.>"}"#).await;
+
+    let items = json!([{"topic": "orders", "name": "billing", "filter": "eu.>"}]);
+    assert_eq!(billing.expect_ok("GET /v1/queues/q/sources", "").await, json!({"items": items, "total": 71}));
+
+    admin.expect_ok(&format!("PUT {SUBSCRIPTION}"), r#"{"forward_to":"other"}"#).await;
+    assert_eq!(billing.expect_ok("GET /v1/queues/q/sources", "").await, json!({"items": [], "total": 70}));
+    server.stop().await;
+}

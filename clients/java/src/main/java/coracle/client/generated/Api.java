@@ -901,6 +901,13 @@ public final class Api {
         return Blocking.await(() -> async.queuesRenew(name, body, query));
     }
 
+    /** List the subscriptions that forward into a queue. <code>GET /v1/queues/{name}/sources</code>. */
+    public Model.QueueSources queuesSources(String name) { return queuesSources(name, new Query()); }
+    /** Accepts consistency, max_stale, min_revision. */
+    public Model.QueueSources queuesSources(String name, Query query) {
+        return Blocking.await(() -> async.queuesSources(name, query));
+    }
+
     /** Make another session the single active consumer. <code>POST /v1/queues/{name}/transfer</code>. */
     public Model.QueueConsuming queuesTransfer(String name, String session, String to) { return queuesTransfer(name, session, to, new Query()); }
     /** Accepts if_held. */
@@ -2196,6 +2203,12 @@ public final class Api {
                 Query query) {
             return context.call(Call.post("/v1/queues/" + Text.segment(name) + "/renew")
                     .queries(query.parameters).json(body).unkeyed(), Model.SettledMany::fromJson);
+        }
+
+        public CompletableFuture<Model.QueueSources> queuesSources(String name) { return queuesSources(name, new Query()); }
+        public CompletableFuture<Model.QueueSources> queuesSources(String name, Query query) {
+            return context.call(Call.get("/v1/queues/" + Text.segment(name) + "/sources")
+                    .queries(query.parameters), Model.QueueSources::fromJson);
         }
 
         public CompletableFuture<Model.QueueConsuming> queuesTransfer(String name, String session, String to) { return queuesTransfer(name, session, to, new Query()); }

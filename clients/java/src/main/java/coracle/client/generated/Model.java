@@ -3800,6 +3800,87 @@ public final class Model {
         }
     }
 
+    /** A subscription that forwards into a queue. */
+    public static final class QueueSource implements JsonResponse {
+        private final String name;
+        private final String topic;
+        private final @Nullable String filter;
+
+        private QueueSource(Fields in) {
+            this.name = in.required("name", Fields.STRING);
+            this.topic = in.required("topic", Fields.STRING);
+            this.filter = in.optional("filter", Fields.STRING);
+        }
+
+        public static QueueSource fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new QueueSource(in);
+        }
+
+        /** The subscription's name. */
+        public String name() { return name; }
+
+        /** The topic or pattern that it subscribes to. */
+        public String topic() { return topic; }
+
+        /** The pattern that a message's key must match, if any. */
+        public @Nullable String filter() { return filter; }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("name", name(), "topic", topic(), "filter", filter());
+        }
+
+        @Override public String toString() {
+            return "QueueSource[" + String.join(", ", "name=" + name(), "topic=" + topic(), "filter=" + filter()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** Response of <code>GET /v1/queues/{name}/sources</code>. */
+    public static final class QueueSources implements JsonResponse {
+        private final List<QueueSource> items;
+        private final long total;
+
+        private QueueSources(Fields in) {
+            this.items = in.list("items", Fields.struct(QueueSource::fromJson));
+            this.total = in.required("total", Fields.LONG);
+        }
+
+        public static QueueSources fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new QueueSources(in);
+        }
+
+        /** The first 100 subscriptions whose topic the caller may read. */
+        public List<QueueSource> items() { return items; }
+
+        /** The number of all subscriptions that forward into the queue. */
+        public long total() { return total; }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "total", total());
+        }
+
+        @Override public String toString() {
+            return "QueueSources[" + String.join(", ", "items=" + items(), "total=" + total()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
     /**
      * Counters that start when a queue is created. They restart when it is deleted, and when an unconfigured
      * queue disappears because it has no messages and no waiting receivers. Compare two readings only if
