@@ -43,6 +43,27 @@ inBothModes('follows a subscription into its queue', async ({ api, open }) => {
   await sees(await open(`#/queues/refund-jobs/${own.id}`), 'Deduplication ID', 'ann');
 });
 
+withAuth('shows the state of a forwarding subscription’s queue, and that queue’s sources', async ({ api, open }) => {
+  await api.put('/v1/topics/invoices/subscriptions/billing', { forward_to: 'invoice-jobs' });
+  await api.post('/v1/topics/invoices/messages', 'poison');
+  const { items } = await api.post('/v1/queues/invoice-jobs/receive?wait=1m');
+  await api.post(path`/v1/queues/invoice-jobs/nack?fatal=true&receipt=${items[0].receipt}`);
+
+  const page = await open('#/topics/invoices');
+  await sees(answer(page), 'billing has 1 dead letter in its queue.');
+  await api.post('/v1/topics/invoices/messages', 'unprocessed');
+  await sees(page.getByRole('row', { name: 'billing' }), 'behind no consumer dead letters');
+
+  await page.locator('[data-label="Dead letters"] a').click();
+  await sees(page.getByRole('table', { name: 'Dead letters' }), 'poison');
+  await page.getByRole('table', { name: 'Sources' }).getByRole('link', { name: 'billing' }).click();
+  await sees(answer(page), 'billing is 1 message behind', 'Its queue has 1 dead letter.');
+
+  const limited = await open('#/topics/invoices', { token: await tokenWith(api, 'invoicing', 'read topics/invoices') });
+  await sees(limited.getByRole('row', { name: 'billing' }), 'queue not read');
+  await seesNo(limited, 'caught up');
+});
+
 withAuth('lists the subscriptions of matching patterns, as far as the user may read them', async ({ api, open }) => {
   const patterns = async (page) => (await page.locator('[data-label=Pattern]').allTextContents()).sort();
   const subscription = (pattern) => path`/v1/topics/${pattern}/subscriptions/audit`;

@@ -124,7 +124,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
         cell: ({ dead }) => dead && objectLink('queues', dead.queue),
       },
       some((it) => it.dead) && { label: 'Original ID', kind: 'tight', cell: (it) => it.dead?.id },
-      some((it) => !it.dead || it.state !== 'ready') && { label: 'State', kind: 'tight', cell: stateCell },
+      some((it) => !it.dead || it.state !== 'ready') && { label: 'State', cell: stateCell },
       some((it) => it.waiting_for && !it.dead) && {
         label: 'Waiting for',
         kind: 'tight',

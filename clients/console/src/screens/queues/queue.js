@@ -31,6 +31,7 @@ import { backlogBar, backlogSize } from './backlog.js';
 import { deadSentence, diagnose } from './diagnosis.js';
 import { sendRequest } from './list.js';
 import { messageLink, messageTable } from './message-table.js';
+import { busyConsumers, readDeliveries, readSources, sourceSection } from './neighbors.js';
 import { findMessages, hasReadableDeadLetters, isDeadLetterName, isMessageId, mayAffect, readQueue } from './reads.js';
 import { release } from './release.js';
 import { sendMessage } from './send.js';
@@ -60,9 +61,10 @@ export const queueScreen = defineScreen({
   local: () => ({ result: null, selected: new Set(), recording: new Recording() }),
 
   async load(reader, { path: [queueName], params }, local) {
-    const [queueState, problems] = await Promise.all([
+    const [queueState, problems, sources] = await Promise.all([
       readQueue(reader, queueName),
       loadProblems(reader, { family: 'queues', name: queueName }),
+      readSources(reader, queueName),
     ]);
     const state = { ...queueState, problems };
     const reading = readingOf(state.queue);
@@ -73,13 +75,14 @@ export const queueScreen = defineScreen({
     const page = { ...filter, state: shown, cursor, limit: PAGE_SIZE };
     const letterPage =
       shown === 'dead' ? page : !shown && !cursor && { ...filter, state: 'dead', limit: FIRST_DEAD_LETTERS };
-    const [messages, letters] = await Promise.all([
+    const [messages, letters, deliveries] = await Promise.all([
       canMatch && state.queue && shown !== 'dead' ? findMessages(reader, queueName, page) : null,
       canMatch && letterPage && hasReadableDeadLetters(state) ? findMessages(reader, queueName, letterPage) : null,
+      readDeliveries(reader, state),
     ]);
 
     if (!reader.stale) local.recording.add(reading);
-    return { ...state, messages, letters };
+    return { ...state, messages, letters, deliveries, sources };
   },
 
   dependsOn: (family, changed, _, state) => mayAffect(state, family, changed),
@@ -111,6 +114,8 @@ export const queueScreen = defineScreen({
       resultView(local),
       queue && throughput(queue, local.recording),
       activityCharts(local.recording, FIGURES, context.redraw),
+      busyConsumers(data, data.deliveries),
+      sourceSection(data.sources),
       filters(data, route),
       (shown === 'dead' || (!shown && dead > 0 && !route.params.has('cursor'))) && deadSection(data, letters, context),
       shown !== 'dead' && messageSection(data, messages, context),

@@ -75,5 +75,5 @@ function listSentence({ total, attention }, [worst], isSearch) {
   if (attention.count > 0) return troubled;
   if (attention.isPartial) return `There are ${totalText(total)} ${noun}s, and not all of them were checked.`;
   if (total.count === 0) return `There are no ${noun}s.`;
-  return `No subscription ${isSearch ? 'of a matching topic ' : ''}is behind.`;
+  return `No subscription ${isSearch ? 'of a matching topic ' : ''}is behind. A topic's page also shows the queues that it feeds.`;
 }

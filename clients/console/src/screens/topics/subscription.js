@@ -22,10 +22,11 @@ import {
   section,
 } from '../../ui/text.js';
 import { maySeek, seek } from './actions.js';
+import { hasUnknownQueue, mayAffectQueue, withQueues } from './forwarding.js';
 import { covers } from './patterns.js';
-import { countedLag, lagSentence, stateBadges } from './subscriptions.js';
+import { countedLag, deadLetterLink, lagSentence, stateBadges } from './subscriptions.js';
 
-/** @typedef {import('../../api/http.js').Schemas['Subscription']} Subscription */
+/** @typedef {import('./forwarding.js').Subscription} Subscription */
 /** @typedef {import('../../ui/dom.js').View} View */
 
 const FIGURES = /** @type {const} */ ({
@@ -42,7 +43,7 @@ const FIGURES = /** @type {const} */ ({
 });
 const FORWARDING_FIGURES = /** @type {const} */ ({
   levels: [['lag', 'Lag', 'incoming']],
-  totals: [['acked', 'Forwarded', 'ok']],
+  totals: [['delivered', 'Forwarded', 'ok']],
 });
 
 export const subscriptionScreen = defineScreen({
@@ -51,12 +52,14 @@ export const subscriptionScreen = defineScreen({
 
   async load(reader, { path: [topic, , subscriptionName] }, local) {
     /** @type {[Subscription | null, import('../../ui/problems.js').Problems]} */
-    const [subscription, problems] = await Promise.all([
+    const [own, problems] = await Promise.all([
       reader.find(path`v1/topics/${topic}/subscriptions/${subscriptionName}`),
       loadProblems(reader, { family: 'topics', name: topic }),
     ]);
 
-    if (subscription) reader.objects += countedLag(subscription);
+    if (own) reader.objects += countedLag(own);
+    const [subscription] = own ? await withQueues(reader, [own]) : [null];
+
     if (!reader.stale) local.recording.add(readingOf(subscription));
     return { topic, subscriptionName, subscription, problems };
   },
@@ -64,7 +67,7 @@ export const subscriptionScreen = defineScreen({
   dependsOn: (family, changed, _, { topic, subscription }) =>
     family === 'topics'
       ? changed === null || covers(topic, changed)
-      : family === 'queues' && Boolean(subscription?.held_back) && [null, subscription?.forward_to].includes(changed),
+      : subscription !== null && mayAffectQueue(subscription, family, changed),
 
   view({ topic, subscriptionName, subscription, problems }, context) {
     const { local, freshness, redraw } = context;
@@ -108,8 +111,9 @@ function sentence(subscription) {
   return [
     subscription.lag > 0 || subscription.lag_is_more
       ? lagSentence(subscription, false)
-      : [name(subscription.name), ' is not behind.'],
+      : [name(subscription.name), hasUnknownQueue(subscription) ? ' has forwarded all messages.' : ' is not behind.'],
     unfinished > 0 && ` ${plural(unfinished, 'delivered message is', 'delivered messages are')} not yet acknowledged.`,
+    subscription.target && subscription.dead > 0 && ` Its queue has ${plural(subscription.dead, 'dead letter')}.`,
   ];
 }
 
@@ -121,7 +125,7 @@ function totals(subscription) {
     ['Forwards to', queue && objectLink('queues', queue)],
     [queue ? 'Forwarded' : 'Delivered', count(delivered)],
     ['Acknowledged', !queue && count(acked)],
-    ['Dead letters', dead > 0 && objectLink('topics', subscription.dead_letter, count(dead))],
+    ['Dead letters', dead > 0 && deadLetterLink(subscription)],
     ['Lost messages', subscription.lost && count(subscription.lost)],
     ['Gaps', gaps > 0 && count(gaps)],
     ['Last read', !queue && (lastRead ? relativeTime(lastRead) : 'never')],

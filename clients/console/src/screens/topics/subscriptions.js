@@ -7,10 +7,11 @@ import { count } from '../../ui/format.js';
 import { PAGE_SIZE } from '../../ui/listing.js';
 import { table } from '../../ui/table.js';
 import { age, badge, name, objectLink, relativeTime } from '../../ui/text.js';
+import { hasUnknownQueue } from './forwarding.js';
 import { isPattern } from './patterns.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {Schemas['Subscription']} Subscription */
+/** @typedef {import('./forwarding.js').Subscription} Subscription */
 /** @typedef {import('../../api/reader.js').Reader} Reader */
 /** @typedef {import('../../ui/dom.js').View} View */
 
@@ -51,15 +52,31 @@ export function lagSentence(subscription, namesTopic) {
 
 /** @type {(subscription: Subscription) => View} */
 export function stateBadges(subscription) {
-  return [
-    subscription.lag > 0 ? badge('idle', 'behind') : badge('ok', 'caught up'),
-    subscription.lost !== undefined && badge('bad', 'lost messages'),
-    subscription.held_back && badge('bad', `held back: ${subscription.held_back.replaceAll('_', ' ')}`),
-  ];
+  const { lag, lost, held_back: heldBack, target } = subscription;
+  const queue = target?.queue;
+  const badges = [
+    lag > 0 && badge('idle', 'behind'),
+    hasUnknownQueue(subscription) && badge('idle', 'queue not read'),
+    queue?.config.paused && badge('idle', 'paused'),
+    queue && queue.ready > 0 && queue.waiting + queue.in_flight === 0 && badge('idle', 'no consumer'),
+    target && target.dead > 0 && badge('warn', 'dead letters'),
+    (lost !== undefined || queue?.dropped !== undefined) && badge('bad', 'lost messages'),
+    heldBack && badge('bad', `held back: ${heldBack.replaceAll('_', ' ')}`),
+  ].filter(Boolean);
+  return badges.length > 0 ? badges.map((it) => [it, ' ']) : badge('ok', 'caught up');
+}
+
+/** The number of dead letters, as a link to them. @type {(subscription: Subscription) => View} */
+export function deadLetterLink({ dead, dead_letter: topic, target }) {
+  if (!target) return objectLink('topics', topic, count(dead));
+  return h('a', { href: href(['queues', target.queueName], { state: 'dead' }) }, count(dead));
 }
 
 /** @type {(topic: string, subscriptions: Subscription[]) => View} */
 export function subscriptionTable(topic, subscriptions) {
+  /** @type {(label: string, cell: (subscription: Subscription) => View) => import('../../ui/table.js').Column<Subscription>} */
+  const figure = (label, cell) => ({ label, kind: 'number', cell: (it) => !hasUnknownQueue(it) && cell(it) });
+
   return table('Subscriptions', subscriptions, (it) => JSON.stringify([it.topic, it.name]), [
     {
       label: 'Subscription',
@@ -79,14 +96,11 @@ export function subscriptionTable(topic, subscriptions) {
     },
     { label: 'Lag', kind: 'number', cell: lagText },
     { label: 'Oldest', kind: 'number', cell: (it) => it.oldest && age(it.oldest) },
-    { label: 'In flight', kind: 'number', cell: (it) => count(it.in_flight) },
-    { label: 'To retry', kind: 'number', cell: (it) => count(it.returned) },
-    { label: 'Acknowledged', kind: 'number', cell: (it) => count(it.acked) },
-    {
-      label: 'Dead letters',
-      kind: 'number',
-      cell: (it) => (it.dead > 0 ? objectLink('topics', it.dead_letter, count(it.dead)) : 0),
-    },
-    { label: 'Last read', kind: 'number', cell: (it) => (it.last_read ? relativeTime(it.last_read) : 'never') },
+    figure('In flight', (it) => count(it.in_flight)),
+    figure('To retry', (it) => count(it.returned)),
+    figure('Acknowledged', (it) => (!it.target || it.target.queue) && count(it.acked)),
+    figure('Dead letters', (it) => (it.dead > 0 ? deadLetterLink(it) : 0)),
+    subscriptions.some((it) => !it.forward_to) &&
+      figure('Last read', (it) => !it.forward_to && (it.last_read ? relativeTime(it.last_read) : 'never')),
   ]);
 }

@@ -7,7 +7,7 @@ import { href } from '../../router.js';
 import { empty } from '../../ui/command.js';
 import { pager } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
-import { bytes, count } from '../../ui/format.js';
+import { bytes, count, plural } from '../../ui/format.js';
 import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { perform, resultView } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
@@ -25,11 +25,12 @@ import {
 } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
 import { publish, publishRequest } from './actions.js';
+import { hasUnknownQueue, mayAffectQueue, withQueues } from './forwarding.js';
 import { covers, isPattern, mayReadAll, patternsOf } from './patterns.js';
 import { byLag, lagSentence, subscriptionTable, subscriptionsOf } from './subscriptions.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** @typedef {Schemas['Subscription']} Subscription */
+/** @typedef {import('./forwarding.js').Subscription} Subscription */
 /** @typedef {import('../../api/reader.js').Reader} Reader */
 /** @typedef {import('../../ui/dom.js').View} View */
 
@@ -62,10 +63,11 @@ export const topicScreen = defineScreen({
   },
 
   dependsOn: (family, changed, _, { topicName, consumers }) =>
-    family === 'topics' &&
-    (changed === null ||
-      covers(changed, topicName) ||
-      [topicName, ...consumers.patterns].some((it) => covers(it, changed))),
+    family === 'topics'
+      ? changed === null ||
+        covers(changed, topicName) ||
+        [topicName, ...consumers.patterns].some((it) => covers(it, changed))
+      : consumers.items.some((it) => mayAffectQueue(it, family, changed)),
 
   view({ topicName, topic, consumers, problems, messages }, context) {
     const { route, local } = context;
@@ -84,6 +86,8 @@ export const topicScreen = defineScreen({
             path: path`v1/topics/${topicName}/subscriptions/billing`,
           }),
       pager(route, consumers.next),
+      consumers.items.some((it) => it.target) &&
+        hint('The figures of a forwarding subscription include its whole queue.'),
       !isPattern(topicName) && patternHints(consumers, hasDeadLetters),
     );
 
@@ -127,14 +131,21 @@ async function consumersOf(reader, topic, cursor) {
   const listed = cursor ? [] : patterns.slice(0, LISTED_PATTERNS);
   const pages = await Promise.all(listed.map((it) => subscriptionsOf(reader, it, null)));
 
-  const items = byLag([own, ...pages].flatMap((page) => page?.items ?? []));
+  const subscriptions = [own, ...pages].flatMap((page) => page?.items ?? []);
+  const items = byLag(await withQueues(reader, subscriptions));
   const unlisted = patterns.filter((_, index) => index >= pages.length || pages[index]?.next_cursor);
   return { items, next: own?.next_cursor, patterns, unlisted, isPartial };
 }
 
 /** @type {(topic: string, consumers: Consumers, isLaterPage: boolean) => View} */
-function sentence(topic, { items: [worst], next, unlisted, isPartial }, isLaterPage) {
+function sentence(topic, { items, next, unlisted, isPartial }, isLaterPage) {
+  const [worst] = items;
   if (worst?.lag > 0) return lagSentence(worst, worst.topic !== topic);
+
+  const failing = items.find((it) => it.target && it.dead > 0);
+  if (failing) return [name(failing.name), ` has ${plural(failing.dead, 'dead letter')} in its queue.`];
+  if (items.some(hasUnknownQueue))
+    return 'No subscription is behind in forwarding, but not all of their queues were read.';
 
   const isComplete = !next && !isLaterPage && !isPartial && unlisted.length === 0 && mayReadAll('');
   if (worst) return `No subscription ${isComplete ? '' : 'on this page '}is behind.`;
