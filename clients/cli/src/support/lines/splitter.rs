@@ -1,6 +1,7 @@
 //! Splits input that arrives in chunks into lines, whichever program wrote it.
 //!
-//! UTF-16 is detected as in [`text::decode`], and converted to UTF-8. Other bytes are passed on unchanged.
+//! UTF-16 is detected as in [`text::decode`], and converted to UTF-8. Other text is passed on unchanged. A line in
+//! another encoding than those before it, as `>>` can append it, is rejected.
 
 use coracle_client::api::text::{self, NotText};
 
@@ -8,6 +9,7 @@ use coracle_client::api::text::{self, NotText};
 const MAX_LINE_BYTES: usize = 1024 * 1024;
 /// The size of the longest line in UTF-16, with a byte-order mark and CRLF.
 const MAX_ENCODED_BYTES: usize = 2 * (MAX_LINE_BYTES + 3);
+const NOT_TEXT: &str = "a line is not text in the encoding of the input; save all of the input as UTF-8";
 
 /// A line that is not blank, without its line ending and byte-order mark.
 pub struct Line {
@@ -17,7 +19,11 @@ pub struct Line {
 
 #[derive(Clone, Copy)]
 enum Encoding {
-    Bytes,
+    /// The first line that is not ASCII decides between the next two.
+    Ascii,
+    Utf8,
+    /// Another encoding that extends ASCII, such as Latin-1.
+    Legacy,
     Utf16Little,
     Utf16Big,
 }
@@ -30,26 +36,50 @@ impl Encoding {
             [_] | [0xff, 0xfe, ..] | [0, 0, ..] if start.len() < 4 && !is_complete => None,
             [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(Self::Utf16Little),
             [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => Some(Self::Utf16Big),
-            _ => Some(Self::Bytes),
+            _ => Some(Self::Ascii),
         })
     }
 
     /// Returns the encodings of CR and LF.
     fn line_endings(self) -> [&'static [u8]; 2] {
         match self {
-            Self::Bytes => [b"\r", b"\n"],
+            Self::Ascii | Self::Utf8 | Self::Legacy => [b"\r", b"\n"],
             Self::Utf16Little => [b"\r\0", b"\n\0"],
             Self::Utf16Big => [b"\0\r", b"\0\n"],
         }
     }
 
-    fn decode(self, line: &[u8]) -> Result<Vec<u8>, NotText> {
-        let mark: &[u8] = match self {
-            Self::Bytes => return Ok(line.to_vec()),
-            Self::Utf16Little => b"\xff\xfe",
-            Self::Utf16Big => b"\xfe\xff",
+    fn line(&mut self, number: u64, encoded: &[u8]) -> Result<Option<Line>, String> {
+        if matches!(self, Self::Ascii) && !encoded.is_ascii() {
+            *self = if str::from_utf8(encoded).is_ok() { Self::Utf8 } else { Self::Legacy };
+            if matches!(self, Self::Legacy) && self.decode(encoded).is_some() {
+                report!("coracle: warning: the input is not UTF-8, and is sent unchanged line={number}");
+            }
+        }
+
+        let decoded = self.decode(encoded).ok_or(NOT_TEXT)?;
+        // Concatenated files have byte-order marks on later lines too.
+        let bytes = decoded.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&decoded);
+        if bytes.len() > MAX_LINE_BYTES {
+            return Err(too_long());
+        }
+
+        Ok((!bytes.trim_ascii().is_empty()).then(|| Line { number, bytes: bytes.to_vec() }))
+    }
+
+    /// Returns `None` if the line is not text in this encoding.
+    fn decode(self, line: &[u8]) -> Option<Vec<u8>> {
+        let from_utf16 = |mark: &[u8]| Some(text::decode(&[mark, line].concat()).ok()?.as_bytes().to_vec());
+        let decoded = match self {
+            Self::Ascii | Self::Utf8 => str::from_utf8(line).ok()?.into(),
+            Self::Legacy if matches!(line, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => return None,
+            Self::Legacy => line.to_vec(),
+            // Lines of UTF-8 would decode too, as one line of unrelated characters.
+            _ if line.ends_with(b"\n") && !line.contains(&0) && str::from_utf8(line).is_ok() => return None,
+            Self::Utf16Little => from_utf16(b"\xff\xfe")?,
+            Self::Utf16Big => from_utf16(b"\xfe\xff")?,
         };
-        Ok(text::decode(&[mark, line].concat())?.into_owned().into_bytes())
+        Some(decoded).filter(|bytes| !bytes.contains(&0))
     }
 }
 
@@ -77,7 +107,7 @@ impl LineSplitter {
             self.encoding =
                 Encoding::detect(&self.pending, chunk.is_empty()).map_err(|why| why.to_string())?;
         }
-        let Some(encoding) = self.encoding else { return Ok(()) };
+        let Some(encoding) = &mut self.encoding else { return Ok(()) };
 
         let [carriage_return, newline] = encoding.line_endings();
         let mut start = 0;
@@ -85,7 +115,7 @@ impl LineSplitter {
             if unit == newline && self.follows_carriage_return {
                 start += newline.len();
             } else if unit == newline || unit == carriage_return {
-                lines.extend(self.line(encoding, &self.pending[start..self.scanned])?);
+                lines.extend(encoding.line(self.completed_lines + 1, &self.pending[start..self.scanned])?);
                 self.completed_lines += 1;
                 start = self.scanned + newline.len();
             }
@@ -96,21 +126,9 @@ impl LineSplitter {
         self.scanned -= start;
 
         if chunk.is_empty() {
-            lines.extend(self.line(encoding, &self.pending)?);
+            lines.extend(encoding.line(self.completed_lines + 1, &self.pending)?);
         }
         if self.pending.len() > MAX_ENCODED_BYTES { Err(too_long()) } else { Ok(()) }
-    }
-
-    fn line(&self, encoding: Encoding, encoded: &[u8]) -> Result<Option<Line>, String> {
-        let decoded = encoding.decode(encoded).map_err(|why| why.to_string())?;
-        // Concatenated files have byte-order marks on later lines too.
-        let bytes = decoded.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&decoded);
-        if bytes.len() > MAX_LINE_BYTES {
-            return Err(too_long());
-        }
-
-        let number = self.completed_lines + 1;
-        Ok((!bytes.trim_ascii().is_empty()).then(|| Line { number, bytes: bytes.to_vec() }))
     }
 }
 
@@ -159,6 +177,28 @@ mod tests {
     fn invalid_input_is_rejected_with_its_line() {
         assert!(split(b"\xff\xfea\0\n\0b", 1).unwrap_err().ends_with("line=2"));
         assert!(split(b"\xff\xfe\0\0a\0\0\0", 1).unwrap_err().contains("UTF-32"));
+    }
+
+    #[test]
+    fn a_line_in_another_encoding_is_rejected() {
+        for input in [
+            &b"a\n\xff\xfeb\0\r\0\n\0"[..],
+            b"a\nb\0\r\0\n\0",
+            b"a\n\0b\0\n",
+            b"a\n\xff\xfe\x2d\x4e\r\0\n\0",
+            b"caf\xc3\xa9\ncaf\xe9\n",
+            b"\xef\xbb\xbfa\ncaf\xe9\n",
+            b"\xff\xfea\0\n\0bc\r\n",
+            b"\xff\xfea\0\n\0bc\n",
+            b"\xfe\xff\0a\0\nbcd\nefg\n",
+        ] {
+            assert!(split(input, 1).unwrap_err().ends_with("line=2"), "{input:?}");
+        }
+    }
+
+    #[test]
+    fn latin_1_is_passed_on() {
+        assert_eq!(split(b"a\ncaf\xe9\n\xe9\n", 1).unwrap().len(), 3);
     }
 
     #[test]
