@@ -70,10 +70,13 @@ fn a_background_process_keeps_its_error_output_after_the_worker_exits() {
 }
 
 #[test]
-fn sessions_are_named_after_program_host_and_purpose() {
+fn sessions_are_named_after_program_and_host() {
     let shell = Shell::start();
     let process = format!("coracle@{}/", shell.run("uname -n").trim());
-    shell.assert_prints(r#"c lock deploy -- "$BIN" session ls"#, &[&process, " locks/deploy\""]);
+    let sessions = shell.run(r#"c lock deploy -- "$BIN" session ls"#);
+    assert!(sessions.contains(&process), "{sessions}");
+    assert!(!sessions.contains(" locks/deploy"), "{sessions}");
+
     shell.assert_prints(r#"c lock deploy --owner ann -- "$BIN" session ls -o ndjson"#, &[r#""name":"ann""#]);
     shell.assert_prints("c session new; c session ls", &[&process]);
 }
@@ -92,4 +95,41 @@ fn a_topic_lists_the_subscriptions_of_matching_patterns() {
     assert_eq!(shell.run("c topic subscription ls pay.eu -o ndjson").lines().count(), 2);
     assert_eq!(shell.run("c topic subscription ls 'pay.*' -o ndjson").lines().count(), 1);
     assert_eq!(shell.run("c topic subscription ls pay.eu --exact"), "[]\n");
+}
+
+#[test]
+fn a_running_job_names_its_worker() {
+    let shell = Shell::start();
+    let process = format!("coracle@{}/", shell.run("uname -n").trim());
+    shell.run("c queue send q 1; c queue send q 2");
+
+    shell.assert_prints(r#"c queue work q --once -- "$BIN" queue peek q"#, &[&process]);
+    shell.assert_prints(
+        r#"c queue work q --once -- "$BIN" queue show q -o table | grep ^busy"#,
+        &[&process, "with 1 since"],
+    );
+}
+
+#[test]
+fn a_queue_and_its_forwarding_subscriptions_show_each_other() {
+    let shell = Shell::start();
+    shell.run("c topic subscription set 'o.*' bill --forward-to q --filter 'eu.>'");
+    shell.run("c topic subscription set o.paid mail --forward-to other; c queue send q 1");
+    shell.run("c queue nack q --fatal $(c queue receive q -o table | grep -o 'r1:[^ ]*')");
+
+    // The queue is empty and not configured, so only its dead letters exist.
+    let row = "c topic subscription ls 'o.*' -o table | tail -n 1 | xargs";
+    assert_eq!(shell.run(row), "bill shared 0 0 0 1 q 0\n");
+
+    shell.run("c queue send q 2; c queue send q 3");
+    let state = r#""queue":{"queued":2,"in_flight":0,"dead":1}"#;
+    shell.assert_prints("c topic subscription show 'o.*' bill -o ndjson", &[state]);
+    assert_eq!(shell.run("c queue show q -o table | grep ^source | xargs"), "source o.* bill, only eu.>\n");
+}
+
+#[test]
+fn the_list_of_queues_counts_blocked_messages_apart() {
+    let shell = Shell::start();
+    shell.run("seq 3 | c queue send q --lines --group g");
+    assert_eq!(shell.run("c queue ls -o table | awk 'NR > 1 { print $3, $(NF - 1) }'"), "1 2\n");
 }

@@ -118,7 +118,7 @@ async fn hold_once(
     let wait = args.wait.map_or(Duration::MAX, Duration::from);
     let acquire = match &args.owner {
         Some(owner) => acquire.owner(owner.clone()),
-        None => acquire.owner(default_owner()).session_name(default_session_name(&args.object)),
+        None => acquire.owner(default_owner()).session_name(default_session_name("")),
     };
     let acquire = acquire.ttl(args.ttl.into()).wait(wait);
     let Some(guard) = wait_for_grant(acquire, &args.object, wait, signals).await? else {

@@ -5,6 +5,7 @@ mod cancel;
 mod config;
 mod inspect;
 mod receive;
+mod report;
 pub(super) mod worker;
 
 use clap::Subcommand;

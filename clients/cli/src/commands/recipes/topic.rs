@@ -1,6 +1,7 @@
 //! The `topic` command, which publishes and streams messages, and manages topics. Durable subscriptions are in the
 //! `subscription` submodule.
 
+mod forwarding;
 mod patterns;
 mod subscription;
 

@@ -137,8 +137,7 @@ async fn arrive(
         return Ok((entered, None));
     };
     if !args.command.is_empty() {
-        let name = coracle_client::default_session_name(&format!("barriers/{}", args.name));
-        let session = client.session().name(name).ttl(ttl.into()).open().await?;
+        let session = client.session().ttl(ttl.into()).open().await?;
         let entered = barrier.enter(&args.id).session(&session).wait_for_all().await?;
         return Ok((entered, Some(session)));
     }

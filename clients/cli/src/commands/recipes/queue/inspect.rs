@@ -4,6 +4,7 @@ use coracle_client::MessageSearch;
 use coracle_client::api::queue::{MessageInfo, MessageState, QueueInfo, Totals, WaitingFor};
 
 use super::apply_if_some;
+use super::report::QueueReport;
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
@@ -137,25 +138,40 @@ fn message_row(found: &MessageInfo, optional: &[&OptionalColumn], value_bytes: u
 }
 
 pub async fn list(connection: &Connection, args: AttentionListArgs) -> Result<(), Failure> {
-    let header = ["QUEUE", "KIND", "READY", "DELAYED", "IN FLIGHT", "DEAD", "WAITING", "OLDEST", "DROPPED"];
+    let header = [
+        "QUEUE",
+        "KIND",
+        "READY",
+        "DELAYED",
+        "IN FLIGHT",
+        "DEAD",
+        "WAITING",
+        "OLDEST",
+        "DROPPED",
+        "BLOCKED",
+        "HELD",
+    ];
     args.print(connection, connection.client()?.all_queues().query(), &header, |queue| {
         vec![
             readable(queue.name.as_bytes()),
             format!("{:?}", queue.full_config().kind).to_lowercase(),
-            (queue.ready + queue.blocked + queue.held).to_string(),
+            queue.ready.to_string(),
             queue.delayed.to_string(),
             queue.in_flight.to_string(),
             queue.dead.to_string(),
             queue.waiting.to_string(),
             queue.oldest_age.map(|age| age.to_string()).unwrap_or_default(),
             queue.dropped.unwrap_or(0).to_string(),
+            queue.blocked.to_string(),
+            queue.held.to_string(),
         ]
     })
     .await
 }
 
 pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
-    let queue = connection.client()?.queue(name).info().await?;
+    let report = QueueReport::read(&connection.client()?.queue(name)).await?;
+    let queue = &report.queue;
 
     let mut fields = vec![
         ("queue", readable(queue.name.as_bytes())),
@@ -179,11 +195,12 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
             format!("{sent} sent, {acked} acked, {failed} failed, {dead} dead since {since}"),
         ));
     }
+    fields.extend(report.fields());
 
     if queue.full_config().paused {
         fields.push(("paused", "yes".to_owned()));
     }
-    fields.extend(flow_fields(&queue));
+    fields.extend(flow_fields(queue));
 
     if let Some(filling) = &queue.filling {
         let progress = filling.progress.clone().unwrap_or_else(|| filling.items.to_string());
@@ -198,7 +215,7 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
         fields.push(("draining", format!("generation {generation} has {left} of {size} left")));
     }
 
-    connection.output().item(&queue, &fields)
+    connection.output().item(&report, &fields)
 }
 
 /// Returns the settings of flow control that differ from their defaults, and what keeps the ready messages waiting.

@@ -4,6 +4,7 @@ use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use coracle_client::api::{SessionId, Span, SubscriptionInfo, SubscriptionMode, SubscriptionSpec};
 
+use super::forwarding::SubscriptionReport;
 use crate::commands::kv::list::truncate_value;
 use crate::commands::recipes::queue::{NackOptionArgs, print_settled};
 use crate::support::bytes_arg::readable;
@@ -165,7 +166,7 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
         SubscriptionCommand::Set(args) => set(connection, args).await,
         SubscriptionCommand::Ls { topic, exact } => list(connection, &topic, exact).await,
         SubscriptionCommand::Show { topic, name } => {
-            print_subscription(connection, &named(&topic, &name)?.info().await?)
+            print_subscription(connection, named(&topic, &name)?.info().await?).await
         }
         SubscriptionCommand::Delete { topic, name } => {
             let done = named(&topic, &name)?.delete().await?;
@@ -180,7 +181,7 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
             print_settled(connection, &named(&topic, &name)?.nack_all(receipts, &how.into()).await?)
         }
         SubscriptionCommand::Seek { topic, name, to } => {
-            print_subscription(connection, &named(&topic, &name)?.seek_to(to).await?)
+            print_subscription(connection, named(&topic, &name)?.seek_to(to).await?).await
         }
     }
 }
@@ -198,21 +199,30 @@ async fn list(connection: &Connection, topic: &str, is_exact: bool) -> Result<()
     let mut header = vec!["NAME", "MODE", "LAG", "IN FLIGHT", "RETURNED", "DEAD"];
     header.extend(has_patterns.then_some("TOPIC"));
     if has_forwarding {
-        header.extend(["FORWARD TO", "HELD BACK"]);
+        header.extend(["FORWARD TO", "HELD BACK", "QUEUED"]);
     }
 
-    connection.output().list(&subscriptions, &header, |it| {
+    let mut reports = Vec::new();
+    for subscription in subscriptions {
+        reports.push(SubscriptionReport::read(&client, subscription).await);
+    }
+
+    connection.output().list(&reports, &header, |report| {
+        let it = &report.subscription;
         let mut row = vec![
             readable(it.name.as_bytes()),
             mode(it.mode).to_owned(),
             lag(it),
-            it.in_flight.to_string(),
+            report.count(it.in_flight, |queue| queue.in_flight),
             it.returned.to_string(),
-            it.dead.to_string(),
+            report.count(it.dead, |queue| queue.dead),
         ];
         row.extend(has_patterns.then(|| readable(it.topic.as_bytes())));
-        row.extend(it.forward_to.as_ref().map(|queue| readable(queue.as_bytes())));
-        row.extend(it.held_back.map(json_name));
+        if let Some(queue) = &it.forward_to {
+            row.push(readable(queue.as_bytes()));
+            row.push(it.held_back.map(json_name).unwrap_or_default());
+            row.push(report.count(0, |queue| queue.queued));
+        }
         row
     })
 }
@@ -233,7 +243,7 @@ async fn set(connection: &Connection, args: SubscriptionSetArgs) -> Result<(), F
     let it = connection.client()?.topic(&args.topic).subscription(&args.name);
     let subscription_info =
         if args.reset { it.set_config(&config).await? } else { it.declare(&config).await? };
-    print_subscription(connection, &subscription_info)
+    print_subscription(connection, subscription_info).await
 }
 
 async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Result<(), Failure> {
@@ -289,7 +299,10 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
     Ok(())
 }
 
-fn print_subscription(connection: &Connection, it: &SubscriptionInfo) -> Result<(), Failure> {
+async fn print_subscription(connection: &Connection, subscription: SubscriptionInfo) -> Result<(), Failure> {
+    let report = SubscriptionReport::read(&connection.client()?, subscription).await;
+    let it = &report.subscription;
+
     let mut fields = vec![
         ("subscription", readable(it.name.as_bytes())),
         ("topic", readable(it.topic.as_bytes())),
@@ -297,23 +310,34 @@ fn print_subscription(connection: &Connection, it: &SubscriptionInfo) -> Result<
         ("lag", lag(it)),
     ];
     fields.extend(it.oldest.map(|time| ("oldest", time.to_string())));
-    fields.extend([
-        ("in flight", it.in_flight.to_string()),
-        ("returned", it.returned.to_string()),
-        ("delivered", it.delivered.to_string()),
-        ("acknowledged", it.acked.to_string()),
-        ("dead", format!("{} to {}", it.dead, readable(it.dead_letter.as_bytes()))),
-        ("gaps", it.gaps.to_string()),
-        ("visibility", it.visibility.to_string()),
-    ]);
-    fields.extend(it.forward_to.as_ref().map(|queue| ("forward to", readable(queue.as_bytes()))));
+
+    if let Some(queue) = &it.forward_to {
+        fields.extend([
+            ("forward to", readable(queue.as_bytes())),
+            ("delivered", it.delivered.to_string()),
+            ("queued", report.count(0, |queue| queue.queued)),
+            ("in flight", report.count(0, |queue| queue.in_flight)),
+            ("dead", report.count(0, |queue| queue.dead)),
+        ]);
+    } else {
+        fields.extend([
+            ("in flight", it.in_flight.to_string()),
+            ("returned", it.returned.to_string()),
+            ("delivered", it.delivered.to_string()),
+            ("acknowledged", it.acked.to_string()),
+            ("dead", format!("{} to {}", it.dead, readable(it.dead_letter.as_bytes()))),
+            ("visibility", it.visibility.to_string()),
+        ]);
+    }
+
+    fields.push(("gaps", it.gaps.to_string()));
     fields.extend(it.lost.map(|count| ("lost", count.to_string())));
     fields.extend(it.held_back.map(|reason| ("held back", json_name(reason))));
     fields.extend(it.filter.as_ref().map(|filter| ("filter", readable(filter.as_bytes()))));
     fields.extend(it.consumer.map(|session| ("consumer", session.to_string())));
     fields.extend(it.last_read.map(|time| ("last read", time.to_string())));
 
-    connection.output().item(it, &fields)
+    connection.output().item(&report, &fields)
 }
 
 fn lag(it: &SubscriptionInfo) -> String {

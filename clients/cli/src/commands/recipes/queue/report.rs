@@ -1,0 +1,90 @@
+//! Reads a queue together with its busy consumers and the subscriptions that feed it, for `queue show`.
+
+use std::collections::BTreeMap;
+
+use coracle_client::api::queue::{MessageInfo, MessageState, QueueInfo, Sources};
+use coracle_client::api::{ErrorCode, Instant};
+use coracle_client::{Error, Queue};
+use serde::Serialize;
+
+use crate::support::bytes_arg::readable;
+
+/// The number of messages in flight that are searched for their consumers.
+const MAX_EXAMINED: u64 = 1000;
+
+#[derive(Serialize)]
+pub struct QueueReport {
+    #[serde(flatten)]
+    pub queue: QueueInfo,
+    busy_consumers: Vec<BusyConsumer>,
+    /// `None` if the server is too old to know them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sources: Option<Sources>,
+}
+
+#[derive(Serialize)]
+struct BusyConsumer {
+    /// Its name, or else its session's ID.
+    owner: String,
+    in_flight: u64,
+    /// The start of its oldest delivery.
+    since: Instant,
+}
+
+impl QueueReport {
+    pub async fn read(handle: &Queue) -> Result<Self, Error> {
+        let queue = handle.info().await?;
+        let search = handle.search().state(MessageState::InFlight).preview(0).limit(MAX_EXAMINED);
+        let messages = if queue.in_flight > 0 { if_supported(search.await)? } else { None };
+        let sources = if_supported(handle.sources().await)?;
+
+        Ok(Self { queue, busy_consumers: busy_consumers(messages.unwrap_or_default()), sources })
+    }
+
+    /// Returns a table row for each consumer that has a name, and for each source.
+    pub fn fields(&self) -> Vec<(&'static str, String)> {
+        let mut fields = Vec::new();
+        for BusyConsumer { owner, in_flight, since } in &self.busy_consumers {
+            fields.push(("busy", format!("{} with {in_flight} since {since}", readable(owner.as_bytes()))));
+        }
+
+        let idle = self.queue.consumers.iter().flatten().filter_map(|it| it.owner.as_ref());
+        fields.extend(idle.map(|owner| ("idle", readable(owner.as_bytes()))));
+
+        let Some(sources) = &self.sources else { return fields };
+        for source in &sources.items {
+            let filter = source.filter.as_ref().map(|it| format!(", only {it}")).unwrap_or_default();
+            let text = format!("{} {}{filter}", source.topic, source.name);
+            fields.push(("source", readable(text.as_bytes())));
+        }
+
+        let unlisted = sources.total.saturating_sub(sources.items.len() as u64);
+        fields.extend((unlisted > 0).then(|| ("source", format!("{unlisted} not listed"))));
+        fields
+    }
+}
+
+/// Groups messages in flight by their consumers, the one with the oldest delivery first.
+fn busy_consumers(messages: Vec<MessageInfo>) -> Vec<BusyConsumer> {
+    let mut by_owner = BTreeMap::new();
+    for MessageInfo { owner, message, .. } in messages {
+        let session = message.session.map(|session| session.to_string());
+        let Some(owner) = owner.or(session) else { continue };
+        let Some(since) = message.since else { continue };
+
+        let consumer = by_owner.entry(owner.clone()).or_insert(BusyConsumer { owner, in_flight: 0, since });
+        consumer.in_flight += 1;
+        consumer.since = consumer.since.min(since);
+    }
+
+    let mut consumers: Vec<_> = by_owner.into_values().collect();
+    consumers.sort_by_key(|consumer| consumer.since);
+    consumers
+}
+
+fn if_supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result.as_ref().err().and_then(Error::error_code) {
+        Some(ErrorCode::RouteNotFound | ErrorCode::UnknownParameter) => Ok(None),
+        _ => result.map(Some),
+    }
+}
