@@ -223,7 +223,7 @@ func (b *bid) open(ctx context.Context, request *wire.Request, s *settings) (err
 	}
 
 	b.ownsSession = true
-	if b.session, err = b.client.openSession(ctx, b.label, s.ttl, nil, nil); err != nil {
+	if b.session, err = b.client.openSession(ctx, s.ttl, nil, nil); err != nil {
 		// An empty session may be left to expire, but nothing was claimed.
 		if failed, ok := err.(callError); ok && failed.Effect() == EffectUnknown {
 			failed.setUnknown(false)

@@ -107,7 +107,7 @@ func (m *Membership) join(ctx context.Context) error {
 		}
 	}
 
-	session, err := m.group.client.openSession(ctx, m.group.label(), m.ttl, nil, func(lost api.Lost) {
+	session, err := m.group.client.openSession(ctx, m.ttl, nil, func(lost api.Lost) {
 		removal.Store(&lost)
 		endIfRemoved()
 	})

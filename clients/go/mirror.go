@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"sync/atomic"
 
 	"coracle.invalid/client/api"
 )
@@ -14,6 +15,8 @@ type Mirror struct {
 	localCopy
 	entries  map[string]api.Entry
 	revision int64
+	// isCurrent is false from an outage or a gap until the watch has caught up.
+	isCurrent atomic.Bool
 }
 
 // Mirror loads the keys under prefix and follows their changes until the mirror or the client is closed.
@@ -39,6 +42,7 @@ func (m *Mirror) follow(ctx context.Context, kv *KV, prefix string) error {
 				kv.client.log.Warn("coracle: a mirror cannot be updated, and keeps trying", "prefix", prefix, "error", cause)
 			}
 			isStale = cause != nil
+			m.isCurrent.Store(cause == nil && update.Type != UpdateGap)
 			if update.Type == UpdateSnapshot || update.Type == UpdateChange {
 				m.update(func() { m.apply(update) })
 			}
@@ -72,6 +76,9 @@ func (m *Mirror) apply(update Update[api.Entry]) {
 		}
 	}
 }
+
+// IsConnected returns false while the copy may be out of date: during an outage, and once updates have stopped.
+func (m *Mirror) IsConnected() bool { return m.isCurrent.Load() && m.Err() == nil }
 
 // Get returns the entry with the given full key, and whether it exists.
 func (m *Mirror) Get(key string) (api.Entry, bool) {

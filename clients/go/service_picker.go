@@ -1,7 +1,6 @@
 package coracle
 
 import (
-	"cmp"
 	"container/heap"
 	"math/rand/v2"
 	"slices"
@@ -17,7 +16,8 @@ type picker struct {
 	byID     map[string]*candidate
 	turns    turns
 	// now is the time of the last turn.
-	now float64
+	now        float64
+	hasStarted bool
 }
 
 // candidate is an instance with a weight above 0.
@@ -32,12 +32,12 @@ type candidate struct {
 
 func (c *candidate) schedule(start, picks float64) {
 	c.start, c.picks = start, picks
-	c.due = start + (picks+0.5)/c.share
+	c.due = start + picks/c.share
 }
 
 func (p *picker) put(instance *api.Instance) {
 	share := float64(instance.Weight)
-	if p.strategy == "round_robin" {
+	if p.strategy == "round_robin" || p.strategy == "random" {
 		share = min(share, 1)
 	}
 
@@ -55,7 +55,7 @@ func (p *picker) put(instance *api.Instance) {
 		p.byID = map[string]*candidate{}
 	}
 	added := &candidate{instance: instance, share: share}
-	added.schedule(p.now, 0)
+	added.schedule(p.now+rand.Float64()/share, 0)
 	p.byID[instance.ID] = added
 	heap.Push(&p.turns, added)
 }
@@ -69,35 +69,44 @@ func (p *picker) remove(id string) {
 
 // pick returns nil if all candidates are excluded.
 func (p *picker) pick(exclude []string) *api.Instance {
-	var skipped []*candidate
-	defer func() {
-		for _, c := range skipped {
-			// An instance does not make up for the turns that it has missed.
-			if c.due < p.now {
-				c.schedule(p.now, 0)
-			}
-			heap.Push(&p.turns, c)
-		}
-	}()
+	switch {
+	case len(p.turns) == 0:
+		return nil
+	case len(exclude) > 0:
+		// A retry that took a turn would give the next one back to the instance that has failed.
+		return p.draw(exclude)
+	case p.strategy == "random":
+		return p.turns[rand.N(len(p.turns))].instance
+	}
 
-	for len(p.turns) > 0 {
-		next := p.turns[0]
-		if p.strategy == "random" {
-			next = p.turns[rand.N(len(p.turns))]
-		}
-		if slices.Contains(exclude, next.instance.ID) {
-			skipped = append(skipped, heap.Remove(&p.turns, next.index).(*candidate))
+	next := p.turns[0]
+	if !p.hasStarted {
+		// The earliest of the random first turns would favor the heavy instances too much.
+		next = p.byID[p.draw(nil).ID]
+		next.schedule(p.now, 0)
+		p.hasStarted = true
+	}
+
+	p.now = next.due
+	next.schedule(next.start, next.picks+1)
+	heap.Fix(&p.turns, next.index)
+	return next.instance
+}
+
+// draw scans the candidates, and chooses one at random in proportion to the shares.
+func (p *picker) draw(exclude []string) (drawn *api.Instance) {
+	total := 0.0
+	for _, c := range p.turns {
+		if slices.Contains(exclude, c.instance.ID) {
 			continue
 		}
 
-		if p.strategy != "random" {
-			p.now = next.due
-			next.schedule(next.start, next.picks+1)
-			heap.Fix(&p.turns, next.index)
+		total += c.share
+		if rand.Float64()*total < c.share {
+			drawn = c.instance
 		}
-		return next.instance
 	}
-	return nil
+	return drawn
 }
 
 // turns implements [heap.Interface].
@@ -105,12 +114,7 @@ type turns []*candidate
 
 func (t turns) Len() int { return len(t) }
 
-func (t turns) Less(i, j int) bool {
-	if order := cmp.Compare(t[i].due, t[j].due); order != 0 {
-		return order < 0
-	}
-	return t[i].instance.ID < t[j].instance.ID
-}
+func (t turns) Less(i, j int) bool { return t[i].due < t[j].due }
 
 func (t turns) Swap(i, j int) {
 	t[i], t[j] = t[j], t[i]

@@ -36,6 +36,36 @@ func TestPicksStayProportionalThroughChangesAndExclusions(t *testing.T) {
 	check(map[string]int{"a": 10})
 }
 
+func TestFirstPicksFollowTheWeights(t *testing.T) {
+	counts := map[string]int{}
+	for range 8000 {
+		var p picker
+		p.put(&api.Instance{ID: "a", Weight: 1})
+		p.put(&api.Instance{ID: "b", Weight: 3})
+		counts[p.pick(nil).ID]++
+	}
+
+	if counts["a"] < 1750 || counts["a"] > 2250 {
+		t.Fatalf("got %v", counts)
+	}
+}
+
+func TestPicksWithExclusionsDoNotSkewTheRotation(t *testing.T) {
+	var p picker
+	p.put(&api.Instance{ID: "a", Weight: 1})
+	p.put(&api.Instance{ID: "b", Weight: 1})
+
+	counts := map[string]int{}
+	for range 100 {
+		counts[p.pick(nil).ID]++
+		p.pick([]string{"a"})
+	}
+
+	if counts["a"] != 50 {
+		t.Fatalf("got %v", counts)
+	}
+}
+
 func BenchmarkPickAmong1000(b *testing.B) {
 	var p picker
 	for i := range 1000 {

@@ -185,7 +185,7 @@ func (r *Resolver) Instances() []api.Instance {
 
 // Pick returns an instance that has none of the excluded IDs and a weight above 0, or false if there is none. It follows
 // the service's strategy, and by default returns the instances in turn, in proportion to their weights. It sends no
-// request, and ignores the service setting slow_start.
+// request, and ignores the service setting slow_start. With exclusions, it draws at random and leaves the rotation as it is.
 func (r *Resolver) Pick(exclude ...string) (api.Instance, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -58,13 +58,13 @@ type Session struct {
 // Session opens a session. A ttl of 0 means 15 s. It takes [SessionName], [LockDelay] and [KeepKeysOnExpiry].
 func (c *Client) Session(ctx context.Context, ttl time.Duration, options ...Option) (*Session, error) {
 	if ttl == 0 {
-		return c.openSession(ctx, "", nil, options, nil)
+		return c.openSession(ctx, nil, options, nil)
 	}
-	return c.openSession(ctx, "", &ttl, options, nil)
+	return c.openSession(ctx, &ttl, options, nil)
 }
 
 func (c *Client) openSession(
-	ctx context.Context, purpose string, ttl *time.Duration, options []Option, onLoss func(api.Lost),
+	ctx context.Context, ttl *time.Duration, options []Option, onLoss func(api.Lost),
 ) (*Session, error) {
 	s := &Session{client: c, ttl: defaultTTL, onLoss: onLoss, renewNow: make(chan struct{}, 1)}
 	if ttl != nil {
@@ -72,7 +72,7 @@ func (c *Client) openSession(
 	}
 
 	request := wire.Keyed("POST", "/v1/sessions")
-	body := map[string]any{"ttl": api.Duration(s.ttl), "name": defaultSessionName(purpose)}
+	body := map[string]any{"ttl": api.Duration(s.ttl), "name": defaultSessionName()}
 	for _, o := range parseOptions(request, options, "SessionName LockDelay KeepKeysOnExpiry").params {
 		body[o.param] = o.value
 	}

@@ -42,15 +42,15 @@ func TestALossBeforeTheChannelOpensIsReported(t *testing.T) {
 	eventually(t, "the loss is reported", func() bool { return claim.Context().Err() != nil })
 }
 
-func TestASessionIsNamedAfterProgramHostAndPurpose(t *testing.T) {
+func TestASessionIsNamedAfterProgramAndHost(t *testing.T) {
 	ctx, client := connect(t)
-	claim := must(client.Lock(strings.Repeat("é", 256)).Acquire(ctx))
+	claim := must(client.Lock("secret").Acquire(ctx))
 	own := must(client.Session(ctx, 0, coracle.SessionName("own")))
 
-	generated := fmt.Sprintf(".test@%s/%d locks/éé", must(os.Hostname()), os.Getpid())
+	generated := fmt.Sprintf(".test@%s/%d", must(os.Hostname()), os.Getpid())
 	for id, want := range map[string]string{claim.Session().ID(): generated, own.ID(): "own"} {
-		if name := must(client.API().SessionsGet(ctx, id, nil)).Name; !strings.Contains(name, want) {
-			t.Errorf("the name %q lacks %q", name, want)
+		if name := must(client.API().SessionsGet(ctx, id, nil)).Name; !strings.HasSuffix(name, want) {
+			t.Errorf("the name %q does not end with %q", name, want)
 		}
 	}
 }

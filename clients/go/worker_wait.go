@@ -34,7 +34,7 @@ func (w *worker[M]) receiveSession() (*Session, error) {
 	}
 
 	ttl := defaultTTL
-	session, err := w.client.openSession(w.receiving, w.label, &ttl, nil, nil)
+	session, err := w.client.openSession(w.receiving, &ttl, nil, nil)
 	if !w.isSessionRequired && isAny(err, ErrQuotaExceeded, ErrDiskFull, ErrLimitReached) {
 		// A full cluster needs its workers most.
 		w.nextSession = time.Now().Add(receiveWait)

@@ -300,6 +300,18 @@ def test_a_change_does_not_restart_the_rotation():
     assert picks == {"a": 10, "b": 10, "c": 10}
 
 
+def test_picks_with_exclusions_do_not_skew_the_rotation():
+    picker = Picker()
+    picker.replace(map(instance, "ab"), None)
+    (pool,) = picker.pools(None)
+
+    picks = Counter()
+    for _ in range(100):
+        picks[pool.pick("round_robin", ()).id] += 1
+        assert pool.pick("round_robin", ["a"]).id == "b"
+    assert picks == {"a": 50, "b": 50}
+
+
 def test_a_picker_agrees_with_a_list_of_its_instances():
     picker, model, choose = Picker(), {}, random.Random(1).choice
     for _ in range(3000):

@@ -14,9 +14,9 @@ def names(coracle):
     ("script", "program"),
     [("/srv/billing/__main__.py", "billing"), ("-c", "python"), ("/a\n\udcff.py", "a??.py")],
 )
-def test_a_session_is_named_after_program_host_and_purpose(coracle, monkeypatch, script, program):
+def test_a_session_is_named_after_program_and_host(coracle, monkeypatch, script, program):
     monkeypatch.setattr("sys.argv", [script, "--password=secret"])
     process = f"{program}@{socket.gethostname()}/{os.getpid()}"
 
-    with coracle.session(), coracle.session(name="own"), coracle.lock("é" * 256):
-        assert set(names(coracle)) == {process, "own", f"{process} locks/".ljust(128, "é")}
+    with coracle.session(), coracle.session(name="own"), coracle.lock("secret"):
+        assert set(names(coracle)) == {process, "own"}

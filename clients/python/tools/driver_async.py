@@ -7,7 +7,7 @@ import os
 import sys
 import time
 import traceback
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import Any
 
 import driver
@@ -160,6 +160,13 @@ class AsyncDriver:
     async def do_picks(self, command: Command) -> Fields:
         return driver.picks(await self.resolver(command), command["count"])
 
+    async def do_first_picks(self, command: Command) -> Fields:
+        counts = Counter[str]()
+        for _ in range(command["count"]):
+            async with self.client.service(command["service"]).resolver() as resolver:
+                counts[resolver.pick().id] += 1
+        return {"counts": counts}
+
     async def resolver(self, command: Command) -> Any:
         key = ("resolver", command["service"])
         if key not in self.handles:
@@ -170,7 +177,7 @@ class AsyncDriver:
         key = ("mirror", command["prefix"])
         if key not in self.handles:
             self.handles[key] = await self.client.kv.mirror(command["prefix"])
-        return {"keys": list(self.handles[key])}
+        return {"keys": list(self.handles[key]), "connected": self.handles[key].is_connected}
 
     async def do_watch(self, command: Command) -> None:
         prefix, heartbeat = command["prefix"], duration(command, "heartbeat_ms")

@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 import traceback
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import Any
 
 import driver
@@ -173,6 +173,13 @@ class SyncDriver:
     def do_picks(self, command: Command) -> Fields:
         return driver.picks(self.resolver(command), command["count"])
 
+    def do_first_picks(self, command: Command) -> Fields:
+        counts = Counter[str]()
+        for _ in range(command["count"]):
+            with self.client.service(command["service"]).resolver() as resolver:
+                counts[resolver.pick().id] += 1
+        return {"counts": counts}
+
     def resolver(self, command: Command) -> Any:
         key = ("resolver", command["service"])
         if key not in self.handles:
@@ -183,7 +190,7 @@ class SyncDriver:
         key = ("mirror", command["prefix"])
         if key not in self.handles:
             self.handles[key] = self.client.kv.mirror(command["prefix"])
-        return {"keys": list(self.handles[key])}
+        return {"keys": list(self.handles[key]), "connected": self.handles[key].is_connected}
 
     def do_watch(self, command: Command) -> None:
         prefix, heartbeat = command["prefix"], duration(command, "heartbeat_ms")

@@ -5,9 +5,10 @@ const MAX_HOST_CHARS: usize = 64;
 /// A character has up to four bytes, and servers accept 512.
 const MAX_NAME_CHARS: usize = 128;
 
-/// Returns the name that a session gets by default: `PROGRAM@HOST/PID PURPOSE`, such as `billing@web-1/4711 locks/deploy`.
+/// Returns `PROGRAM@HOST/PID PURPOSE`. With an empty `purpose`, that is the name that a session gets by default, such as
+/// `billing@web-1/4711`.
 ///
-/// `purpose` may be empty. The name is cut to 128 characters, and control characters become `?`. Other clients can read
+/// The name is cut to 128 characters, and control characters become `?`. Other clients can read
 /// it, so it includes neither the program's directory nor its arguments.
 #[must_use]
 pub fn default_session_name(purpose: &str) -> String {

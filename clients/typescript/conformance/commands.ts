@@ -260,6 +260,17 @@ export class Commands {
     return { counts };
   }
 
+  async first_picks({ service, count }: Command): Promise<object> {
+    const counts: Record<string, number> = {};
+    for (let i = 0; i < count; i++) {
+      const resolver = await this.#client.service(service).resolver();
+      const id = resolver.pick()?.id ?? '';
+      counts[id] = (counts[id] ?? 0) + 1;
+      await resolver.close();
+    }
+    return { counts };
+  }
+
   async watch({ id, prefix, heartbeat_ms, after }: Command): Promise<void> {
     const options = { prefix, heartbeat: heartbeat_ms, after, signal: this.#signalFor(id) };
     for await (const update of this.#client.kv.watch(options)) {
@@ -290,7 +301,7 @@ export class Commands {
 
   async mirror({ prefix }: Command): Promise<object> {
     const mirror = await cached(this.#mirrors, prefix, () => this.#client.kv.mirror(prefix));
-    return { keys: [...mirror.keys()] };
+    return { keys: [...mirror.keys()], connected: mirror.isConnected };
   }
 
   block({ ms }: Command): undefined {

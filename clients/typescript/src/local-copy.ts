@@ -30,6 +30,11 @@ export abstract class LocalCopy implements AsyncDisposable {
     return this.#revision;
   }
 
+  /** `false` while the copy may be out of date: during an outage, and once it has ended. */
+  get isConnected(): boolean {
+    return this.#error === undefined;
+  }
+
   /** Why the copy may be out of date, or `undefined` while it follows the cluster. */
   get error(): Error | undefined {
     return this.#error;

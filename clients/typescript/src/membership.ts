@@ -184,7 +184,7 @@ export class Membership implements AsyncDisposable {
 
   async #join(options: CallOptions): Promise<void> {
     const call = this.#joinCall(this.#data);
-    const request = await ClaimRequest.open(this.#core, [], { ...options, ttl: this.#ttl }, this.#path);
+    const request = await ClaimRequest.open(this.#core, [], { ...options, ttl: this.#ttl });
     const { lease } = request;
 
     // A removal before the join is that of an attempt which the node undid, because its response was not delivered.

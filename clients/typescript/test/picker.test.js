@@ -35,3 +35,15 @@ test('a change does not restart the rotation', () => {
   const picked = ids.map((id) => (picker.set(id, { id, weight: 2 }), picker.pick('round_robin', []).id));
   assert.deepEqual(picked.sort(), ids);
 });
+
+test('picks with exclusions do not skew the rotation', () => {
+  const picker = new Picker();
+  for (const id of ['a', 'b']) picker.set(id, { id, weight: 1 });
+
+  const picked = [];
+  for (let round = 0; round < 100; round++) {
+    picked.push(picker.pick('round_robin', []).id);
+    assert.equal(picker.pick('round_robin', ['a']).id, 'b');
+  }
+  assert.equal(picked.filter((id) => id === 'a').length, 50);
+});

@@ -6,13 +6,13 @@ import process from 'node:process';
 import { test } from 'node:test';
 import { connect } from './setup.js';
 
-test('a session is named after program, host and purpose', async (t) => {
+test('a session is named after program and host', async (t) => {
   const coracle = connect(t);
   await coracle.session();
   await coracle.session('1m', { name: 'own' });
-  await coracle.lock('é'.repeat(256)).acquire();
+  await coracle.lock('secret').acquire();
 
   const program = `session-names.test.js@${hostname()}/${process.pid}`;
   const { items } = await coracle.api.sessionsList();
-  assert.deepEqual(items.map((it) => it.name).sort(), ['own', program, `${program} locks/`.padEnd(128, 'é')]);
+  assert.deepEqual(items.map((it) => it.name).sort(), ['own', program, program]);
 });

@@ -124,6 +124,19 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 				counts[instance.ID]++
 			}
 		}
+	case "first_picks":
+		counts := map[string]int{}
+		result["counts"] = counts
+		for range c.Count {
+			resolver, err := d.client.Service(c.Service).Resolver(ctx)
+			if err != nil {
+				return nil, err
+			}
+
+			instance, _ := resolver.Pick()
+			counts[instance.ID]++
+			resolver.Close()
+		}
 	case "mirror":
 		mirror, err := cached(d, "prefix "+c.Prefix, func() (*coracle.Mirror, error) {
 			return d.client.KV().Mirror(ctx, c.Prefix)
@@ -133,6 +146,7 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 		}
 		entries, _ := mirror.Snapshot()
 		result["keys"] = slices.AppendSeq([]string{}, maps.Keys(entries))
+		result["connected"] = mirror.IsConnected()
 	case "watch":
 		err = d.watch(ctx, c, append(options, coracle.Prefix(c.Prefix)))
 	case "subscribe":

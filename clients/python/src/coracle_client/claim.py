@@ -114,7 +114,7 @@ class Claim(Lease):
         if isinstance(session, KeepAlive):
             claim = cls(engine, target, session, owns_session=False)
         else:
-            settings = {"ttl": session, "name": default_session_name(str(target))}
+            settings = {"ttl": session, "name": default_session_name()}
             opened = await KeepAlive.open(engine, transport, settings, aborts)
             claim = cls(engine, target, opened, owns_session=True)
         try:

@@ -6,6 +6,7 @@ from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Self
 
 from .duration import Duration, wait_seconds
+from .errors import CoracleError
 from .generated.models import Entry
 from .local_copy import LocalCopy
 from .runtime.blocking import blocking
@@ -13,7 +14,7 @@ from .runtime.engine import Core, Engine
 from .runtime.signal import Signal
 from .stream import Reader
 from .value import Value
-from .watch import Change, Snapshot, Update, WatchFrames
+from .watch import Change, Gap, Snapshot, Update, WatchFrames
 
 
 class _Keys:
@@ -26,8 +27,21 @@ class KeyCopy(LocalCopy[_Keys]):
     def __init__(self, core: Core, target: str, heartbeat: float) -> None:
         super().__init__(core, f"the mirror of {target}")
         self._target, self._heartbeat = target, heartbeat
+        self._reader: Reader[Update[Entry]] | None = None
+        """The watch, from its snapshot until a gap."""
+
+    @property
+    def is_connected(self) -> bool:
+        try:
+            self.current()
+        except CoracleError:
+            return False
+
+        reader = self._reader
+        return reader is not None and reader.outage is None
 
     async def _follow(self, engine: Engine, stop: Signal, publish: Callable[[_Keys], None]) -> None:
+        self._reader = None
         frames = WatchFrames(Entry, None)
         reader: Reader[Update[Entry]] = Reader(
             engine,
@@ -43,7 +57,10 @@ class KeyCopy(LocalCopy[_Keys]):
         try:
             while update := await reader.next():
                 if isinstance(update, Snapshot):
+                    self._reader = reader
                     publish(_Keys(update))
+                elif isinstance(update, Gap):
+                    self._reader = None
                 elif isinstance(update, Change):
                     self._apply(update)
                     publish(self._state)
@@ -94,6 +111,11 @@ class BaseMirror(Mapping[str, Value]):
     def revision(self) -> int:
         """The revision of the last snapshot or change that was applied."""
         return self._copy.current().revision
+
+    @property
+    def is_connected(self) -> bool:
+        """`False` while the copy may be out of date: during an outage, and once it has ended."""
+        return self._copy.is_connected
 
     def snapshot(self) -> dict[str, Value]:
         """Returns all keys at one revision. Use it to read keys that change together."""

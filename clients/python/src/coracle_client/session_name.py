@@ -6,15 +6,12 @@ import socket
 import sys
 from pathlib import PurePath
 
-_MAX_CHARACTERS = 128
-"""A character has up to four bytes, and servers accept 512."""
 _INVALID = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
-def default_session_name(purpose: str = "") -> str:
-    """Returns `PROGRAM@HOST/PID PURPOSE`. Others can read it, so it has no program arguments."""
-    name = f"{_program():.32}@{socket.gethostname():.64}/{os.getpid()} {purpose}"
-    return _INVALID.sub("?", name.rstrip()[:_MAX_CHARACTERS])
+def default_session_name() -> str:
+    """Returns `PROGRAM@HOST/PID`. Others can read it, so it has no arguments and no lock names."""
+    return _INVALID.sub("?", f"{_program():.32}@{socket.gethostname():.64}/{os.getpid()}")
 
 
 def _program() -> str:

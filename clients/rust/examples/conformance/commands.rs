@@ -110,6 +110,14 @@ impl Driver {
                 }
                 json!({ "counts": counts })
             }
+            "first_picks" => {
+                let mut counts = BTreeMap::new();
+                for _ in 0..command.count {
+                    let resolver = self.client()?.service(&command.service).resolver().await?;
+                    *counts.entry(resolver.pick().unwrap_or_default().id).or_insert(0) += 1;
+                }
+                json!({ "counts": counts })
+            }
             _ => self.execute_without_result(command).await.map(|()| json!({}))?,
         })
     }

@@ -156,8 +156,7 @@ impl Join {
     }
 
     async fn enter(&self, data: &MemberData) -> Result<(JoinedMember, api::Joined), Error> {
-        let purpose = format!("groups/{}", self.group.name);
-        let mut open = self.group.client.session().name(crate::default_session_name(&purpose));
+        let mut open = self.group.client.session();
         if let Some(ttl) = self.ttl {
             open = open.ttl(ttl);
         }

@@ -265,9 +265,10 @@ impl Acquire {
         if let Some(ttl) = self.ttl {
             open = open.ttl(ttl);
         }
-        let name = self.session_name.clone().or_else(|| self.owner.clone());
-        let name = name.unwrap_or_else(|| crate::default_session_name(&self.claim.to_string()));
-        open.name(name).open().await
+        if let Some(name) = self.session_name.as_ref().or(self.owner.as_ref()) {
+            open = open.name(name);
+        }
+        open.open().await
     }
 
     /// Long-polls until the claim is granted or the wait ends. The position belongs to the session, so each poll may go

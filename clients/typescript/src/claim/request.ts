@@ -59,12 +59,7 @@ export class ClaimRequest {
   #isAccepted = false;
 
   /** Waits for earlier releases at `releasePaths`, and opens the claim's session unless it is given one. */
-  static async open(
-    core: Core,
-    releasePaths: readonly string[],
-    options: ClaimOptions,
-    objectPath = releasePaths[0],
-  ): Promise<ClaimRequest> {
+  static async open(core: Core, releasePaths: readonly string[], options: ClaimOptions): Promise<ClaimRequest> {
     if (options.session !== undefined && options.ttl !== undefined) {
       throw new InvalidError('set either ttl or session: a claim lives as long as its session');
     }
@@ -82,8 +77,7 @@ export class ClaimRequest {
     }
 
     const lease =
-      given ??
-      (await Lease.open(core, { ttl: options.ttl ?? DEFAULT_TTL, name: defaultSessionName(objectPath) }, options));
+      given ?? (await Lease.open(core, { ttl: options.ttl ?? DEFAULT_TTL, name: defaultSessionName() }, options));
     return new ClaimRequest(core, lease, !given, releasePaths);
   }
 

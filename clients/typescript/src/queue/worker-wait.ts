@@ -128,8 +128,8 @@ export class WorkerWait<M extends Message> {
     }
     if (this.#lease) return this.#lease;
 
-    const { core, path } = this.#inbox;
-    const name = defaultSessionName(path);
+    const { core } = this.#inbox;
+    const name = defaultSessionName();
     try {
       // The session is renewed while a closing client waits for the handlers.
       this.#lease = await Lease.open(core, { ttl: TTL, name }, this.#options, core.transport.closed);

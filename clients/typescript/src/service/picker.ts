@@ -98,18 +98,16 @@ export class Picker {
   }
 
   pick(strategy: Strategy, exclude: readonly string[]): Instance | undefined {
-    if (strategy !== 'round_robin') {
-      const id = this.#lotteries[strategy].draw(exclude);
-      return id === undefined ? undefined : this.#instances.get(id);
-    }
-    for (let left = this.size; left > 0; left--) {
-      const instance = this.#nextInTurn();
-      if (instance && !exclude.includes(instance.id)) return instance;
-    }
-    return undefined;
+    // A retry that took a turn would give the next one back to the instance that has failed.
+    if (strategy === 'round_robin' && exclude.length === 0) return this.#nextInTurn();
+
+    const id = this.#lotteries[strategy === 'weighted' ? 'weighted' : 'random'].draw(exclude);
+    return id === undefined ? undefined : this.#instances.get(id);
   }
 
   #nextInTurn(): Instance | undefined {
+    if (this.size === 0) return undefined;
+
     if (!this.#rotation) {
       this.#rotation = this.#instances.values();
       // Clients that start together should not all call the same instance first.

@@ -22,7 +22,7 @@ export interface LocalPickOptions {
   strategy?: 'round_robin' | 'random' | 'weighted' | undefined;
   /** Prefers this zone, and uses the others if it has no instance. */
   zone?: string | undefined;
-  /** The IDs of instances to skip, such as one that has just failed. */
+  /** The IDs of instances to skip, such as one that has just failed. The pick is then random, and takes no turn. */
   exclude?: readonly string[] | undefined;
 }
 

@@ -135,15 +135,19 @@ abstract class Commands {
                             .limit(command.number("count"))
                             .flatMap(Optional::stream)
                             .collect(Collectors.groupingBy(id -> id, Collectors.counting())));
-            case "mirror" -> Map.of(
-                    "keys",
-                    mirrors.computeIfAbsent(
-                                    prefix,
-                                    name -> call(
-                                            () -> client.kv().mirror(name),
-                                            () -> client.async().kv().mirror(name)))
-                            .snapshot()
-                            .keySet());
+            case "first_picks" -> Map.of(
+                    "counts",
+                    Stream.generate(() -> firstPick(command.text("service")))
+                            .limit(command.number("count"))
+                            .collect(Collectors.groupingBy(id -> id, Collectors.counting())));
+            case "mirror" -> {
+                var mirror = mirrors.computeIfAbsent(
+                        prefix,
+                        name -> call(
+                                () -> client.kv().mirror(name),
+                                () -> client.async().kv().mirror(name)));
+                yield Map.of("keys", mirror.snapshot().keySet(), "connected", mirror.isConnected());
+            }
             default -> throw new IllegalArgumentException("unknown command " + command.text("op"));
         };
     }
@@ -175,6 +179,13 @@ abstract class Commands {
                                 client.service(name)::resolver, client.async().service(name)::resolver))
                 .pick()
                 .map(Model.Instance::id);
+    }
+
+    private String firstPick(String service) {
+        try (var resolver =
+                call(client.service(service)::resolver, client.async().service(service)::resolver)) {
+            return resolver.pick().orElseThrow().id();
+        }
     }
 
     private Command target(Command command) {

@@ -10,7 +10,6 @@ import asyncio
 import math
 from collections.abc import Mapping
 from functools import partial
-from urllib.parse import unquote
 
 from ..clock import now
 from ..duration import milliseconds
@@ -160,8 +159,7 @@ class Receiver:
             self._own = None
         if self._own is None:
             engine = inbox.engine
-            name = default_session_name(unquote(inbox.source.path.removeprefix("/v1/")))
-            settings = {"ttl": milliseconds(DEFAULT_TTL), "name": name}
+            settings = {"ttl": milliseconds(DEFAULT_TTL), "name": default_session_name()}
             try:
                 aborts = (stop, engine.closed)
                 self._own = await KeepAlive.open(engine, engine.keepalive, settings, aborts)

@@ -57,11 +57,13 @@ class Pool:
     def pick(self, strategy: str, excluded: Collection[str]) -> Instance | None:
         if strategy == "weighted":
             return self._by_weight(excluded)
-        id = self._at_random(excluded) if strategy == "random" else self._in_turn(excluded)
+
+        # A retry that took a turn would give the next one back to the instance that has failed.
+        id = self._at_random(excluded) if strategy == "random" or excluded else self._in_turn()
         return None if id is None else self._rotation[id]
 
-    def _in_turn(self, excluded: Collection[str]) -> str | None:
-        if (id := next((it for it in self._rotation if it not in excluded), None)) is not None:
+    def _in_turn(self) -> str | None:
+        if (id := next(iter(self._rotation), None)) is not None:
             self._rotation.move_to_end(id)
         return id
 

@@ -47,7 +47,8 @@ class BaseResolver:
         """Returns an instance without a request, or raises the problem `no_healthy_instance`.
 
         Without `strategy`, it uses the one that the service configures, or else `round_robin`.
-        It prefers `zone`, and skips the IDs in `exclude` and the instances with weight 0.
+        It prefers `zone`, and skips the IDs in `exclude` and the instances with weight 0. With
+        `exclude`, it draws at random and leaves the rotation as it is.
         """
         if strategy not in _STRATEGIES:
             raise InvalidError(

@@ -37,7 +37,7 @@ pub(super) struct Picker {
     candidates: Vec<Candidate>,
     index_of: HashMap<Arc<str>, usize>,
     turns: BTreeSet<(u128, Arc<str>)>,
-    /// The time of the last turn.
+    /// The time of the last turn, or 0 before the first.
     now: u128,
 }
 
@@ -62,7 +62,7 @@ impl Picker {
         }
         self.remove(id);
         let Some(interval) = interval else { return };
-        // A random first turn keeps the clients of a service from all choosing the same instance.
+        // A random first turn keeps the clients of a service from all choosing the same order.
         let id = Arc::<str>::from(id);
         let due = self.now + rand::random_range(1..=interval);
         self.turns.insert((due, Arc::clone(&id)));
@@ -84,12 +84,19 @@ impl Picker {
         if self.strategy == Strategy::Random {
             return Some(&self.candidates.choose(&mut rand::rng())?.id);
         }
-        let (due, id) = self.turns.pop_first()?;
+        let (due, id) = if self.now == 0 { self.first_turn()? } else { self.turns.pop_first()? };
         let candidate = &mut self.candidates[self.index_of[&id]];
         self.now = due;
         candidate.due = due + candidate.interval;
         self.turns.insert((candidate.due, id));
         Some(&candidate.id)
+    }
+
+    /// Draws by weight, because the earliest of the random first turns would favor the heavy instances too much.
+    fn first_turn(&mut self) -> Option<(u128, Arc<str>)> {
+        let first = self.candidates.choose_weighted(&mut rand::rng(), |it| CYCLE / it.interval).ok()?;
+        let (_, id) = self.turns.take(&(first.due, Arc::clone(&first.id)))?;
+        Some((1, id))
     }
 }
 
@@ -109,6 +116,18 @@ mod tests {
         }
         let ids = picks(&mut picker, 700);
         assert_eq!(["a", "b", "c"].map(|id| ids.matches(id).count()), [100, 200, 400]);
+    }
+
+    #[test]
+    fn first_picks_follow_the_weights() {
+        let first_pick = |_| {
+            let mut picker = Picker::default();
+            picker.set("a", 1);
+            picker.set("b", 3);
+            picks(&mut picker, 1)
+        };
+        let count = (0..8000).map(first_pick).filter(|id| id == "a").count();
+        assert!((1750..2250).contains(&count), "{count}");
     }
 
     #[test]

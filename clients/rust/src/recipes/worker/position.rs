@@ -23,7 +23,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The state that a worker's receives share.
 pub(super) struct WorkerPosition {
     client: Coracle,
-    session_name: String,
     state: Mutex<State>,
 }
 
@@ -38,9 +37,6 @@ struct State {
 
 impl WorkerPosition {
     pub fn new(source: &DeliverySource) -> Self {
-        let purpose = percent_encoding::percent_decode_str(source.path.trim_start_matches("/v1/"));
-        let session_name = crate::default_session_name(&purpose.decode_utf8_lossy());
-
         let now = Instant::now();
         let state = State {
             own_session: None,
@@ -49,7 +45,7 @@ impl WorkerPosition {
             separate_acks_until: now,
             is_session_required: false,
         };
-        Self { client: source.client.clone(), session_name, state: Mutex::new(state) }
+        Self { client: source.client.clone(), state: Mutex::new(state) }
     }
 
     /// Returns the worker's own session, and opens it if necessary. Returns `None` if the worker has to do without.
@@ -71,7 +67,7 @@ impl WorkerPosition {
         if !is_required && next_session > Instant::now() {
             return Ok(None);
         }
-        match self.client.session().name(&self.session_name).ttl(TTL).open().await {
+        match self.client.session().ttl(TTL).open().await {
             Ok(session) => Ok(Some(self.state().own_session.insert(session).clone())),
             // A full cluster needs its workers most.
             Err(error) if !is_required && has_no_room(&error) => {

@@ -58,7 +58,7 @@ record ClaimSettings(@Nullable Session session, Duration ttl, @Nullable String o
                 return completedFuture(new Release(context, session, false, objects));
             }
 
-            String name = owner != null ? owner : SessionNames.of(String.join(", ", objects));
+            String name = owner != null ? owner : SessionNames.DEFAULT;
             return Session.open(context, new Requests.SessionCreate().ttl(ttl).name(name), cancellation)
                     .thenApply(own -> new Release(context, own, true, objects));
         });

@@ -10,7 +10,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.TreeSet;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.function.DoubleSupplier;
+import java.util.function.ToLongFunction;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -44,21 +44,22 @@ final class Picker {
     }
 
     private final @Nullable String strategy;
-    private final DoubleSupplier phases;
+    private final boolean isShuffling;
     private final Map<String, Candidate> byId = new HashMap<>();
     private final List<Candidate> byIndex = new ArrayList<>();
     private final TreeSet<Candidate> byTurn = new TreeSet<>(
             Comparator.comparingDouble(Candidate::due).thenComparing(candidate -> candidate.instance.id()));
     private double now;
+    private boolean hasStarted;
 
     /** {@code strategy} is the service's setting, which may be unknown to this client. */
     Picker(@Nullable String strategy) {
-        this(strategy, () -> 0.5);
+        this(strategy, false);
     }
 
-    private Picker(@Nullable String strategy, DoubleSupplier phases) {
+    private Picker(@Nullable String strategy, boolean isShuffling) {
         this.strategy = strategy;
-        this.phases = phases;
+        this.isShuffling = isShuffling;
     }
 
     /**
@@ -66,7 +67,7 @@ final class Picker {
      * two filters that alternate could always discard the same instances.
      */
     static Picker shuffling(@Nullable String strategy) {
-        return new Picker(strategy, () -> ThreadLocalRandom.current().nextDouble());
+        return new Picker(strategy, true);
     }
 
     boolean follows(@Nullable String other) {
@@ -83,7 +84,7 @@ final class Picker {
         remove(instance.id());
         if (share > 0) {
             var added = new Candidate(instance, share, now);
-            added.phase = phases.getAsDouble();
+            added.phase = ThreadLocalRandom.current().nextDouble();
             added.index = byIndex.size();
             byIndex.add(added);
             byId.put(instance.id(), added);
@@ -107,10 +108,19 @@ final class Picker {
         if (byIndex.isEmpty() || follows("random")) {
             return anyOf(byIndex);
         }
-        Candidate next = Objects.requireNonNull(byTurn.pollFirst());
+        // The earliest of the random first turns would favor the heavy instances too much.
+        Candidate next = hasStarted ? byTurn.first() : draw(byIndex, candidate -> candidate.share);
+        byTurn.remove(next);
+        if (!hasStarted) {
+            next.phase = 0;
+            hasStarted = true;
+        }
+
         now = next.due();
         next.turns++;
-        next.phase = phases.getAsDouble();
+        if (isShuffling) {
+            next.phase = ThreadLocalRandom.current().nextDouble();
+        }
         byTurn.add(next);
         return Optional.of(next.instance);
     }
@@ -124,16 +134,34 @@ final class Picker {
         if (candidates.isEmpty() || follows("random")) {
             return anyOf(candidates);
         }
-        // Each candidate earns its share, and the richest pays the total. That interleaves the picks evenly.
+        // Each candidate earns its share, and the picked one pays the total. That keeps the proportions exact, while
+        // the
+        // draw keeps programs and filters from choosing in lockstep.
         long total = 0;
-        Candidate richest = candidates.get(0);
         for (Candidate candidate : candidates) {
             candidate.credit += candidate.share;
             total += candidate.share;
-            richest = candidate.credit > richest.credit ? candidate : richest;
         }
-        richest.credit -= total;
-        return Optional.of(richest.instance);
+
+        Candidate picked = draw(candidates, candidate -> candidate.credit);
+        picked.credit -= total;
+        return Optional.of(picked.instance);
+    }
+
+    /** Chooses at random in proportion to the positive weights, or else the candidate with the greatest one. */
+    private static Candidate draw(List<Candidate> candidates, ToLongFunction<Candidate> weights) {
+        Candidate drawn = candidates.get(0);
+        long total = 0;
+        for (Candidate candidate : candidates) {
+            long weight = weights.applyAsLong(candidate);
+            total += Math.max(weight, 0);
+
+            boolean wins = total > 0
+                    ? ThreadLocalRandom.current().nextLong(total) < weight
+                    : weight > weights.applyAsLong(drawn);
+            drawn = wins ? candidate : drawn;
+        }
+        return drawn;
     }
 
     private static Optional<Model.Instance> anyOf(List<Candidate> candidates) {

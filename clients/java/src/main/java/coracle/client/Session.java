@@ -76,7 +76,7 @@ public final class Session implements AutoCloseable {
     private static CompletableFuture<Session> create(
             Context context, Requests.SessionCreate settings, Cancellation cancellation) {
         var body = RequestBody.copyFields(Arguments.required("the settings", settings));
-        body.computeIfAbsent("name", field -> SessionNames.of(""));
+        body.putIfAbsent("name", SessionNames.DEFAULT);
 
         return context.send(Call.post("/v1/sessions").json(body), cancellation).thenApply(response -> {
             var session = new Session(context, response.decode(Model.SessionCreated::fromJson), response.sent());

@@ -2,38 +2,17 @@ package coracle.client;
 
 import java.io.FileInputStream;
 import java.io.IOException;
-import java.net.URLDecoder;
 import java.nio.charset.StandardCharsets;
 import java.util.Locale;
 
-/** Builds the default names of sessions. Other clients can read them, so they omit the program's arguments. */
+/** Builds the default name of sessions. Other clients can read it, so it has no arguments and no lock names. */
 final class SessionNames {
-    /** A character has up to four bytes, and servers accept 512. */
-    private static final int MAX_CHARACTERS = 128;
+    private static final int MAX_HOST_BYTES = 128;
 
-    private static final String PROCESS = processName();
+    /** {@code PROGRAM@HOST/PID}. */
+    static final String DEFAULT = processName().replaceAll("[\\p{Cc}\\p{Cs}]", "?");
 
     private SessionNames() {}
-
-    /** Returns {@code PROGRAM@HOST/PID PURPOSE}. The purpose is an object's label or API path, or empty. */
-    static String of(String purpose) {
-        var name = new StringBuilder();
-        (PROCESS + " " + label(purpose))
-                .strip()
-                .codePoints()
-                .limit(MAX_CHARACTERS)
-                .forEach(it -> {
-                    boolean isInvalid = Character.isISOControl(it) || Character.getType(it) == Character.SURROGATE;
-                    name.appendCodePoint(isInvalid ? '?' : it);
-                });
-        return name.toString();
-    }
-
-    private static String label(String object) {
-        return object.startsWith("/v1/")
-                ? URLDecoder.decode(object.substring("/v1/".length()), StandardCharsets.UTF_8)
-                : object;
-    }
 
     private static String processName() {
         try {
@@ -54,7 +33,7 @@ final class SessionNames {
     /** Avoids {@code InetAddress.getLocalHost}, which can wait for DNS. */
     private static String host() {
         try (var file = new FileInputStream("/proc/sys/kernel/hostname")) {
-            return new String(file.readNBytes(MAX_CHARACTERS), StandardCharsets.UTF_8).strip();
+            return new String(file.readNBytes(MAX_HOST_BYTES), StandardCharsets.UTF_8).strip();
         } catch (IOException notLinux) {
             var variables = System.getenv();
             return variables.getOrDefault("COMPUTERNAME", variables.getOrDefault("HOSTNAME", "unknown"));

@@ -199,7 +199,7 @@ final class WorkerWait<M> {
                                 context,
                                 new Requests.SessionCreate()
                                         .ttl(Session.DEFAULT_TTL)
-                                        .name(SessionNames.of(source.path())),
+                                        .name(SessionNames.DEFAULT),
                                 stopping)
                         .thenAccept(opened -> {
                             ownSession = opened;

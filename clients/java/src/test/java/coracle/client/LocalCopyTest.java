@@ -13,6 +13,7 @@ import coracle.client.testing.TestServer;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.IntFunction;
@@ -80,6 +81,22 @@ class LocalCopyTest {
         }
         assertEquals(100, Collections.frequency(picks, "a"));
         assertEquals(300, Collections.frequency(picks, "b"));
+    }
+
+    @Test
+    void firstPicksFollowTheWeights() {
+        var instances = List.of(instance("a", 1), instance("b", 3));
+        var plain = new ArrayList<String>();
+        var filtered = new ArrayList<String>();
+        for (int program = 0; program < 8000; program++) {
+            var picker = new Picker(null);
+            instances.forEach(picker::put);
+            plain.add(picker.pick().orElseThrow().id());
+            filtered.add(picker.pickAmong(instances).orElseThrow().id());
+        }
+
+        assertEquals(2000, Collections.frequency(plain, "a"), 250.0);
+        assertEquals(2000, Collections.frequency(filtered, "a"), 250.0);
     }
 
     @Test

@@ -16,13 +16,12 @@ class SessionNamesTest {
     }
 
     @Test
-    void aSessionIsNamedAfterProgramHostAndPurpose(Coracle coracle) throws Exception {
+    void aSessionIsNamedAfterProgramAndHost(Coracle coracle) throws Exception {
         try (var session = coracle.session(Duration.ofMinutes(1));
-                var claim = coracle.lock("x".repeat(512)).acquire(Duration.ZERO)) {
+                var claim = coracle.lock("secret").acquire(Duration.ZERO)) {
             String process = nameOf(coracle, session);
             assertTrue(process.matches("[^/]+@.+/" + ProcessHandle.current().pid()), process);
-            assertEquals((process + " locks/" + "x".repeat(128)).substring(0, 128), nameOf(coracle, claim.session()));
-            assertEquals(process + " queues/a?b", SessionNames.of("/v1/queues/a%0Ab"));
+            assertEquals(process, nameOf(coracle, claim.session()));
         }
     }
 }
