@@ -27,6 +27,7 @@ mod lifecycle;
 mod operation;
 mod overrides;
 mod pool;
+mod rotation;
 mod weights;
 
 use std::sync::Arc;
@@ -41,7 +42,8 @@ pub use instance::{Instance, InstanceDescription, Liveness, Status};
 pub use keys::{InstanceCounts, StoredInstance};
 pub use operation::{InstanceRef, InstanceUpdate, Operation, Outcome, Register, Rejection, Settings};
 pub use overrides::{Maintenance, OverrideChange};
-pub use pool::{Candidate, PickContext, PickRequest, PickResult, Pool, Strategy, is_protection_active};
+pub use pool::{Candidate, PickContext, PickRequest, PickResult, Pool, Strategy};
+pub use rotation::{Rotation, RotationCounts};
 
 use crate::EventDescription;
 use crate::shared::names;

@@ -13,7 +13,7 @@ use minicbor::{Decode, Encode};
 
 use super::candidate_set::CandidateSet;
 use super::hash_ring::{GOLDEN, mix};
-use super::{Filter, Instance, SCALE, Settings, StoredInstance, instances, settings};
+use super::{Filter, Instance, Rotation, RotationCounts, Settings, StoredInstance, instances, settings};
 
 /// The load assumed for an instance that has not reported one, in thousandths.
 const UNKNOWN_LOAD: u16 = 500;
@@ -31,7 +31,7 @@ pub struct Candidate {
     pub instance: Instance,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Strategy {
     /// Each instance in turn. The caller keeps the cursor, which is not replicated.
@@ -87,16 +87,6 @@ pub struct PickResult {
     pub cursor: u64,
 }
 
-/// Which instances are eligible.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum PickScope {
-    Healthy,
-    /// Includes ejected instances, which are better than none.
-    Up,
-    /// All instances that are not draining, in maintenance or unverified.
-    ExpectedUp,
-}
-
 #[derive(Debug)]
 pub struct Pool {
     filter: Filter,
@@ -104,42 +94,10 @@ pub struct Pool {
     instances: BTreeMap<Box<str>, Arc<Candidate>>,
     healthy: Tier,
     /// The candidates of a wider scope, kept only while they are needed.
-    fallback: Option<(PickScope, Tier)>,
-    counts: PoolCounts,
-}
-
-/// The numbers of instances in a pool, regardless of their weights, and their estimated memory.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct PoolCounts {
-    healthy: usize,
-    up: usize,
-    expected_up: usize,
+    fallback: Option<(Rotation, Tier)>,
+    counts: RotationCounts,
+    /// The estimated memory of the instances.
     bytes: usize,
-}
-
-impl PoolCounts {
-    fn of(instance: &Instance) -> Self {
-        Self {
-            healthy: instance.is_healthy().into(),
-            up: instance.is_up().into(),
-            expected_up: instance.is_expected_up().into(),
-            bytes: INSTANCE_OVERHEAD + instance.heap_bytes(),
-        }
-    }
-
-    fn add(&mut self, other: Self) {
-        self.healthy += other.healthy;
-        self.up += other.up;
-        self.expected_up += other.expected_up;
-        self.bytes += other.bytes;
-    }
-
-    fn subtract(&mut self, other: Self) {
-        self.healthy -= other.healthy;
-        self.up -= other.up;
-        self.expected_up -= other.expected_up;
-        self.bytes -= other.bytes;
-    }
 }
 
 /// The candidates of one scope, both as a whole and by zone.
@@ -185,7 +143,8 @@ impl Pool {
             instances: BTreeMap::new(),
             healthy: Tier::default(),
             fallback: None,
-            counts: PoolCounts::default(),
+            counts: RotationCounts::default(),
+            bytes: 0,
         };
         for row in rows {
             let (id, instance) = row.read();
@@ -208,13 +167,13 @@ impl Pool {
     /// Estimates the memory of the instances, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.counts.bytes
+        self.bytes
     }
 
     /// Returns the number of healthy instances that match the filter, regardless of their weights.
     #[must_use]
     pub fn healthy(&self) -> usize {
-        self.counts.healthy
+        self.counts.healthy()
     }
 
     /// Returns whether this pick needs no expensive indexing. Otherwise it first builds a fallback tier or a hash ring,
@@ -224,7 +183,7 @@ impl Pool {
         let scope = self.scope();
         let tier = match &self.fallback {
             Some((kind, tier)) if *kind == scope => tier,
-            _ if scope == PickScope::Healthy => &self.healthy,
+            _ if !scope.is_degraded() => &self.healthy,
             _ => return self.instances.len() <= SMALL_POOL,
         };
         let zone = request.zone.as_ref().and_then(|zone| tier.zones.get(zone));
@@ -249,14 +208,15 @@ impl Pool {
         let candidate = Arc::new(Candidate { id: id.into(), instance });
         let was = self.instances.insert(candidate.id.clone(), candidate.clone());
         if let Some(was) = &was {
-            self.counts.subtract(PoolCounts::of(&was.instance));
+            self.uncount(&was.instance);
             let same_zone = was.instance.description.zone == candidate.instance.description.zone;
             if !candidate.instance.is_healthy() || !same_zone {
                 self.healthy.remove(was);
             }
         }
 
-        self.counts.add(PoolCounts::of(&candidate.instance));
+        self.counts.add(Rotation::of(&candidate.instance));
+        self.bytes += INSTANCE_OVERHEAD + candidate.instance.heap_bytes();
         if candidate.instance.is_healthy() {
             self.healthy.insert(&candidate);
         }
@@ -265,7 +225,7 @@ impl Pool {
             if let Some(was) = &was {
                 tier.remove(was);
             }
-            if scope.includes(&candidate.instance) {
+            if scope.includes(Rotation::of(&candidate.instance)) {
                 tier.insert(&candidate);
             }
         }
@@ -274,7 +234,7 @@ impl Pool {
     /// Removes an instance.
     pub fn remove(&mut self, id: &str) {
         let Some(was) = self.instances.remove(id) else { return };
-        self.counts.subtract(PoolCounts::of(&was.instance));
+        self.uncount(&was.instance);
         self.healthy.remove(&was);
         if let Some((_, tier)) = &mut self.fallback {
             tier.remove(&was);
@@ -284,9 +244,10 @@ impl Pool {
     /// Picks instances, from the preferred zone first.
     pub fn pick(&mut self, request: &PickRequest, context: PickContext) -> PickResult {
         let scope = self.scope();
-        if scope != PickScope::Healthy && self.fallback.as_ref().is_none_or(|(kind, _)| *kind != scope) {
+        if scope.is_degraded() && self.fallback.as_ref().is_none_or(|(kind, _)| *kind != scope) {
             let mut tier = Tier::default();
-            self.instances.values().filter(|c| scope.includes(&c.instance)).for_each(|c| tier.insert(c));
+            let eligible = self.instances.values().filter(|it| scope.includes(Rotation::of(&it.instance)));
+            eligible.for_each(|it| tier.insert(it));
             self.fallback = Some((scope, tier));
         }
 
@@ -316,37 +277,19 @@ impl Pool {
 
         PickResult {
             candidates: picker.candidates,
-            degraded: scope != PickScope::Healthy,
+            degraded: scope.is_degraded(),
             ignores_weights: strategy.is_none() && tier.all.has_unequal_weights(),
             cursor: context.cursor.wrapping_add(picker.used.max(1)),
         }
     }
 
-    fn scope(&self) -> PickScope {
-        let PoolCounts { healthy, up, expected_up: wanted, .. } = self.counts;
-        if is_protection_active(&self.settings, healthy, wanted) {
-            PickScope::ExpectedUp
-        } else if healthy == 0 && up > 0 {
-            PickScope::Up
-        } else {
-            PickScope::Healthy
-        }
+    fn scope(&self) -> Rotation {
+        self.counts.rotation(&self.settings)
     }
-}
 
-/// Returns whether the healthy fraction is below the protection threshold, so that all instances are returned.
-#[must_use]
-pub fn is_protection_active(settings: &Settings, healthy: usize, wanted: usize) -> bool {
-    healthy.saturating_mul(SCALE.into()) < wanted.saturating_mul(settings.protect.into())
-}
-
-impl PickScope {
-    fn includes(self, instance: &Instance) -> bool {
-        match self {
-            Self::Healthy => instance.is_healthy(),
-            Self::Up => instance.is_up(),
-            Self::ExpectedUp => instance.is_expected_up(),
-        }
+    fn uncount(&mut self, instance: &Instance) {
+        self.counts.remove(Rotation::of(instance));
+        self.bytes -= INSTANCE_OVERHEAD + instance.heap_bytes();
     }
 }
 

@@ -163,7 +163,7 @@ impl<'a> Subject<'a> {
 
     /// `text` continues a sentence that begins with the object, and ends with the remedy.
     fn problem(self, kind: Kind, since: Option<Timestamp>, text: &str) -> AttentionItem {
-        let mut item = kind.item(format!("The {} `{}` {text}", noun(self.family), self.name));
+        let mut item = kind.item(format!("The {} {} {text}", noun(self.family), quoted(self.name)));
         item.family = Some(self.family.to_owned());
         item.name = Some(self.name.to_owned());
         item.since = since.map(instant);
@@ -175,6 +175,12 @@ impl<'a> Subject<'a> {
         let separator = if self.name.starts_with('-') { "-- " } else { "" };
         format!("`coracle {} {words} {separator}{}`", noun(self.family), shell_word(self.name))
     }
+}
+
+/// Puts a name between backticks, in such a way that it cannot end them or pass for a command.
+pub(crate) fn quoted(name: &str) -> String {
+    let is_word = !name.contains(|it: char| it.is_whitespace() || it.is_control() || it == '`');
+    format!("`{}`", if is_word { name.to_owned() } else { shell_word(name) })
 }
 
 /// Quotes a name for a shell. Characters that cannot be printed between backticks on one line are escaped as bytes.
@@ -207,6 +213,13 @@ fn before(time: Timestamp, span: Millis) -> Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_in_a_sentence_is_no_command() {
+        assert_eq!(quoted("orders.*"), "`orders.*`");
+        assert_eq!(quoted("rm x"), "`'rm x'`");
+        assert_eq!(quoted("a`z"), r"`$'a\x60z'`");
+    }
 
     #[test]
     fn a_name_in_a_command_is_one_argument() {

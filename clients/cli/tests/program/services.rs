@@ -65,3 +65,12 @@ fn a_response_without_a_warning_field_has_the_hint_in_a_header() {
         assert_eq!(shell.warning(&format!("/v1/services{read}&tag=x,y")), None, "{read}");
     }
 }
+
+#[test]
+fn a_watch_leaves_out_an_instance_with_weight_zero() {
+    let shell = with_instances();
+    shell.run("c service weight web one 0");
+
+    shell.assert_prints(&watch(""), &["[two]"]);
+    shell.assert_prints(&watch("--all"), &["[one two]"]);
+}

@@ -4,7 +4,7 @@ use coracle_api::AttentionItem;
 use coracle_recipes::queue::{self, BarrierProgress};
 use coracle_store::View;
 
-use super::{Kind, Rules, Subject, quantity, shell_word};
+use super::{Kind, Rules, Subject, quantity, quoted};
 
 /// The number of IDs or signals that a message names.
 const NAMED: usize = 10;
@@ -62,7 +62,7 @@ fn unmet_conditions(
 
 /// Names the first of `total` things, such as "the items `a`, `b` (and 3 more)". Returns `None` if there are none.
 fn named(noun: &str, names: &[Box<str>], total: u64) -> Option<String> {
-    let shown: Vec<_> = names.iter().take(NAMED).map(|name| format!("`{}`", shell_word(name))).collect();
+    let shown: Vec<_> = names.iter().take(NAMED).map(|name| quoted(name)).collect();
     let plural = if total == 1 { "" } else { "s" };
     let rest = match total.saturating_sub(shown.len() as u64) {
         0 => String::new(),

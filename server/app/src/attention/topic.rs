@@ -8,7 +8,7 @@ use coracle_recipes::topic::{
 use coracle_store::{HistoryError, Revision, Timestamp, View};
 
 use super::losses::dismissible;
-use super::{Assessment, Kind, Rules, Subject, quantity, shell_word};
+use super::{Assessment, Kind, Rules, Subject, quantity, quoted, shell_word};
 
 /// The number of subscriptions that are read per acquisition of the state lock.
 const BATCH_SIZE: usize = 32;
@@ -159,8 +159,8 @@ fn lag(
     };
 
     let text = format!(
-        "has a subscription, `{}`, {state}. {} shows the lag.",
-        name.name,
+        "has a subscription, {}, {state}. {} shows the lag.",
+        quoted(&name.name),
         subject.command("subscription ls")
     );
     (since <= cutoff.time).then(|| subject.problem(kind, Some(since), &text))
@@ -183,8 +183,8 @@ fn lost_messages(
     };
 
     let text = format!(
-        "has a subscription, `{}`, that has lost {messages} to retention or a TTL. {remedy}, or keep messages longer.",
-        name.name
+        "has a subscription, {}, that has lost {messages} to retention or a TTL. {remedy}, or keep messages longer.",
+        quoted(&name.name)
     );
     let mut problem = subject.problem(Kind::DroppedMessages, since, &text);
     problem.subscription = Some(name.name.to_string());
@@ -209,22 +209,28 @@ fn dead_letters(
 
     let named = subscription.settings.dead_letter.as_deref();
     let holder = named.map_or_else(|| topic::dead_letter(name), str::to_owned);
-    let (_, since) = topic::read(view, &holder)?.first?;
+    let (seq, since) = topic::read(view, &holder)?.first?;
+
+    // Subscriptions share that topic, and the dead letters of this one may be gone.
+    let origin = topic::message(view, &holder, seq).and_then(|it| it.message.dead).map(|it| it.subscription);
+    let source = origin
+        .filter(|origin| origin.subject == name.subject)
+        .map(|origin| format!(", the oldest from the subscription {}", quoted(&origin.name)))
+        .unwrap_or_default();
 
     if named.is_some() {
         // That topic may hold other messages, and the caller may not be allowed to read it.
         let text = format!(
-            "has a subscription, `{}`, that has had dead letters. Read them in its dead_letter topic, and fix the cause.",
-            name.name
+            "has had dead letters{source}. Read them in the subscription's dead_letter topic, and fix the cause."
         );
         return Some(subject.problem(Kind::DeadLetters, None, &text));
     }
 
     let text = format!(
-        "has a subscription, `{}`, with dead letters. Read them with {}, and fix the cause. They stay in the topic \
-         `{holder}` until they expire. To retry failed messages, let the subscription forward into a queue.",
-        name.name,
-        Subject::new(topic::NAME, &holder).command("sub --from first")
+        "has dead letters{source}. Read why with {}, and fix the cause. They stay in the topic {} until they expire. \
+         To retry failed messages, let the subscription forward into a queue.",
+        Subject::new(topic::NAME, &holder).command("sub --from first"),
+        quoted(&holder)
     );
     Some(subject.problem(Kind::DeadLetters, Some(since), &text))
 }

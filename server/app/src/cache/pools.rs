@@ -1,9 +1,11 @@
 //! Caches the pools from which instances are picked: one per requested service and filter, updated from the history.
 //!
-//! A pool is built once, and then only reads changes. Round-robin cursors are stored here, so each node has its own.
+//! A pool is built once, and then only reads changes. The cursors of rotations are stored here, so each node has its own.
 //! Only requests that pick from a pool wait for it: a large service is read from the state in batches, and its pool is
 //! built on another thread.
 
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coracle_raft::node::{Node, ReadBudget, Watch};
@@ -18,8 +20,10 @@ use tokio::time::Instant;
 
 use super::lru::Lru;
 
-/// The memory of an empty pool with its watch, in bytes.
-const POOL_OVERHEAD: usize = 4096;
+/// The memory of an empty pool with its watch and cursors, in bytes.
+const POOL_OVERHEAD: usize = 8192;
+/// The number of cursors that a pool keeps.
+const MAX_CURSORS: usize = 128;
 /// Reading an instance costs as much as reading this many changes.
 const CHANGES_PER_INSTANCE: u64 = 16;
 /// A pool that is at most this many changes behind is always updated instead of rebuilt.
@@ -46,7 +50,8 @@ struct TrackedPool {
     revision: Revision,
     /// The pool must read the history up to here, whatever the watch reports. A canceled request can interrupt that.
     target_revision: Revision,
-    cursor: u64,
+    /// The position of each kind of pick, by a hash of its parameters. Kinds that shared one would skip each other's turns.
+    cursors: BTreeMap<u64, u64>,
     clock: LogTimeEstimate,
 }
 
@@ -73,18 +78,22 @@ impl PoolCache {
         Self { pools: Mutex::default(), max_bytes }
     }
 
-    /// Picks instances from this node's state. Also returns the revision that the pool reflects.
+    /// Picks instances from this node's state, if there are any. Also returns the revision that the pool reflects.
     pub async fn pick(
         &self,
         node: &Node,
         service: &str,
         filter: &Filter,
         request: &Arc<PickRequest>,
-    ) -> (PickResult, Revision) {
+    ) -> (Option<PickResult>, Revision) {
         let mut tracked = self.current_pool(node, service, filter).await;
         let log = node.read(Store::now);
-        let context =
-            PickContext { cursor: tracked.cursor, random: runtime::random(), now: tracked.clock.now(log) };
+
+        let PickRequest { strategy, key: _, zone, count, exclude } = &**request;
+        let kind = BuildHasherDefault::<DefaultHasher>::default().hash_one((strategy, zone, count, exclude));
+        // Start at a random instance, so that nodes do not all pick the same one first.
+        let cursor = tracked.cursors.remove(&kind).unwrap_or_else(runtime::random);
+        let context = PickContext { cursor, random: runtime::random(), now: tracked.clock.now(log) };
 
         let (picked, mut tracked) = if tracked.pool.is_indexed(request) {
             (tracked.pool.pick(request, context), tracked)
@@ -93,8 +102,11 @@ impl PoolCache {
             runtime::run_blocking(move || (tracked.pool.pick(&request, context), tracked)).await
         };
 
-        tracked.cursor = picked.cursor;
-        (picked, tracked.revision)
+        if tracked.cursors.len() == MAX_CURSORS {
+            tracked.cursors.clear();
+        }
+        tracked.cursors.insert(kind, picked.cursor);
+        (Some(picked).filter(|it| !it.candidates.is_empty()), tracked.revision)
     }
 
     /// Counts the healthy instances that match the filter. Also returns the revision that the pool reflects.
@@ -152,10 +164,9 @@ impl TrackedPool {
         let service = service.to_owned();
         let filter = filter.clone();
         let clock = LogTimeEstimate { seen: instances.log_time, at: Instant::now() };
-        // Start at a random instance, so that nodes do not all pick the same one first.
-        let cursor = runtime::random();
+        let cursors = BTreeMap::new();
         let revision = instances.revision;
-        Self { service, filter, pool, prefix, watch, revision, target_revision: revision, cursor, clock }
+        Self { service, filter, pool, prefix, watch, revision, target_revision: revision, cursors, clock }
     }
 
     fn bytes(&self) -> usize {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coracle_raft::node::{Node, Watch};
 use coracle_raft::runtime;
-use coracle_recipes::service::{self, Settings, StoredInstance, is_protection_active};
+use coracle_recipes::service::{self, Rotation, RotationCounts, Settings, StoredInstance};
 use coracle_store::Selection;
 use futures::FutureExt;
 use tokio::time::Instant;
@@ -61,8 +61,7 @@ struct CachedInstance {
     weight: u16,
     zone: Box<str>,
     tags: Vec<Box<str>>,
-    is_healthy: bool,
-    is_expected_up: bool,
+    class: Option<Rotation>,
 }
 
 impl ServiceCache {
@@ -168,12 +167,15 @@ impl Instances {
 
     fn select(&self, selector: &Selector) -> Endpoints {
         let matching: Vec<_> = self.all.iter().filter(|it| it.matches(selector)).collect();
-        let healthy = matching.iter().filter(|it| it.is_healthy).count();
-        let expected_up = matching.iter().filter(|it| it.is_expected_up).count();
-        let is_degraded = is_protection_active(&self.settings, healthy, expected_up);
+        let mut counts = RotationCounts::default();
+        for instance in &matching {
+            counts.add(instance.class);
+        }
+
+        let rotation = counts.rotation(&self.settings);
         matching
             .into_iter()
-            .filter(|it| it.weight > 0 && if is_degraded { it.is_expected_up } else { it.is_healthy })
+            .filter(|it| it.weight > 0 && rotation.includes(it.class))
             .filter_map(|it| it.target(selector.port_name.as_deref()))
             .collect()
     }
@@ -182,8 +184,7 @@ impl Instances {
 impl CachedInstance {
     fn decode(row: &StoredInstance) -> Self {
         let (_, instance) = row.read();
-        let is_healthy = instance.is_healthy();
-        let is_expected_up = instance.is_expected_up();
+        let class = Rotation::of(&instance);
         let weight = instance.weight();
         let description = instance.description;
         Self {
@@ -193,8 +194,7 @@ impl CachedInstance {
             weight,
             zone: description.zone,
             tags: description.tags,
-            is_healthy,
-            is_expected_up,
+            class,
         }
     }
 
@@ -223,8 +223,7 @@ mod tests {
             weight: 1,
             zone: "".into(),
             tags: Vec::new(),
-            is_healthy: true,
-            is_expected_up: true,
+            class: Some(Rotation::Healthy),
         };
         let instances = Instances::new(Settings::default(), vec![instance]);
         let selector = |port: Option<&str>, tags: &[&str]| Selector {

@@ -9,25 +9,6 @@ use percent_encoding::percent_decode_str;
 use crate::endpoint::Endpoint;
 use crate::endpoint::permission::Permission;
 
-/// The query parameters that identify a request's subject and are written to the audit log.
-const AUDITED_PARAMS: &[&str] = &[
-    "key",
-    "prefix",
-    "start",
-    "end",
-    "all",
-    "family",
-    "reason",
-    "revision",
-    "keep",
-    "keep_deleted",
-    "id",
-    "in_flight",
-    "items",
-    "to",
-    "replace",
-];
-
 /// The route of a request and, for the audit log, its target.
 #[derive(Clone)]
 pub struct HttpEndpoint {
@@ -48,12 +29,13 @@ impl GuardedEndpoint for HttpEndpoint {
     }
 
     fn action(&self) -> Cow<'static, str> {
-        // Log only known parameters, because a client may have put a secret in the query by mistake.
+        // Log only the route's parameters, because a client may have put a secret in the query by mistake. It may also
+        // have taken `token`, which is a fencing token, for its access token.
         let path = self.target.as_ref().map_or(self.route.label, PathAndQuery::path);
         let query = self.target.as_ref().and_then(PathAndQuery::query).unwrap_or_default();
         let is_shown = |pair: &&str| {
             let name = percent_decode_str(pair.split('=').next().unwrap_or_default()).decode_utf8_lossy();
-            AUDITED_PARAMS.contains(&&*name)
+            name != "token" && self.route.operation.accepts(&name)
         };
         let query = query.split('&').filter(is_shown).collect::<Vec<_>>().join("&");
         format!("{} {path}{}{query}", self.route.method, if query.is_empty() { "" } else { "?" }).into()

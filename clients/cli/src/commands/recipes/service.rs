@@ -218,7 +218,7 @@ pub struct ServiceWatchArgs {
     pub name: String,
     #[command(flatten)]
     pub filter: InstanceFilterArgs,
-    /// Include all instances, not only the healthy ones that callers should use; implied by --status
+    /// Include all instances, not only those that can be picked; implied by --status
     #[arg(long, conflicts_with = "healthy")]
     pub all: bool,
     /// Time without changes to wait for before each update; continuous changes delay it by at most four times this

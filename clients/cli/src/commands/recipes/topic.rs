@@ -319,7 +319,13 @@ pub fn write(out: &mut impl Write, format: OutputFormat, message: &TopicMessage)
             let key = message.key.as_deref().map(|key| format!("{} = ", readable(key.as_bytes())));
             let topic = readable(topic.as_bytes());
             let value = truncate_value(&value.bytes);
-            writeln!(out, "{revision}  {topic} {seq}  {}{value}", key.unwrap_or_default())?;
+            write!(out, "{revision}  {topic} {seq}  {}{value}", key.unwrap_or_default())?;
+
+            if let Some(dead) = &message.dead {
+                let subscription = readable(dead.subscription.as_bytes());
+                write!(out, "  (failed in {subscription}: {})", readable(dead.reason.as_bytes()))?;
+            }
+            writeln!(out)?;
         }
     }
     Ok(())

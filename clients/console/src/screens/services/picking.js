@@ -1,6 +1,6 @@
 // Works out which instances of a service are picked, and why the others are not.
 //
-// This mirrors `recipes/src/service/pool.rs`, for a pick without filters, a preferred zone or exclusions.
+// This mirrors `recipes/src/service/rotation.rs`, for a pick without filters, a preferred zone or exclusions.
 
 import { h } from '../../ui/dom.js';
 import { count, durationMs, elapsed } from '../../ui/format.js';
@@ -42,8 +42,8 @@ const IS_ELIGIBLE = {
 
 /** @type {(service: Schemas['ServiceInstances']) => Pool} */
 export function poolOf(service) {
-  const { items, healthy, degraded } = service;
-  const scope = degraded ? 'expected' : healthy === 0 && items.some(isUp) ? 'up' : 'healthy';
+  const { items, config, degraded } = service;
+  const scope = degraded ? (config?.protect ? 'expected' : 'up') : 'healthy';
   const picked = items.filter((it) => it.weight > 0 && IS_ELIGIBLE[scope](it));
   const weights = picked.map((it) => it.weight).sort((a, b) => a - b);
   const totalWeight = weights.reduce((sum, weight) => sum + weight, 0);

@@ -8,6 +8,7 @@ use coracle_recipes::lock::{self, DeadlockLink};
 use coracle_recipes::{self as recipes, auth};
 use coracle_store::{Rejection, Reply};
 
+use crate::attention::quoted;
 use crate::auth::ReadFilter;
 
 const RETAINED: usize = 10;
@@ -58,8 +59,8 @@ impl Deadlock {
     fn describe(&self, is_visible: impl Fn(&str) -> bool) -> RejectedDeadlock {
         let steps: Vec<_> = self.steps.iter().filter(|step| is_visible(&step.lock)).collect();
         let wait = |step: &&DeadlockLink| match &*step.owner {
-            "" => format!("session `{}` waits for `{}`", step.session, step.lock),
-            owner => format!("`{owner}` waits for `{}`", step.lock),
+            "" => format!("session `{}` waits for {}", step.session, quoted(&step.lock)),
+            owner => format!("{} waits for {}", quoted(owner), quoted(&step.lock)),
         };
         let mut waits: Vec<_> = steps.iter().map(wait).collect();
         if self.is_truncated || steps.len() < self.steps.len() || steps.is_empty() {

@@ -9,6 +9,7 @@ use coracle_store::auth::{PolicyVersion, Privilege};
 use super::named;
 use crate::App;
 use crate::attention::quantity;
+use crate::attention::quoted;
 use crate::auth::ReadFilter;
 use crate::auth::token_expiry::TokenExpiries;
 use crate::calendar::{instant, local_log_time};
@@ -41,7 +42,8 @@ impl SharedExpiries {
         let warning = |message| AttentionItem::new("token", Severity::Warning, message);
         for (end, name) in expiries.soon.iter().take(NAMED) {
             let message = format!(
-                "The access token `{name}` expires at {}. Rotate it, or revoke it if it is no longer used.",
+                "The access token {} expires at {}. Rotate it, or revoke it if it is no longer used.",
+                quoted(name),
                 instant(*end)
             );
             summary.attention.push(named(warning(message), name));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use coracle_api::{ErrorCode, Span};
 use coracle_raft::runtime::run_blocking;
 use coracle_recipes::service::{
-    self, Filter, PickRequest, PickResult, Settings, StoredInstance, is_protection_active,
+    self, Filter, PickRequest, PickResult, Rotation, RotationCounts, Settings, StoredInstance,
 };
 use coracle_store::{Revision, Selection, Store, View};
 use tokio::time::Instant;
@@ -27,7 +27,7 @@ pub struct MatchingInstances {
     pub has_permanent: bool,
     /// How many of them are healthy.
     pub healthy: usize,
-    /// Fewer instances are healthy than `protect` requires, so unhealthy ones are included.
+    /// Too few instances are healthy, so unhealthy ones are in rotation.
     pub degraded: bool,
     /// `None` if the service uses the default settings.
     pub settings: Option<Settings>,
@@ -36,8 +36,7 @@ pub struct MatchingInstances {
 /// An instance that passes a filter, apart from its health.
 struct InstanceMatch {
     row: StoredInstance,
-    is_healthy: bool,
-    is_wanted: bool,
+    class: Option<Rotation>,
     is_permanent: bool,
 }
 
@@ -51,27 +50,27 @@ impl MatchingInstances {
         let any = Filter { healthy: false, ..filter.clone() };
         let admitted = |row: StoredInstance| {
             let (_, it) = row.read();
-            let is_healthy = it.is_healthy();
-            let is_wanted = it.is_expected_up();
             let is_permanent = it.session().is_none();
-            any.admits(&it).then_some(InstanceMatch { row, is_healthy, is_wanted, is_permanent })
+            any.admits(&it).then_some(InstanceMatch { row, class: Rotation::of(&it), is_permanent })
         };
         let mut matches: Vec<_> = taken.rows.into_iter().filter_map(admitted).collect();
 
-        let healthy = matches.iter().filter(|it| it.is_healthy).count();
-        let request = matches.iter().filter(|it| it.is_wanted).count();
-        let settings = taken.settings;
-        let degraded = is_protection_active(&settings.clone().unwrap_or_default(), healthy, request);
+        let mut counts = RotationCounts::default();
+        for instance in &matches {
+            counts.add(instance.class);
+        }
 
+        let settings = taken.settings;
+        let rotation = counts.rotation(&settings.clone().unwrap_or_default());
         if filter.healthy {
-            matches.retain(|it| if degraded { it.is_wanted } else { it.is_healthy });
+            matches.retain(|it| rotation.includes(it.class));
         }
         let has_permanent = matches.iter().any(|it| it.is_permanent);
         Self {
             rows: matches.into_iter().map(|it| it.row).collect(),
             has_permanent,
-            healthy,
-            degraded,
+            healthy: counts.healthy(),
+            degraded: rotation.is_degraded(),
             settings,
         }
     }
@@ -209,36 +208,38 @@ pub async fn pick(
 ) -> Result<Deferred<(PickResult, Revision)>, ApiError> {
     let pick_request = Arc::new(pick_request);
     let picked = app.pools.pick(&app.node, name, filter, &pick_request).await;
-    let Some(end) = end.filter(|_| picked.0.candidates.is_empty()) else {
+    let Some(end) = end.filter(|_| picked.0.is_none()) else {
         return Ok(Deferred::Ready(require_candidate(app, name, picked)?));
     };
 
-    let waited = Box::pin(wait(app, name, filter, 1, end)).await?;
+    let query = Arc::new((app.clone(), name.to_owned(), filter.clone(), pick_request));
+    let again = move || {
+        let query = query.clone();
+        async move {
+            let (app, name, filter, pick_request) = &*query;
+            app.pools.pick(&app.node, name, filter, pick_request).await
+        }
+    };
+    let deferred = Box::pin(app.wait_until_async(SERVICES.selection(name)?, end, again)).await;
+
     let app = app.clone();
     let name = name.to_owned();
-    let filter = filter.clone();
-    let again = async move {
-        if let Deferred::Pending(waited) = waited {
-            waited.await?;
-        }
-        require_candidate(&app, &name, app.pools.pick(&app.node, &name, &filter, &pick_request).await)
-    };
-    Ok(Deferred::Pending(Box::pin(again)))
+    deferred.and_then(move |picked| require_candidate(&app, &name, picked))
 }
 
 fn require_candidate(
     app: &App,
     name: &str,
-    (picked, revision): (PickResult, Revision),
+    (picked, revision): (Option<PickResult>, Revision),
 ) -> Result<(PickResult, Revision), ApiError> {
-    if picked.candidates.is_empty() {
+    let Some(picked) = picked else {
         app.count_rejection(ErrorCode::NoHealthyInstance);
         let error = ApiError::new(
             ErrorCode::NoHealthyInstance,
             format!("the service has no healthy instance that matches the request service={name}"),
         );
         return Err(error.with("service", name).at_revision(revision));
-    }
+    };
     Ok((picked, revision))
 }
 

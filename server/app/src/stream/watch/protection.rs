@@ -1,12 +1,12 @@
 //! Tracks whether a watched service is degraded, so that a watch shows the same instances as a list.
 //!
 //! The state describes the stream's position, not the newest revision, so a watch that resumes sends the same frames
-//! as one that was never interrupted. Instances are counted only while the service has a `protect` threshold.
+//! as one that was never interrupted. Instances are counted only if the service has a `protect` threshold or an ejection.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use coracle_recipes::service::{self, Filter, Instance, Settings, StoredInstance, is_protection_active};
+use coracle_recipes::service::{self, Filter, Instance, Rotation, RotationCounts, Settings, StoredInstance};
 use coracle_store::{Change, HistoryError, Revision, View};
 
 use crate::App;
@@ -28,30 +28,16 @@ struct ProtectionState {
     /// The revision that the other fields describe. `None` until they are loaded.
     at: Option<Revision>,
     settings: Option<Settings>,
-    /// The numbers of matching instances that are healthy, and that are expected to be up.
-    healthy: usize,
-    expected: usize,
-    /// Whether the change that is being sent switched `degraded` on or off, in a watch with `healthy=true`.
-    has_flipped: bool,
+    /// Counts the matching instances. `None` if only healthy ones can be in rotation.
+    counts: Option<RotationCounts>,
+    /// The rotation before the change that is being sent, if that has changed it in a watch with `healthy=true`.
+    flipped_from: Option<Rotation>,
 }
 
 impl ProtectionState {
-    fn has_threshold(&self) -> bool {
-        self.settings.as_ref().is_some_and(|settings| settings.protect > 0)
-    }
-
-    fn is_degraded(&self) -> bool {
-        self.settings.as_ref().is_some_and(|it| is_protection_active(it, self.healthy, self.expected))
-    }
-
-    fn add(&mut self, instance: &Instance) {
-        self.healthy += usize::from(instance.is_healthy());
-        self.expected += usize::from(instance.is_expected_up());
-    }
-
-    fn remove(&mut self, instance: &Instance) {
-        self.healthy -= usize::from(instance.is_healthy());
-        self.expected -= usize::from(instance.is_expected_up());
+    fn rotation(&self) -> Rotation {
+        let settings = self.settings.clone().unwrap_or_default();
+        self.counts.unwrap_or_default().rotation(&settings)
     }
 }
 
@@ -63,10 +49,14 @@ impl ServiceProtection {
         Arc::new(Self { name, filter, is_healthy_only, state: Mutex::default() })
     }
 
-    /// Whether fewer matching instances are healthy than `protect` requires.
+    /// Whether too few matching instances are healthy, so that unhealthy ones are in rotation.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
-        self.lock().is_degraded()
+        self.rotation().is_degraded()
+    }
+
+    fn rotation(&self) -> Rotation {
+        self.lock().rotation()
     }
 
     /// The service's settings, or `None` if it uses the defaults.
@@ -78,19 +68,18 @@ impl ServiceProtection {
     /// Whether a list with the same filter would include the instance.
     #[must_use]
     pub fn shows(&self, instance: &Instance) -> bool {
-        self.shows_if(self.is_degraded(), instance)
+        self.shows_in(self.rotation(), instance)
     }
 
     /// Like [`Self::shows`], for the state before the change that is being sent.
     #[must_use]
     pub fn showed(&self, instance: &Instance) -> bool {
-        let has_flipped = self.lock().has_flipped;
-        self.shows_if(self.is_degraded() != has_flipped, instance)
+        let flipped_from = self.lock().flipped_from;
+        self.shows_in(flipped_from.unwrap_or_else(|| self.rotation()), instance)
     }
 
-    fn shows_if(&self, is_degraded: bool, instance: &Instance) -> bool {
-        let is_usable = || if is_degraded { instance.is_expected_up() } else { instance.is_healthy() };
-        self.filter.admits(instance) && (!self.is_healthy_only || is_usable())
+    fn shows_in(&self, rotation: Rotation, instance: &Instance) -> bool {
+        self.filter.admits(instance) && (!self.is_healthy_only || rotation.includes(Rotation::of(instance)))
     }
 
     fn lock(&self) -> MutexGuard<'_, ProtectionState> {
@@ -102,12 +91,17 @@ impl ServiceProtection {
         if self.lock().at == Some(at) {
             return Ok(());
         }
-        let settings = app.node.read_at(at, |view| service::settings(view, &self.name)).await?;
-        let mut state = ProtectionState { at: Some(at), settings, ..ProtectionState::default() };
-        if state.has_threshold() {
-            self.scan(app, at, |_, instance| state.add(instance)).await?;
+        let read =
+            |view: View<'_>| (service::settings(view, &self.name), service::read(view, &self.name).ejected);
+        let (settings, ejected) = app.node.read_at(at, read).await?;
+
+        let may_degrade = ejected > 0 || settings.as_ref().is_some_and(|settings| settings.protect > 0);
+        let mut counts = may_degrade.then(RotationCounts::default);
+        if let Some(counts) = &mut counts {
+            self.scan(app, at, |_, instance| counts.add(Rotation::of(instance))).await?;
         }
-        *self.lock() = state;
+
+        *self.lock() = ProtectionState { at: Some(at), settings, counts, flipped_from: None };
         Ok(())
     }
 
@@ -150,7 +144,7 @@ impl ServiceProtection {
         }
     }
 
-    /// Advances over the first of the next changes, and over as many more as leave the settings and `degraded` as they
+    /// Advances over the first of the next changes, and over as many more as leave the settings and the rotation as they
     /// then are. Returns those changes, so one state describes all changes that are sent together. Cancel-safe.
     pub(super) async fn advance(
         &self,
@@ -159,22 +153,22 @@ impl ServiceProtection {
     ) -> Result<Vec<Arc<Change>>, HistoryError> {
         let Some((first, rest)) = changes.split_first() else { return Ok(changes) };
 
-        let was_degraded = self.is_degraded();
+        let before = self.rotation();
         match self.after(first) {
             Some(state) => *self.lock() = state,
             None => Box::pin(self.load(app, first.revision)).await?,
         }
 
-        let is_degraded = self.is_degraded();
-        if self.is_healthy_only && is_degraded != was_degraded {
-            let change = Box::pin(self.with_flip_events(app, first)).await?;
-            self.lock().has_flipped = true;
+        let rotation = self.rotation();
+        if self.is_healthy_only && rotation != before {
+            let change = Box::pin(self.with_flip_events(app, first, before)).await?;
+            self.lock().flipped_from = Some(before);
             return Ok(vec![Arc::new(change)]);
         }
 
         let mut count = 1;
         for change in rest {
-            let Some(state) = self.after(change).filter(|it| it.is_degraded() == is_degraded) else { break };
+            let Some(state) = self.after(change).filter(|it| it.rotation() == rotation) else { break };
             *self.lock() = state;
             count += 1;
         }
@@ -182,12 +176,19 @@ impl ServiceProtection {
         Ok(changes)
     }
 
-    /// Copies a change that flips `degraded`, and adds an event for each other instance that enters or leaves the view.
-    async fn with_flip_events(&self, app: &App, change: &Change) -> Result<Change, HistoryError> {
+    /// Copies a change that flips the rotation, and adds an event for each other instance that enters or leaves the view.
+    async fn with_flip_events(
+        &self,
+        app: &App,
+        change: &Change,
+        before: Rotation,
+    ) -> Result<Change, HistoryError> {
+        let after = self.rotation();
         let changed: BTreeSet<_> = change.events.iter().map(|event| event.key.as_bytes()).collect();
         let mut events = change.events.to_vec();
         let add_event = |row: &StoredInstance, instance: &Instance| {
-            if instance.is_healthy() != instance.is_expected_up() {
+            let class = Rotation::of(instance);
+            if before.includes(class) != after.includes(class) {
                 events.extend(Some(row.to_event()).filter(|event| !changed.contains(event.key.as_bytes())));
             }
         };
@@ -196,25 +197,25 @@ impl ServiceProtection {
         Ok(copy.with_trace(change.trace.clone()))
     }
 
-    /// Returns the state after a change, or `None` if the change is to the settings.
+    /// Returns the state after a change, or `None` if it must be read: the settings have changed, or counting starts.
     fn after(&self, change: &Change) -> Option<ProtectionState> {
         let mut state =
-            ProtectionState { at: Some(change.revision), has_flipped: false, ..self.lock().clone() };
+            ProtectionState { at: Some(change.revision), flipped_from: None, ..self.lock().clone() };
         let prefix = service::prefix(&self.name);
 
         for event in change.events.iter().filter(|event| event.key.as_bytes().starts_with(&prefix)) {
             if service::changes_settings(event) {
                 return None;
             }
-            if state.has_threshold()
-                && let Some((_, was, is)) = service::instance_change(event)
-            {
-                if let Some(is) = is.filter(|it| self.filter.admits(it)) {
-                    state.add(&is);
-                }
-                if let Some(was) = was.filter(|it| self.filter.admits(it)) {
-                    state.remove(&was);
-                }
+
+            let Some((_, was, is)) = service::instance_change(event) else { continue };
+            let class = |it: Option<Instance>| Rotation::of(&it.filter(|it| self.filter.admits(it))?);
+            let class_now = class(is);
+            if let Some(counts) = &mut state.counts {
+                counts.add(class_now);
+                counts.remove(class(was));
+            } else if class_now == Some(Rotation::Up) {
+                return None;
             }
         }
         Some(state)

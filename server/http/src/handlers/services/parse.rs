@@ -131,8 +131,8 @@ params! {
         version: Option<Box<str>>,
         /// Include only instances with this status.
         status: Option<Status>,
-        /// Include only instances that are passing or warning, and not ejected. If too few are healthy for the
-        /// `protect` setting, all are included.
+        /// Include only instances that are passing or warning, and not ejected. If too few are healthy, the
+        /// response is `degraded` and includes others. Send no traffic to an instance with weight 0.
         healthy: bool,
     }
 }

@@ -69,6 +69,21 @@ async fn records_denials_and_admin_changes_without_secrets() {
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn records_the_parameters_of_the_route() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit");
+    let (_server, admin) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
+
+    let dismissal = "POST /v1/attention/dismiss?family=topics&name=t&subscription=s";
+    admin.expect_ok(dismissal, "").await;
+    admin.expect_error("invalid_argument", "POST /v1/queues/q/break?reason=x&token=SECRET", "").await;
+
+    let written = lines(&path, 3).await;
+    assert_eq!(written[1]["what"], dismissal);
+    assert_eq!(written[2]["what"], "POST /v1/queues/q/break?reason=x");
+}
+
 #[test]
 fn a_flood_from_many_addresses_is_counted_and_displaces_nothing() {
     use coracle_host::audit::{AuditEntry, AuditFile, AuditLog, MAX_SOURCES};

@@ -98,11 +98,20 @@ async fn watches_agree_with_lists_at_every_revision() {
         ("c", "deregister"),
         ("a", "critical"),
         ("config", "reset"),
+        ("a", "passing"),
+        ("a", "eject"),
+        ("b", "critical"),
+        ("b", "passing"),
     ] {
         match (subject, change) {
             ("config", "reset") => drop(server.expect(200, "DELETE", "/v1/services/web", "").await),
             ("config", settings) => {
                 assert!(client.put("/v1/services/web", settings.as_bytes()).await.status < 300);
+            }
+            (id, "eject") => {
+                let report = format!("/v1/services/web/instances/{id}/report?result=error");
+                server.expect(200, "POST", &report, "").await;
+                server.expect(200, "POST", &report, "").await;
             }
             (id, "deregister") => {
                 drop(server.expect(200, "DELETE", &format!("/v1/services/web/instances/{id}"), "").await);
@@ -121,7 +130,7 @@ async fn watches_agree_with_lists_at_every_revision() {
         history.push(lists);
     }
     let degraded: Vec<_> = history.iter().map(|lists| u8::from(lists[0].0.degraded)).collect();
-    assert_eq!(degraded, [0, 0, 1, 1, 1, 1, 0, 0, 1, 0, 1, 0]);
+    assert_eq!(degraded, [0, 0, 1, 1, 1, 1, 0, 0, 1, 0, 1, 0, 0, 0, 1, 0]);
 
     // A watch that resumes at any step passes through all later states.
     for (index, filter) in FILTERS.iter().enumerate() {

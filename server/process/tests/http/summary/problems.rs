@@ -234,3 +234,17 @@ async fn rejected_requests_are_reported_with_their_code_and_count() {
     assert!(message.contains("2 requests"), "{message}");
     assert_eq!(item["severity"], "critical");
 }
+
+#[tokio::test]
+async fn the_warning_about_dead_letters_names_a_subscription_that_has_some() {
+    let server = start_impatient().await;
+    run(&server, &["PUT topics/t/subscriptions/a {}", "PUT topics/t/subscriptions/b%60 {}"]).await;
+    run(&server, &["POST topics/t/messages x"]).await;
+    fail_one(&server, "topics/t/subscriptions/a").await;
+    run(&server, &["DELETE topics/t.dead"]).await;
+    fail_one(&server, "topics/t/subscriptions/b%60").await;
+
+    let items = expect_problems(&server, "topics", &["dead_letters t"]).await;
+    let message = items[0]["message"].as_str().unwrap();
+    assert!(message.contains(r"the subscription `$'b\x60'`."), "{message}");
+}

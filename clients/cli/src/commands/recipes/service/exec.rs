@@ -239,7 +239,8 @@ pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Fail
         .await?
     {
         let items = if is_healthy_only {
-            fetch(&service, &filter).await?.items
+            let listed = fetch(&service, &filter).await?.items;
+            listed.into_iter().filter(|it| it.weight > 0).collect::<Vec<_>>()
         } else {
             seen.instances().cloned().collect()
         };
@@ -291,7 +292,7 @@ fn without_volatile_fields(instance: &InstanceInfo) -> InstanceInfo {
 }
 
 /// Fetches the matching instances; empty if the service does not exist. This is a request because the
-/// server applies the protection threshold.
+/// server decides whether unhealthy ones are in rotation.
 async fn fetch(service: &Service, filter: &InstanceFilter) -> Result<InstanceList, Failure> {
     match retry_while_unavailable(|| service.instances_matching(filter)).await {
         Ok(list) => Ok(list),

@@ -21,7 +21,7 @@ pub struct InstanceFilterArgs {
     /// Status that the instances must have
     #[arg(long, value_parser = status_parser())]
     status: Option<Status>,
-    /// Include only the healthy instances that callers should use
+    /// Include only healthy instances
     #[arg(long)]
     healthy: bool,
 }

@@ -6,6 +6,7 @@ use coracle_host::budget;
 use coracle_raft::node::{HealthReport, MAX_LAG_ENTRIES};
 use coracle_store::Timestamp;
 
+use crate::attention::quoted;
 use crate::cluster::summary::{named, percent};
 
 const LOW_DISK_PERCENT: u128 = 15;
@@ -38,8 +39,9 @@ pub(super) fn availability(
         }
         _ if !has_leader => return None,
         MemberState::Up if member.version.is_none() => {
+            let shown = quoted(name);
             let message = format!(
-                "The member `{name}` {problem}, so it does not count toward the fault tolerance. Until it is upgraded, \
+                "The member {shown} {problem}, so it does not count toward the fault tolerance. Until it is upgraded, \
                  check it with `coracle cluster health`."
             );
             return Some(named(AttentionItem::new("member_unhealthy", Severity::Warning, message), name));
@@ -55,7 +57,8 @@ pub(super) fn availability(
     } else {
         (Severity::Warning, "")
     };
-    let message = format!("The member `{name}` {problem}. {advice}{caution}");
+    let shown = quoted(name);
+    let message = format!("The member {shown} {problem}. {advice}{caution}");
     Some(named(AttentionItem::new(kind, severity, message), name))
 }
 
@@ -69,14 +72,16 @@ pub(super) fn disk(member: &MemberSummary, report: &HealthReport, quota_bytes: u
         let free = percent(free, report.disk_total_bytes.filter(|total| *total > 0)?);
         (free < LOW_DISK_PERCENT).then(|| (Severity::Warning, format!("has only {free}% free space")))?
     };
-    let message = format!("The disk of `{name}` {state}. Free some space, or enlarge the disk.");
+    let shown = quoted(name);
+    let message = format!("The disk of {shown} {state}. Free some space, or enlarge the disk.");
     Some(named(AttentionItem::new("disk", severity, message), name))
 }
 
 pub(super) fn memory(name: &str, report: &HealthReport, quota_bytes: u64) -> Option<AttentionItem> {
     let shortage = budget::shortage(quota_bytes, report.memory_bytes?)?;
+    let shown = quoted(name);
     let message = format!(
-        "The member `{name}` has {shortage}. Add memory, or lower the quota with `coracle cluster set --quota`."
+        "The member {shown} has {shortage}. Add memory, or lower the quota with `coracle cluster set --quota`."
     );
     Some(named(AttentionItem::new("memory", Severity::Warning, message), name))
 }
@@ -84,8 +89,9 @@ pub(super) fn memory(name: &str, report: &HealthReport, quota_bytes: u64) -> Opt
 pub(super) fn clock(name: &str, ahead_millis: i64) -> AttentionItem {
     let offset = Span::from_millis_saturating((ahead_millis.unsigned_abs() + 500) / 1000 * 1000);
     let direction = if ahead_millis > 0 { "ahead of" } else { "behind" };
+    let shown = quoted(name);
     let message = format!(
-        "The clock of `{name}` is {offset} {direction} the cluster's time, by which schedules fire. Correct the wrong \
+        "The clock of {shown} is {offset} {direction} the cluster's time, by which schedules fire. Correct the wrong \
          clocks with NTP, and finish any upgrade. The cluster follows a majority of the clocks within seconds."
     );
     named(AttentionItem::new("clock", Severity::Warning, message), name)
@@ -99,8 +105,9 @@ pub(super) fn certificate(member: &MemberSummary, now: Timestamp) -> Option<Atte
         1..CERTIFICATE_WARNING_MILLIS => (Severity::Warning, "expires"),
         _ => return None,
     };
+    let shown = quoted(name);
     let message = format!(
-        "A certificate of `{name}` {verb} at {expires}. Renew it; the node reloads the file by itself."
+        "A certificate of {shown} {verb} at {expires}. Renew it; the node reloads the file by itself."
     );
     Some(named(AttentionItem::new("certificate", severity, message), name))
 }

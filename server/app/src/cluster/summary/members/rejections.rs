@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use coracle_api::{AttentionItem, ErrorCode};
 use coracle_raft::node::{HealthReport, RejectionStreak};
 
-use crate::attention::{Kind, quantity};
+use crate::attention::{Kind, quantity, quoted};
 use crate::cluster::summary::api_time;
 
 /// The error codes that are reported, each with its remedy. A lost leader, a full disk and a full quota are left out,
@@ -39,7 +39,7 @@ pub(super) fn items<'a>(reports: impl Iterator<Item = (&'a str, &'a HealthReport
 
     let item = |(code, remedy): (ErrorCode, &str)| {
         let streaks = by_code.get(code.as_str())?;
-        let members: Vec<_> = streaks.iter().map(|(member, _)| format!("`{member}`")).collect();
+        let members: Vec<_> = streaks.iter().map(|(member, _)| quoted(member)).collect();
         let mut item = Kind::RejectedRequests.item(format!(
             "Requests are failing with `{}` on {}: {} so far. {remedy}",
             code.as_str(),
