@@ -118,6 +118,13 @@ const DELETE_BATCH: u64 = 1_024;
 /// Maximum number of subscriptions that one entry of a topic deletion removes.
 const UNSUBSCRIBE_BATCH: usize = 8;
 
+/// Returns how many messages a topic has got since it was created or the cluster was restored. Both skip seqs.
+#[must_use]
+pub fn published(view: View<'_>, topic: &str) -> Option<u64> {
+    let log = TopicHandle::new(topic).log(view)?;
+    Some(log.last_seq.saturating_sub(log.initial_seq.unwrap_or(0).max(view.epoch_start().0)))
+}
+
 impl NewTopicMessage {
     /// Returns the size that the message will count towards `max_bytes`.
     pub(crate) fn size(&self) -> u64 {

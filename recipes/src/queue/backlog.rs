@@ -5,7 +5,7 @@ use coracle_store::{Key, Revision, Timestamp, View};
 use super::dropped::DroppedCount;
 use super::keys::{MessageId, QueueKeys};
 use super::state::{MessageBody, QueueHead};
-use super::{MessageQuery, MessageStateKind, Throttle, decoded, flow, groups, positions, progress, read};
+use super::{MessageQuery, MessageStateKind, Throttle, Totals, decoded, flow, groups, positions, progress, read};
 
 /// The message counts of [`Statistics`](super::Statistics).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -23,6 +23,7 @@ pub struct Backlog {
     pub oldest: Option<Timestamp>,
     /// Why the ready messages are not being delivered. `None` if there are none.
     pub throttle: Option<Throttle>,
+    pub totals: Option<Totals>,
 }
 
 impl Backlog {
@@ -44,19 +45,19 @@ impl Backlog {
 pub fn backlog(view: View<'_>, queue: &str) -> Option<Backlog> {
     let keys = QueueKeys::current(view, queue);
     let config = read::configured(view, &keys);
-    let Some(head) = read::head(view, &keys).filter(QueueHead::is_visible) else {
+    let Some(head) = read::head(view, &keys).filter(|head| config.is_some() || head.is_visible()) else {
         return config.map(|_| Backlog::default());
     };
     let throttle =
         config.and_then(|config| flow::throttle(&config, &head, view.now())).filter(|_| head.ready > 0);
-    let QueueHead { ready, blocked, delayed, in_flight, held, dropped, .. } = head;
+    let QueueHead { ready, blocked, delayed, in_flight, held, dropped, totals, .. } = head;
     let last_dropped = dropped.map(DroppedCount::latest);
     let dropped = dropped.map_or(0, |dropped| dropped.count);
     let oldest = view
         .forward_from_prefix(keys.bodies())
         .next()
         .map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
-    Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, last_dropped, oldest, throttle })
+    Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, last_dropped, oldest, throttle, totals })
 }
 
 /// How long a message has been ready.

@@ -297,7 +297,7 @@ settings! {
         log_format: LogFormat = "pretty" "FORMAT" "Format of log lines: pretty or json";
         log_level: String = "info" "FILTER" "Log level: error, warn, info or debug (which logs every request), or a filter such as info,openraft=debug" => validation::log_level;
         public_metrics: bool = "false" "" "Serve /metrics on the client ports also to requests without an Authorization header, as etcd does. With authentication enabled, they get no names of queues or topics";
-        metrics_queues: usize = "100" "N" "Number of queues, and of subscriptions, that /metrics reports by name. Those with the oldest messages are chosen. 0 reports no names";
+        metrics_queues: usize = "100" "N" "Number of queues, of topics and of subscriptions that /metrics reports by name. 0 reports no names";
         attention_after: Span = "5m" "DURATION" "Time for which work may make no progress before the console, `coracle summary` and the alerts report it. A backlog that is being consumed may be three times as old. Use the same value on all nodes" => validation::positive;
         otlp: Option<String> = "" "URL" "URL of an OpenTelemetry collector that receives a span for each request, over OTLP/HTTP (usually port 4318) [default: none]" => otlp::url;
         otlp_sample: Ratio = "1" "RATIO" "Fraction of requests without a traceparent header that are exported to --otlp, from 0 to 1. Other requests follow the caller's sampling decision";

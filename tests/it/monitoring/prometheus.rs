@@ -80,6 +80,10 @@ async fn in_use(count: usize) -> (Cluster, Vec<String>) {
         })
         .await;
     }
+
+    let http = cluster.nodes[0].http();
+    http.put("/v1/topics/t/subscriptions/s", "{}").expect_success().await;
+    http.post("/v1/topics/t/messages", "x").expect_success().await;
     (cluster, addresses)
 }
 

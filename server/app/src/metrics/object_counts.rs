@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::App;
 pub use instances::InstanceTotals;
 pub use schedules::ScheduleTotals;
-pub use subscriptions::SubscriptionTotals;
+pub use subscriptions::{NamedSubscription, SubscriptionTotals};
 
 const OBJECTS_PER_BATCH: usize = 100;
 const OBJECTS_PER_SCRAPE: usize = 10_000;
@@ -75,11 +75,13 @@ pub struct QueueTotals {
 }
 
 /// The order in which queues are reported by name. Dead letters are naturally old, so their queues rank last and cannot
-/// displace a stuck queue.
+/// displace a stuck queue. Empty queues follow, the busiest first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct QueueRank {
+    has_messages: bool,
     is_alive: bool,
     age: Duration,
+    sent: u64,
     name: Reverse<String>,
 }
 
@@ -113,7 +115,7 @@ impl ObjectCounts {
 }
 
 impl QueueTotals {
-    /// The queues with the oldest messages, each with the age of its oldest message.
+    /// The queues that are reported by name, each with the age of its oldest message.
     pub fn named(&self) -> impl Iterator<Item = (&str, Duration, &Backlog)> {
         self.named.iter().rev().map(|(urgency, backlog)| (urgency.name.0.as_str(), urgency.age, backlog))
     }
@@ -124,8 +126,7 @@ impl QueueTotals {
         self.at_max_in_flight += u64::from(backlog.throttle == Some(Throttle::MaxInFlight));
         self.at_rate += u64::from(matches!(backlog.throttle, Some(Throttle::Rate(_))));
 
-        let Some(sent) = backlog.oldest else { return };
-        let age = Duration::from_millis(now.0.saturating_sub(sent.0));
+        let age = Duration::from_millis(backlog.oldest.map_or(0, |sent| now.0.saturating_sub(sent.0)));
         let is_alive = !name.ends_with(DEAD_LETTER_SUFFIX);
         for (sum, (_, count)) in self.messages.iter_mut().zip(backlog.states()) {
             *if is_alive { sum } else { &mut self.dead } += count;
@@ -137,10 +138,18 @@ impl QueueTotals {
             self.oldest_of_backlog = self.oldest_of_backlog.max(age);
         }
 
-        self.named.insert(QueueRank { is_alive, age, name: Reverse(name.to_owned()) }, backlog);
-        if self.named.len() > named_max {
-            self.named.pop_first();
-            self.unnamed += 1;
+        let rank = QueueRank {
+            has_messages: backlog.oldest.is_some(),
+            is_alive,
+            age,
+            sent: backlog.totals.map_or(0, |totals| totals.sent),
+            name: Reverse(name.to_owned()),
+        };
+        self.named.insert(rank, backlog);
+        if self.named.len() > named_max
+            && let Some((last, _)) = self.named.pop_first()
+        {
+            self.unnamed += u64::from(last.has_messages);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Metrics about the contents of the replicated state.
 //!
-//! The only client-chosen names in labels are those of queues and subscriptions that the caller may read, and their
+//! The only client-chosen names in labels are those of queues, topics and subscriptions that the caller may read, and their
 //! number is bounded.
 
 use std::fmt;
@@ -177,17 +177,27 @@ fn named_subscriptions(
     sum: &SubscriptionTotals,
     read_filter: &ReadFilter,
 ) -> fmt::Result {
+    let is_visible = |name: &str| read_filter.allows_names(|| Some(auth::object(topic::RESOURCE_TYPE, name)));
+    let topics = sum.topics().filter(|(name, _)| is_visible(name));
+    let published = topics.map(|(name, count)| ([("topic", name)], count));
+    page.counters("named_topic_published", "Messages that were published to a topic", published)?;
+
     let named = || {
-        let visible = sum.named().filter(|(subject, ..)| {
-            read_filter.allows_names(|| Some(auth::object(topic::RESOURCE_TYPE, subject)))
-        });
-        visible.map(|(subject, name, age, lag)| ([("topic", subject), ("subscription", name)], age, lag))
+        let visible = sum.named().filter(|it| is_visible(&it.topic));
+        visible.map(|it| ([("topic", &*it.topic), ("subscription", &*it.name)], it))
     };
     let help = "Messages that wait for delivery in a subscription";
-    page.gauges("named_subscription_lag_messages", help, named().map(|(labels, _, lag)| (labels, lag)))?;
+    page.gauges("named_subscription_lag_messages", help, named().map(|(labels, it)| (labels, it.lag)))?;
     let help = "Age of the oldest message that a subscription has not delivered yet";
-    let ages = named().map(|(labels, age, _)| (labels, age.as_secs_f64()));
-    page.gauges("named_subscription_oldest_seconds", help, ages)
+    let ages = named().map(|(labels, it)| (labels, it.age.as_secs_f64()));
+    page.gauges("named_subscription_oldest_seconds", help, ages)?;
+
+    let delivered = named().map(|(labels, it)| (labels, it.delivered));
+    page.counters("named_subscription_delivered", "Deliveries of a subscription", delivered)?;
+    let acked = named().map(|(labels, it)| (labels, it.acked));
+    page.counters("named_subscription_acked", "Acknowledged or forwarded messages of a subscription", acked)?;
+    let dead = named().map(|(labels, it)| (labels, it.dead));
+    page.counters("named_subscription_dead", "Messages that a subscription gave up delivering", dead)
 }
 
 fn all_queues(page: &mut Samples<'_>, queues: &QueueTotals) -> fmt::Result {
@@ -216,9 +226,21 @@ fn named_queues(page: &mut Samples<'_>, queues: &QueueTotals, read_filter: &Read
         backlog.states().map(|(state, count)| ([("queue", queue), ("state", state)], count))
     });
     page.gauges("named_queue_messages", "Messages in a queue", messages)?;
+
+    let totals = |total: fn(queue::Totals) -> u64| {
+        named().filter_map(move |(queue, _, backlog)| Some(([("queue", queue)], total(backlog.totals?))))
+    };
+    page.counters("named_queue_sent", "Messages that were added to a queue", totals(|it| it.sent))?;
+    page.counters("named_queue_acked", "Acknowledged messages of a queue", totals(|it| it.acked))?;
+    page.counters("named_queue_failed", "Failed deliveries of a queue", totals(|it| it.failed))?;
+    page.counters("named_queue_dead", "Messages of a queue that became dead letters", totals(|it| it.dead))?;
+
+    let hidden = queues
+        .named()
+        .filter(|(queue, _, backlog)| backlog.oldest.is_some() && !read_filter.allows_queue(queue));
     page.gauge(
         "unnamed_queues",
         "Non-empty queues that have no per-queue series",
-        queues.unnamed + (queues.named().count() - named().count()) as u64,
+        queues.unnamed + hidden.count() as u64,
     )
 }

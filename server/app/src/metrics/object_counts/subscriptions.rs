@@ -1,8 +1,8 @@
-//! Computes totals over all subscriptions, for metrics: their lag and their lost messages.
+//! Computes totals over all subscriptions, for metrics: their lag, throughput and lost messages.
 //!
 //! Lag may have to be counted message by message, so a scrape has a budget of work instead of a number of objects.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coracle_recipes::topic::{self, Lag, LagCounter, PendingLag, Subscription, SubscriptionName};
@@ -32,14 +32,33 @@ pub struct SubscriptionTotals {
     pub gaps: u64,
     /// Subscriptions with a gap that has not been reported to a consumer.
     pub behind_retention: u64,
-    /// The lag of the subscriptions with the oldest messages, keyed by that age, the topic and the name.
-    named: BTreeMap<(Duration, Box<str>, Box<str>), u64>,
+    named: BTreeSet<NamedSubscription>,
+    /// The busiest topics, each after its number of published messages.
+    topics: BTreeSet<(u64, Box<str>)>,
+}
+
+/// A subscription that is reported by name. Those with the oldest messages are chosen, and then the busiest.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NamedSubscription {
+    has_lag: bool,
+    /// Age of the oldest waiting message.
+    pub age: Duration,
+    pub delivered: u64,
+    pub topic: Box<str>,
+    pub name: Box<str>,
+    pub lag: u64,
+    pub acked: u64,
+    pub dead: u64,
 }
 
 impl SubscriptionTotals {
-    /// Topic, name, age of the oldest waiting message, and lag. The oldest comes first.
-    pub fn named(&self) -> impl Iterator<Item = (&str, &str, Duration, u64)> {
-        self.named.iter().rev().map(|((age, topic, name), lag)| (&**topic, &**name, *age, *lag))
+    pub fn named(&self) -> impl Iterator<Item = &NamedSubscription> {
+        self.named.iter().rev()
+    }
+
+    /// The busiest topics, each with its number of published messages.
+    pub fn topics(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.topics.iter().rev().map(|(published, name)| (&**name, *published))
     }
 
     fn add(
@@ -56,11 +75,25 @@ impl SubscriptionTotals {
         self.dead += subscription.dead;
         self.gaps += subscription.gaps;
 
-        if messages > 0 {
-            self.named.insert((age, name.subject, name.name), messages);
-        }
+        self.named.insert(NamedSubscription {
+            has_lag: messages > 0,
+            age,
+            delivered: subscription.delivered,
+            topic: name.subject,
+            name: name.name,
+            lag: messages,
+            acked: subscription.acked,
+            dead: subscription.dead,
+        });
         if self.named.len() > named_max {
             self.named.pop_first();
+        }
+    }
+
+    fn add_topic(&mut self, name: &str, published: u64, named_max: usize) {
+        self.topics.insert((published, name.into()));
+        if self.topics.len() > named_max {
+            self.topics.pop_first();
         }
     }
 }
@@ -88,6 +121,9 @@ impl ObjectCounts {
             let (lags, behind_retention) = count_subject(app, &subject, &mut spent).await;
             for counted in lags.finish() {
                 count.sum.add(counted, now, app.config.metrics_queues);
+            }
+            if let Some(published) = app.node.read(|store| topic::published(store.view(), &subject)) {
+                count.sum.add_topic(&subject, published, app.config.metrics_queues);
             }
             count.sum.behind_retention += behind_retention;
             count.sum.gaps += behind_retention;

@@ -196,3 +196,37 @@ async fn lag_leaves_out_dead_letters_that_came_back() {
     dead_letter(&server, "topics/t.dead/subscriptions/back").await;
     assert_lag(&server, "s", 2, false).await;
 }
+
+#[tokio::test]
+async fn metrics_have_the_throughput_of_objects_that_keep_up() {
+    let server = start_in_real_time(|config| config.metrics_queues = 1).await;
+    let requests = [
+        "PUT queues/idle {}",
+        "PUT queues/q {}",
+        "POST queues/q/messages x",
+        "POST queues/q/receive?ack=true",
+        "PUT topics/idle/subscriptions/s {}",
+        "POST topics/old/messages x",
+        "DELETE topics/old",
+        "PUT topics/t/subscriptions/s {}",
+        "POST topics/t/messages x",
+        "POST topics/t/subscriptions/s/receive?ack=true",
+    ];
+    super::attention::run(&server, &requests).await;
+
+    for (series, expected) in [
+        (r#"named_queue_sent_total{queue="q"}"#, 1),
+        (r#"named_queue_acked_total{queue="q"}"#, 1),
+        (r#"named_queue_failed_total{queue="q"}"#, 0),
+        (r#"named_queue_messages{queue="q",state="ready"}"#, 0),
+        (r#"named_topic_published_total{topic="t"}"#, 1),
+        (r#"named_subscription_acked_total{topic="t",subscription="s"}"#, 1),
+        ("unnamed_queues", 0),
+    ] {
+        assert_eq!(metric(&server, series).await, expected, "{series}");
+    }
+
+    let page = server.expect(200, "GET", "/metrics", "").await.text();
+    assert!(!page.contains(r#"queue="idle""#));
+    assert!(!page.contains(r#"topic="idle""#));
+}
