@@ -32,6 +32,16 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
+// Postpone returns the error with which a handler requeues its message without counting a delivery. The delay must be
+// shorter than the queue's retention.
+func Postpone(delay time.Duration) error { return postponedError(delay) }
+
+type postponedError time.Duration
+
+func (e postponedError) Error() string {
+	return "the handler postponed the job by " + time.Duration(e).String()
+}
+
 // timeLimitError is the cause of the context of a handler that has exceeded its [TimeLimit].
 type timeLimitError time.Duration
 

@@ -221,6 +221,10 @@ func (w *worker[M]) requeueFailed(lease *lease, cause error) *wire.Request {
 	if _, isPermanent := as[permanentError](cause); isPermanent {
 		return request.Param("fatal", true)
 	}
+	if delay, isPostponed := as[postponedError](cause); isPostponed {
+		return request.Param("count", false).Param("delay", max(time.Duration(delay), 0))
+	}
+
 	// A full quota or disk is not the message's fault, and would turn the whole backlog into dead letters.
 	if errors.Is(cause, ErrQuotaExceeded) || errors.Is(cause, ErrDiskFull) {
 		return request.Param("count", false).Param("delay", 5*time.Second)

@@ -3,6 +3,7 @@ package coracle_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"runtime"
 	"strings"
 	"testing"
@@ -53,6 +54,23 @@ func TestAPermanentErrorSkipsTheRetries(t *testing.T) {
 		return coracle.Permanent(errors.New("malformed"))
 	}, coracle.ShutdownGrace(patience)))
 	equal(t, must(client.Queue("permanent.dead").Get(ctx)).Ready, 1)
+}
+
+func TestAPostponedJobUsesNoDelivery(t *testing.T) {
+	ctx, client := connect(t)
+	queue := client.Queue("postponed")
+	must(queue.Send(ctx, coracle.Text("m")))
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+
+	expect(t, queue.Work(working, func(context.Context, *coracle.Job) error {
+		stop()
+		return fmt.Errorf("not yet: %w", coracle.Postpone(time.Hour))
+	}, coracle.ShutdownGrace(patience)))
+
+	message := collect(queue.Messages(ctx))[0]
+	equal(t, fmt.Sprint(message.State), "delayed")
+	equal(t, message.Deliveries, 0)
 }
 
 func TestAHandlerCanAcknowledgeInATransaction(t *testing.T) {

@@ -101,10 +101,10 @@ pub use recipes::service::{
 pub use recipes::topic::{
     Consume, Delivery, MessageUpdate, Messages, Publish, Subscribe, Subscription, Topic,
 };
-pub use recipes::worker::Worker;
 /// For the CLI, which supervises a process for each job. Not part of the stable API.
 #[doc(hidden)]
 pub use recipes::worker::{FedJob, JobFeed};
+pub use recipes::worker::{Postpone, Worker};
 pub use session::{OpenSession, Sessions};
 pub use session_name::default_session_name;
 pub use session_status::SessionState;

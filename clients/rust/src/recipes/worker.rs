@@ -6,6 +6,7 @@
 mod acks;
 mod feed;
 mod position;
+mod postpone;
 mod receiving;
 mod renewal;
 mod source;
@@ -27,6 +28,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 
 pub use self::feed::{FedJob, JobFeed};
 use self::position::WorkerPosition;
+pub use self::postpone::Postpone;
 use self::receiving::WorkerReceiver;
 use self::renewal::{OpenDelivery, Renewer};
 use self::source::{Settings, WorkBatch};
@@ -49,6 +51,7 @@ type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
 /// | Returns `Ok` | Acknowledged |
 /// | Returns `Err`, panics, or exceeds the [time limit](Self::time_limit) | Requeued with the error as its reason. It is redelivered after the queue's `retry` backoff, or else after 1 s, doubling up to a minute |
 /// | Returns an `Err` whose `{:#}` text includes a `quota_exceeded` or `disk_full` [`Error`] | Requeued after 5 s, without counting as a delivery |
+/// | Returns `Err` with a [`Postpone`] | Requeued after its delay, without counting as a delivery |
 /// | Is still running when its delivery is lost | Left to the next receiver, and the handler is cancelled |
 /// | Is cancelled by a shutdown | Requeued at once, without counting as a delivery |
 ///
@@ -366,17 +369,16 @@ impl<M> Worker<M> {
         };
 
         let nack = failure.map(|text| {
-            let uncounted = is_out_of_space(&text);
-            let delay = if uncounted {
-                Some(NO_SPACE_DELAY)
-            } else {
-                settings.redelivery_delay(delivery.terms().deliveries)
-            };
-            Nack { reason: Some(reason(&text)), delay, uncounted, ..Nack::default() }
+            let postponed =
+                Postpone::delay_in(&text).or_else(|| is_out_of_space(&text).then_some(NO_SPACE_DELAY));
+            let delay = postponed.or_else(|| settings.redelivery_delay(delivery.terms().deliveries));
+            Nack { reason: Some(reason(&text)), delay, uncounted: postponed.is_some(), ..Nack::default() }
         });
 
         match delivery.settle(nack.as_ref()).await {
             Err(error) if error.is_stale_receipt() || self.survives(&error) => self.report(&error),
+            // The delay is too long, so the delivery times out instead.
+            Err(error) if error.error_code() == Some(ErrorCode::InvalidArgument) => self.report(&error),
             settled => settled?,
         }
         Ok(())

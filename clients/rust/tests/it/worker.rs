@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
-use coracle_client::{Coracle, Error, LossReason, Queue};
+use coracle_client::{Coracle, Error, LossReason, Postpone, Queue};
 use coracle_test_support::wait;
 use serde_json::json;
 use tokio::sync::Notify;
@@ -197,4 +197,15 @@ async fn each_delivery_of_a_receive_is_lost_by_itself() {
     let run = worker.run_until(stop, |_| pending::<Result<(), Error>>());
     tokio::time::timeout(Duration::from_mins(1), run).await.unwrap().unwrap();
     assert_eq!(settled(&fake), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn a_postponed_job_is_requeued_uncounted() {
+    let (fake, queue) = one_message(denied).await;
+    let postpone = Postpone::by(Duration::from_secs(7));
+    queue.worker().run(async |_| Err(format!("not yet: {postpone}"))).await.unwrap_err();
+
+    let settled = settled(&fake);
+    assert_eq!(settled.len(), 1);
+    assert!(settled[0].starts_with("nack?delay=7s&count=false"), "{settled:?}");
 }

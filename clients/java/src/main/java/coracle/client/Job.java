@@ -167,6 +167,15 @@ public final class Job<M> implements AutoCloseable {
         return source.context().observe(settle(nackCall(reason, delay)));
     }
 
+    /** Redelivers the message after {@code delay}, without counting this delivery. */
+    public void postpone(Duration delay) {
+        Blocking.join(settle(postponeCall(delay)));
+    }
+
+    public CompletableFuture<Void> postponeAsync(Duration delay) {
+        return source.context().observe(settle(postponeCall(delay)));
+    }
+
     /** Makes the message a dead letter now, without further deliveries. */
     public void reject(String reason) {
         Blocking.join(settle(nackCall(reason, null).flag("fatal", true)));
@@ -238,6 +247,10 @@ public final class Job<M> implements AutoCloseable {
 
     private Call ackCall() {
         return source.settle("ack", List.of(delivery.receipt()));
+    }
+
+    private Call postponeCall(Duration delay) {
+        return nackCall("postponed", Arguments.required("the delay", delay)).query("count", false);
     }
 
     Call nackCall(String reason, @Nullable Duration delay) {

@@ -9,6 +9,7 @@ import coracle.client.generated.Model;
 import coracle.client.generated.Query;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
+import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -36,6 +37,17 @@ class WorkerCostTest {
             assertEquals(total, jobs.get());
             assertTrue(relay.count("POST .*") < total / 4, relay.count("POST .*") + " writes");
         }
+    }
+
+    @Test
+    void aPostponedJobUsesNoDelivery(Coracle coracle) {
+        var queue = coracle.queue("q");
+        queue.send("job");
+
+        queue.work(1, job -> job.postpone(Duration.ofHours(1)));
+        eventually("the job is delayed", () -> queue.show().orElseThrow().delayed() == 1);
+
+        assertEquals(0, queue.messages(MessageFilter.all()).get(0).deliveries());
     }
 
     @Test
