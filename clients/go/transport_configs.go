@@ -8,6 +8,7 @@ func completeConfigs(result any) {
 	if queue := decodedAs[api.Queue](result); queue != nil {
 		c := &queue.Config
 		c.Burst, c.Dedup, c.MaxInFlight, c.Order, c.Rate = queue.Burst, queue.Dedup, queue.MaxInFlight, queue.Order, queue.Rate
+		c.TTL = queue.TTL
 		c.GroupConcurrency = 1 // 0 would mean any number.
 		if queue.GroupConcurrency != nil {
 			c.GroupConcurrency = *queue.GroupConcurrency

@@ -222,9 +222,10 @@ impl TypeAuthorizer<'_> {
                 self.authorizer.check_attach(&it.attach)
             }
             It::Receive(it) => self.require_acquire(&it.queue, &it.attach),
-            It::Collect(name, _) | It::Leave(name, _) | It::Cancel(name, _) => {
-                self.require_with_read(Verb::Write, name)
-            }
+            It::Collect(name, _)
+            | It::Leave(name, _)
+            | It::Cancel(name, _)
+            | It::Expedite { queue: name, .. } => self.require_with_read(Verb::Write, name),
             It::Ack(it) | It::Nack(it, _) | It::Renew(it, _) => {
                 self.require_with_read(Verb::Write, &it.queue)
             }

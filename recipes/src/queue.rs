@@ -35,6 +35,8 @@ mod delete;
 mod delivery;
 mod dropped;
 mod events;
+mod expedite;
+mod expiry;
 mod flow;
 mod forwarded;
 mod groups;
@@ -212,6 +214,7 @@ pub(crate) fn apply(
         }
         Operation::Cancel(..) if !txn.level().replaces_messages() => Err(StoreRejection::Malformed),
         Operation::Cancel(queue, dedup_id) => dedup_index::cancel(txn, &queue, &dedup_id),
+        Operation::Expedite { queue, first, last } => expedite::expedite(txn, &queue, first, last),
         Operation::Leave(queue, ticket) => Ok(receive::leave(txn, &queue, ticket)),
         Operation::Ack(receipts) => settle::ack(txn, &receipts),
         Operation::Nack(receipts, nack) => settle::nack(txn, &receipts, &nack),
@@ -313,6 +316,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         | Operation::Renew(..)
         | Operation::Remove(..)
         | Operation::Cancel(..)
+        | Operation::Expedite { .. }
         | Operation::Purge { .. }
         | Operation::Configure(_, None)
         | Operation::Pause { .. }

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | `i` ID | [`Instance`] | Not attached to a session, so that the record outlives the instance's session |
 //! | `v` ID | empty | The liveness key, attached to the instance's session. A permanent instance has none |
+//! | `o` ID | [`Instance`] | What is kept of a removed instance, for its overrides |
 //! | `e` ID | error reports | Only while the instance has some |
 //! | `p` | [`Settings`] | Only if they were set |
 //! | `c` | [`InstanceCounts`] | Running totals, so that no change has to scan the other instances |
@@ -41,7 +42,7 @@ pub use filter::Filter;
 pub use instance::{Instance, InstanceDescription, Liveness, Status};
 pub use keys::{InstanceCounts, StoredInstance};
 pub use operation::{InstanceRef, InstanceUpdate, Operation, Outcome, Register, Rejection, Settings};
-pub use overrides::{Maintenance, OverrideChange};
+pub use overrides::{MAX_KEPT_OVERRIDES, Maintenance, OverrideChange};
 pub use pool::{Candidate, PickContext, PickRequest, PickResult, Pool, Strategy};
 pub use rotation::{Rotation, RotationCounts};
 
@@ -119,6 +120,11 @@ pub fn instances<'a>(
     after: Option<&str>,
 ) -> impl Iterator<Item = StoredInstance> + use<'a> {
     ServiceKeys::new(service).instances(view, after)
+}
+
+/// Returns the removed instances whose overrides apply again when their IDs register, sorted by ID.
+pub fn kept_overrides<'a>(view: View<'a>, service: &str) -> impl Iterator<Item = StoredInstance> + use<'a> {
+    ServiceKeys::new(service).all_kept(view)
 }
 
 /// If an event changes an instance, returns its ID and its records before and after the event.
@@ -238,7 +244,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
             let op = if event.record.is_some() { "configured" } else { "reset" };
             Some(described(op, None, None, None))
         }
-        keys::ServiceKeyKind::Errors | keys::ServiceKeyKind::Counts => None,
+        keys::ServiceKeyKind::Kept(_) | keys::ServiceKeyKind::Errors | keys::ServiceKeyKind::Counts => None,
     }
 }
 

@@ -81,6 +81,12 @@ shared_fields! {
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
         pub dedup: Option<QueueDedup>,
+        /// The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
+        /// dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+        #[added]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
+        pub ttl: Option<Span>,
     }
 }
 
@@ -139,6 +145,7 @@ impl QueueInfo {
     pub fn full_config(&self) -> QueueSpec {
         let Self { order, group_concurrency, max_in_flight, rate, burst, dedup, .. } = *self;
         let mut config = QueueSpec::from(self.config.clone());
+        config.ttl = self.ttl;
         config.set_flow(QueueFlow {
             order,
             group_concurrency,

@@ -111,6 +111,10 @@ shared_fields! {
         #[added]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub next_delivery: Option<Instant>,
+        /// How long the queue is kept while it is unused. Absent if it is kept until it is deleted.
+        #[added]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub ttl: Option<Span>,
     }
 }
 

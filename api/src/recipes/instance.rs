@@ -186,11 +186,16 @@ shared_fields! {
         pub strategy: Option<DefaultStrategy>,
         /// The number of healthy instances among those that match the other filters.
         pub healthy: u64,
-        /// True if so few instances are healthy (see `protect`) that all are returned, even if only healthy ones were
-        /// requested.
+        /// True if so few instances are healthy (none, or see `protect`) that others are returned too, even if only healthy
+        /// ones were requested.
         pub degraded: bool,
         /// The instances that match the filters.
         pub items: Vec<InstanceInfo>,
+        /// The removed instances whose maintenance or weight applies again when their IDs register. Absent if there
+        /// are none, or if the request has a filter.
+        #[added]
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub kept_overrides: Vec<InstanceInfo>,
         /// A human-readable warning, present if some instances are permanent, or if the filters match none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub warning: Option<String>,

@@ -30,6 +30,8 @@ struct InstancesWire {
     healthy: u64,
     degraded: bool,
     items: Vec<InstanceInfo>,
+    #[serde(default)]
+    kept_overrides: Vec<InstanceInfo>,
     warning: Option<String>,
     revision: u64,
 }

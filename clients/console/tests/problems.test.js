@@ -116,6 +116,19 @@ inBothModes('requeues a delivery without counting it as failed', async ({ api, o
   assert.equal((await api.get('/v1/queues/p-hung/messages')).items[0].deliveries, 0);
 });
 
+inBothModes('runs one delayed message now, and then all', async ({ api, open }) => {
+  await api.post('/v1/queues/p-later/messages?delay=1h', 'x');
+  const page = await open('#/queues/p-later');
+  await click(page, 'Run now');
+  await confirm(page, 'Run now');
+  await sees(page, 'Ended the delay of 1 message.', '1 message ready');
+
+  for (const value of ['y', 'z']) await api.post('/v1/queues/p-later/messages?delay=1h', value);
+  await click(page, 'Run all now');
+  await confirm(page, 'Run now');
+  await sees(page, 'Ended the delay of 2 messages.', '3 messages ready');
+});
+
 inBothModes('deletes a key, but not one that has changed', async ({ api, open }) => {
   await api.put('/v1/kv/p-delete', 'one');
   const page = await open('#/keys/p-delete');

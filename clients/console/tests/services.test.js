@@ -173,3 +173,17 @@ withoutAuth('lists each instance with its tags', async ({ api, open }) => {
   await sees(row(page, 'a'), 'canary v2');
   await seesNo(row(page, 'b'), 'canary');
 });
+
+inBothModes('lists the override of an instance that is gone, and ends it', async ({ api, open }) => {
+  await api.put('/v1/services/kept', { deregister_after: '0s' });
+  const { id: session } = await api.post('/v1/sessions', { ttl: '1h' });
+  await api.put(`/v1/services/kept/instances/canary?session=${session}`, { address: '10.0.0.1' });
+  await api.put('/v1/services/kept/instances/canary/maintenance?note=errors');
+  await api.delete(`/v1/sessions/${session}`);
+
+  const page = await open('#/services/kept');
+  await sees(page.getByRole('table', { name: 'Kept overrides' }), 'canary', 'errors');
+  await click(page, 'Enable canary');
+  await confirm(page, 'Enable instance');
+  await seesNo(page, 'Kept overrides');
+});

@@ -1112,6 +1112,17 @@ func (c *Client) QueuesDelete(ctx context.Context, name string, params *QueuesDe
 	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/queues/{name}", name).Params(params))
 }
 
+// QueuesExpediteParams are the query parameters of [Client.QueuesExpedite].
+type QueuesExpediteParams struct {
+	ID     string   `query:"id"`
+	IfHeld []string `query:"if_held"`
+}
+
+// QueuesExpedite sends POST /v1/queues/{name}/expedite. End the delay or retry backoff of waiting messages.
+func (c *Client) QueuesExpedite(ctx context.Context, name string, params *QueuesExpediteParams) (*QueueCount, error) {
+	return call[QueueCount](ctx, c, wire.Keyed("POST", "/v1/queues/{name}/expedite", name).Params(params))
+}
+
 // QueuesFlowParams are the query parameters of [Client.QueuesFlow].
 type QueuesFlowParams struct {
 	IfHeld []string `query:"if_held"`

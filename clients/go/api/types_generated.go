@@ -2428,6 +2428,8 @@ type Queue struct {
 	OverdueSince time.Time `json:"overdue_since,omitzero"`
 	// The rate of deliveries, such as 100/1m. Absent if there is no limit.
 	Rate string `json:"rate,omitzero"`
+	// How long the queue is kept while it is unused. Absent if it is kept until it is deleted.
+	TTL Duration `json:"ttl,omitzero"`
 	// Why the ready messages cannot be delivered: paused, max_in_flight or rate. Absent if they can.
 	WaitingFor QueueWaitingFor `json:"waiting_for,omitzero"`
 }
@@ -2552,6 +2554,9 @@ type QueueConfig struct {
 	Order QueueOrder `json:"order,omitzero"`
 	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
 	Rate string `json:"rate,omitzero"`
+	// The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
+	// dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+	TTL Duration `json:"ttl,omitzero"`
 }
 
 // QueueConfigRequest: A queue's configuration, and the body of PUT /v1/queues/{name}. Absent fields take their
@@ -2596,6 +2601,9 @@ type QueueConfigRequest struct {
 	Order QueueOrder `json:"order,omitzero"`
 	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
 	Rate string `json:"rate,omitzero"`
+	// The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
+	// dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+	TTL *Duration `json:"ttl,omitzero"`
 }
 
 // QueueConsumer: A receiver that is waiting for messages.
@@ -3541,8 +3549,8 @@ type ServiceConfigRequest struct {
 
 // ServiceInstances: Response of GET /v1/services/{service}: the instances of a service.
 type ServiceInstances struct {
-	// True if so few instances are healthy (see protect) that all are returned, even if only healthy ones were
-	// requested.
+	// True if so few instances are healthy (none, or see protect) that others are returned too, even if only healthy
+	// ones were requested.
 	Degraded bool `json:"degraded"`
 	// The number of healthy instances among those that match the other filters.
 	Healthy int64 `json:"healthy"`
@@ -3559,6 +3567,9 @@ type ServiceInstances struct {
 	// The service's name in DNS, such as web.service.coracle. Absent if the responding node does not serve DNS, or
 	// if DNS cannot serve the name.
 	DNSName string `json:"dns_name,omitzero"`
+	// The removed instances whose maintenance or weight applies again when their IDs register. Absent if there are
+	// none, or if the request has a filter.
+	KeptOverrides []Instance `json:"kept_overrides,omitzero"`
 	// The strategy of picks that name none, if one was set.
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }

@@ -399,5 +399,11 @@ rules! {
         allows_short_sends,
         /// A message keeps the trace context of its send, and a redriven one its former ID.
         follows_messages,
+        /// The delays of a queue's messages can be ended early.
+        expedites_messages,
+        /// A queue with a `ttl` is deleted once it has been unused for that long.
+        expires_queues,
+        /// An instance's overrides outlast its removal, unless that is deliberate. Below, they end with it.
+        keeps_overrides,
     }
 }

@@ -86,6 +86,7 @@ pub(super) fn configure(
 
     match config {
         Some(mut config) => {
+            config.ttl = config.ttl.filter(|_| queue_txn.txn.level().expires_queues());
             check(queue, &config)?;
             config.flow = change.apply_to(before.flow(), config.kind)?;
             check_kind_change(&queue_txn, &config)?;
@@ -182,6 +183,7 @@ pub(super) fn check(queue: &str, config: &Config) -> Result<(), StoreRejection> 
     super::check_duration("visibility", config.visibility, MIN_VISIBILITY.0)?;
     super::check_duration("retention", config.retention, MIN_VISIBILITY.0)?;
     super::check_duration("dedup_window", config.dedup_window, 1)?;
+    config.ttl.map_or(Ok(()), |ttl| super::check_duration("ttl", ttl, MIN_VISIBILITY.0))?;
     check_bounds("max_deliveries", config.max_deliveries as usize, 0, 1_000)?;
 
     if let Some(dead_letter) = &config.dead_letter {

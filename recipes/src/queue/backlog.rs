@@ -5,7 +5,9 @@ use coracle_store::{Key, Revision, Timestamp, View};
 use super::dropped::DroppedCount;
 use super::keys::{MessageId, QueueKeys};
 use super::state::{MessageBody, QueueHead};
-use super::{MessageQuery, MessageStateKind, Throttle, Totals, decoded, flow, groups, positions, progress, read};
+use super::{
+    MessageQuery, MessageStateKind, Throttle, Totals, decoded, flow, groups, positions, progress, read,
+};
 
 /// The message counts of [`Statistics`](super::Statistics).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -57,7 +59,18 @@ pub fn backlog(view: View<'_>, queue: &str) -> Option<Backlog> {
         .forward_from_prefix(keys.bodies())
         .next()
         .map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
-    Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, last_dropped, oldest, throttle, totals })
+    Some(Backlog {
+        ready,
+        blocked,
+        delayed,
+        in_flight,
+        held,
+        dropped,
+        last_dropped,
+        oldest,
+        throttle,
+        totals,
+    })
 }
 
 /// How long a message has been ready.

@@ -49,6 +49,7 @@ fn check_timers(queue: &Object<'_>, keys: &QueueKeys, head: &QueueHead) -> Check
     };
 
     queue.check_timer("retention", head.retention, &payload(timers::RETENTION, &[]))?;
+    queue.check_timer("expires", head.expires, &payload(timers::QUEUE_EXPIRY, &[]))?;
     queue.check_timer("rate_timer", head.rate_timer, &payload(timers::NEXT_TOKEN, &[]))?;
 
     for (id, value) in records(keys.all_delayed()) {

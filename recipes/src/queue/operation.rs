@@ -108,6 +108,16 @@ pub enum Operation {
     /// Removes the waiting messages with this dedup ID. Requires feature level 10.
     #[n(19)]
     Cancel(#[n(0)] Box<str>, #[n(1)] Box<str>),
+    /// Ends the delays of one batch of the messages with IDs in `first..=last`. Requires feature level 12.
+    #[n(20)]
+    Expedite {
+        #[n(0)]
+        queue: Box<str>,
+        #[n(1)]
+        first: MessageId,
+        #[n(2)]
+        last: MessageId,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -285,6 +295,9 @@ pub struct Config {
     /// `None` for the defaults. Ignored in an operation, which has a [`FlowChange`] instead.
     #[n(13)]
     pub flow: Option<Flow>,
+    /// The queue is deleted once it has been [unused](super::expiry) for this long. Requires feature level 12.
+    #[n(14)]
+    pub ttl: Option<Millis>,
 }
 
 /// Exponential backoff. The delay after the nth failed delivery is `min * factor^(n-1)`, at most `max`.
@@ -316,6 +329,7 @@ impl Default for Config {
             barrier: None,
             implied: None,
             flow: None,
+            ttl: None,
         }
     }
 }

@@ -66,6 +66,14 @@ pub enum Outcome {
     RedrivenIds(#[n(0)] u64, #[n(1)] Vec<SkippedMessage>),
     #[n(10)]
     Canceled(#[n(0)] Canceled),
+    /// The number of messages that were expedited and, if there are more, the one to continue with.
+    #[n(11)]
+    Expedited {
+        #[n(0)]
+        count: u64,
+        #[n(1)]
+        next: Option<MessageId>,
+    },
 }
 
 /// What a cancellation did to the messages with a dedup ID.

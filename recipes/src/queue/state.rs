@@ -83,6 +83,9 @@ pub(super) struct QueueHead {
     /// feature level 11.
     #[n(22)]
     pub indexed_upto: Option<MessageId>,
+    /// When the queue's TTL ends, for which a timer is set.
+    #[n(23)]
+    pub expires: Option<Timestamp>,
 }
 
 /// A message as it was sent. A delivery does not rewrite it, and so does not copy it. The content type is on the record.

@@ -56,6 +56,14 @@ impl QueueTxn<'_, '_> {
         }
     }
 
+    /// Ends the backoff of a suspect that waits for its turn, but not that wait. Returns false for any other message.
+    pub fn expedite_suspect(&mut self, id: MessageId) -> bool {
+        let mut waiting = self.head.suspects.iter_mut().flatten().skip(1);
+        let Some(suspect) = waiting.find(|suspect| suspect.id == id) else { return false };
+        suspect.not_before = self.txn.now();
+        true
+    }
+
     fn has_suspect_in(&self, group: &str) -> bool {
         let mut records = self.head.suspects.iter().flatten().filter_map(|suspect| self.record(suspect.id));
         records.any(|record| decoded::<MessageBody<'_>>(&record.value).group == Some(group))

@@ -25,6 +25,7 @@ const DROPPED_EXPIRY: u8 = b'g';
 /// This one too, so that waiting receivers are served.
 pub(super) const NEXT_TOKEN: u8 = b'r';
 const GROUP_REVIEW: u8 = b'v';
+pub(super) const QUEUE_EXPIRY: u8 = b'e';
 
 /// Handles a timer. It may be stale, so each handler checks the current state first.
 pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
@@ -37,6 +38,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
     let mut queue_txn = QueueTxn::open(txn, &name);
     let slot = || rest.first_chunk().map(|slot| u64::from_be_bytes(*slot)).unwrap_or_default();
     match (*kind, MessageId::from_bytes(rest)) {
+        (QUEUE_EXPIRY, _) => return queue_txn.expire_queue(),
         (DEADLINE, _) => queue_txn.on_deadline(slot()),
         (SWEEP, _) => queue_txn.sweep(slot()),
         (COLLECT, _) => on_collect_timeout(&mut queue_txn, rest),
@@ -184,6 +186,14 @@ pub(super) fn set_dropped_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timest
 
 pub(super) fn clear_dropped_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timestamp) {
     timer::clear_for_object(txn, at, keys.prefix(), DROPPED_EXPIRY, &[]);
+}
+
+pub(super) fn set_queue_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timestamp) {
+    timer::set_for_object(txn, at, keys.prefix(), QUEUE_EXPIRY, &[]);
+}
+
+pub(super) fn clear_queue_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timestamp) {
+    timer::clear_for_object(txn, at, keys.prefix(), QUEUE_EXPIRY, &[]);
 }
 
 pub(super) fn set_next_token(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timestamp) {

@@ -115,6 +115,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         self.head.turns.take_if(|_| empty);
         self.update_rate_timer();
         self.record_dropped(self.before.dropped);
+        self.restart_ttl();
         self.wake_forwarding();
 
         let remains = || {
@@ -252,12 +253,16 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         let Some(delayed) = self.txn.get(&key).map(|record| decoded::<Delayed>(&record.value)) else {
             return;
         };
-        if delayed.until > self.txn.now() {
-            return;
+        if delayed.until <= self.txn.now() {
+            self.end_delay_now(id, delayed);
         }
+    }
+
+    /// Ends a delay whose timer has fired or was cleared.
+    pub fn end_delay_now(&mut self, id: MessageId, delayed: Delayed) {
         let Some(record) = self.record(id) else { return };
 
-        self.delete(&key);
+        self.delete(&self.keys.delayed(id));
         self.head.delayed -= 1;
 
         let body: MessageBody<'_> = decoded(&record.value);

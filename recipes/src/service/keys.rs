@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use coracle_store::{Cause, ContentType, Event, Key, Record, SessionId, Timestamp, Txn, Value, View};
+use coracle_store::{
+    Cause, ContentType, Event, Key, Record, Revision, SessionId, Timestamp, Txn, Value, View,
+};
 use minicbor::{Decode, Encode};
 
 use super::{Instance, RESOURCE_TYPE, Settings};
@@ -11,6 +13,7 @@ use crate::shared::{names, timer};
 
 const INSTANCE: u8 = b'i';
 const LIVENESS: u8 = b'v';
+const KEPT: u8 = b'o';
 const ERRORS: u8 = b'e';
 const SETTINGS: u8 = b'p';
 const COUNTS: u8 = b'c';
@@ -53,6 +56,7 @@ pub(super) struct ServiceKeys {
 pub(super) enum ServiceKeyKind {
     Instance(String),
     Liveness(String),
+    Kept(String),
     Errors,
     Settings,
     Counts,
@@ -66,6 +70,7 @@ pub(super) fn parse_key(key: &Key) -> Option<(String, ServiceKeyKind)> {
     let part = match *part {
         INSTANCE => ServiceKeyKind::Instance(id()?),
         LIVENESS => ServiceKeyKind::Liveness(id()?),
+        KEPT => ServiceKeyKind::Kept(id()?),
         ERRORS => ServiceKeyKind::Errors,
         SETTINGS => ServiceKeyKind::Settings,
         COUNTS => ServiceKeyKind::Counts,
@@ -84,9 +89,14 @@ impl StoredInstance {
     #[must_use]
     pub fn id(&self) -> String {
         match parse_key(&self.key) {
-            Some((_, ServiceKeyKind::Instance(id))) => id,
+            Some((_, ServiceKeyKind::Instance(id) | ServiceKeyKind::Kept(id))) => id,
             _ => String::new(),
         }
+    }
+
+    /// Returns the revision at which the record was last written.
+    pub(super) fn revision(&self) -> Revision {
+        self.record.mod_revision
     }
 
     /// Decodes the instance, and returns it with its ID.
@@ -133,6 +143,26 @@ impl ServiceKeys {
         view.seek(start.as_ref().unwrap_or(&prefix))
             .take_while(move |(key, _)| key.as_bytes().starts_with(prefix.as_bytes()))
             .map(|(key, record)| StoredInstance { key: key.clone(), record: record.clone() })
+    }
+
+    /// Returns the record of a removed instance whose [overrides](super::overrides) are kept.
+    pub fn kept(&self, view: View<'_>, id: &str) -> Option<Instance> {
+        view.get(&self.id_key(KEPT, id)).map(|record| decoded(&record.value))
+    }
+
+    pub fn all_kept<'a>(&self, view: View<'a>) -> impl Iterator<Item = StoredInstance> + use<'a> {
+        view.with_prefix(self.key(KEPT, &[]))
+            .map(|(key, record)| StoredInstance { key: key.clone(), record: record.clone() })
+    }
+
+    pub fn set_kept(&self, txn: &mut Txn<'_>, id: &str, instance: Option<&Instance>) {
+        let key = self.id_key(KEPT, id);
+        match instance {
+            Some(instance) => txn.put(key, encoded(instance), ContentType::Binary, None),
+            None => {
+                txn.delete(&key, Cause::Command);
+            }
+        }
     }
 
     pub fn counts(&self, view: View<'_>) -> InstanceCounts {

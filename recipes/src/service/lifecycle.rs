@@ -9,7 +9,7 @@ use crate::check_bounds;
 use super::keys::{self, ErrorReports, InstanceTimer, ServiceKeys};
 use super::{
     Instance, InstanceDescription, InstanceRef, InstanceUpdate, Liveness, MAX_DURATION_MS, MAX_INSTANCES,
-    MAX_NOTE_BYTES, Outcome, Register, Rejection, SCALE, Settings, Status,
+    MAX_NOTE_BYTES, Outcome, Register, Rejection, SCALE, Settings, Status, overrides,
 };
 
 /// Maximum length of an address, in bytes.
@@ -36,6 +36,8 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
     }
 
     let liveness = attach_instance(txn, &attach, was.as_ref())?;
+    let kept = keys.kept(txn.view(), &named.id);
+    let overridden = was.as_ref().or(kept.as_ref());
     let now = txn.now();
     let mut instance = Instance {
         generation: txn.revision(),
@@ -51,12 +53,13 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
         remove_at: None,
         note,
         unverified: unverified.filter(|unverified| *unverified && !status.is_up()),
-        maintenance: was.as_ref().and_then(|was| was.maintenance.clone()),
-        weight_override: was.as_ref().and_then(|was| was.weight_override),
+        maintenance: overridden.and_then(|it| it.maintenance.clone()),
+        weight_override: overridden.and_then(|it| it.weight_override),
     };
     update_up_since(&mut instance, now);
 
     check_instance_quota(txn, &keys, &named.id, &instance, was.is_none())?;
+    keys.set_kept(txn, &named.id, None);
     keys.set_error_reports(txn, &named.id, None);
     keys.write(txn, &named.id, was.as_ref(), Some(&instance), Cause::Command);
     keys.set_liveness(txn, &named.id, instance.session());
@@ -151,6 +154,7 @@ pub fn deregister_failed(txn: &mut Txn<'_>, named: &InstanceRef) -> Result<Outco
     let keys = ServiceKeys::new(&named.service);
     let was = find(txn, &keys, named)?;
     keys.list_if_last(txn, &was);
+    overrides::keep(txn, &keys, &named.id, &was);
     remove(txn, &keys, named, was)
 }
 
@@ -269,6 +273,7 @@ pub fn on_session_ended(txn: &mut Txn<'_>, service: &str, id: &str, cause: Cause
     let now = txn.now();
     let settings = keys.settings(txn.view()).unwrap_or_default();
     if cause == Cause::SessionClosed || settings.deregister_after.0 == 0 {
+        overrides::keep(txn, &keys, id, &was);
         keys.write(txn, id, Some(&was), None, cause);
         return;
     }
@@ -290,6 +295,7 @@ pub fn on_timer(txn: &mut Txn<'_>, timer: &[u8]) {
     match due {
         InstanceTimer::Remove if rings(was.remove_at) => {
             let cause = if was.lost.is_some() { Cause::SessionExpired } else { Cause::Command };
+            overrides::keep(txn, &keys, &id, &was);
             keys.write(txn, &id, Some(&was), None, cause);
         }
         InstanceTimer::Restored if rings(was.ejected) => {

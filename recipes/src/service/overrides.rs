@@ -1,15 +1,21 @@
 //! Lets an operator take an instance out of rotation and set its weight. Requires feature level 11.
 //!
 //! The instance's own status and weight are stored beside the overrides. Its renewals and registrations change only
-//! those, and they apply again when the overrides end. Removing the instance removes its overrides.
+//! those, and they apply again when the overrides end.
+//!
+//! A deregistration or a drain ends the overrides. If the instance is removed in any other way, its record is *kept*
+//! under another key, until its ID registers again or its last override ends. This requires feature level 12.
 
 use coracle_store::{Cause, Rejection as StoreRejection, Txn};
 use minicbor::{Decode, Encode};
 
-use super::keys::ServiceKeys;
+use super::keys::{ServiceKeys, StoredInstance};
 use super::lifecycle::{check, check_health_details, find, update_up_since};
-use super::{Instance, InstanceRef, Outcome, SCALE, Status};
+use super::{Instance, InstanceDescription, InstanceRef, Outcome, SCALE, Status};
 use crate::check_bounds;
+
+/// The number of kept records of one service. A further one displaces the oldest.
+pub const MAX_KEPT_OVERRIDES: usize = 1_000;
 
 /// An operator's decision to keep an instance out of rotation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -40,7 +46,9 @@ pub(super) fn change(
     check(named)?;
 
     let keys = ServiceKeys::new(&named.service);
-    let was = find(txn, &keys, named)?;
+    let kept = keys.kept(txn.view(), &named.id);
+    let is_kept = kept.is_some();
+    let was = kept.map_or_else(|| find(txn, &keys, named), Ok)?;
     let mut instance = was.clone();
     match change {
         OverrideChange::Maintenance(Some(maintenance)) => {
@@ -55,8 +63,41 @@ pub(super) fn change(
     }
     update_up_since(&mut instance, txn.now());
 
-    keys.write(txn, &named.id, Some(&was), Some(&instance), Cause::Command);
+    if is_kept {
+        keys.set_kept(txn, &named.id, Some(&instance).filter(|it| has_override(it)));
+    } else {
+        keys.write(txn, &named.id, Some(&was), Some(&instance), Cause::Command);
+    }
     Ok(Outcome::Changed(instance.into()))
+}
+
+/// Keeps the overrides of an instance that is being removed although no client has deregistered it.
+pub(super) fn keep(txn: &mut Txn<'_>, keys: &ServiceKeys, id: &str, was: &Instance) {
+    if !txn.level().keeps_overrides() || !has_override(was) || was.drain.is_some() {
+        return;
+    }
+
+    let all = || keys.all_kept(txn.view());
+    if all().count() >= MAX_KEPT_OVERRIDES
+        && let Some(oldest) = all().min_by_key(StoredInstance::revision)
+    {
+        keys.set_kept(txn, &oldest.id(), None);
+    }
+
+    let InstanceDescription { address, port, weight, .. } = was.description.clone();
+    let kept = Instance {
+        description: InstanceDescription { address, port, weight, ..InstanceDescription::default() },
+        lost: was.lost.or(Some(txn.now())),
+        up_since: None,
+        ejected: None,
+        remove_at: None,
+        ..was.clone()
+    };
+    keys.set_kept(txn, id, Some(&kept));
+}
+
+fn has_override(instance: &Instance) -> bool {
+    instance.maintenance.is_some() || instance.weight_override.is_some()
 }
 
 /// A maintenance that a renewal has set ends too, because an operator cannot tell the two apart.

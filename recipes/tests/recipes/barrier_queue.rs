@@ -1,6 +1,7 @@
 //! Tests of barrier queues.
 
 mod conditions;
+mod expiry;
 mod fan_in;
 pub(crate) mod golden_output;
 mod model;

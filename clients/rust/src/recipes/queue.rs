@@ -236,6 +236,17 @@ impl Queue {
         self.client.request_json(call.query_some("to", to)).await
     }
 
+    /// Ends the delay or retry backoff of a message. The count is 0 if it has none. Requires feature level 12.
+    #[doc(alias = "run_now")]
+    pub async fn expedite(&self, id: &str) -> Result<RedriveResult, Error> {
+        self.client.request_json(self.write_call("/expedite").query("id", id)).await
+    }
+
+    /// Like [`Self::expedite`], for all delayed messages.
+    pub async fn expedite_all(&self) -> Result<RedriveResult, Error> {
+        self.client.request_json(self.write_call("/expedite")).await
+    }
+
     /// Pauses delivery until [`Queue::open`] is called.
     #[doc(alias = "pause")]
     pub async fn close(&self) -> Result<Controlled, Error> {

@@ -106,7 +106,7 @@ impl Service {
         self.client.request_json(self.drain_call(id, deadline)).await
     }
 
-    /// Takes an instance out of rotation, whatever it reports, until [`Self::enable_instance`] or its removal.
+    /// Takes an instance out of rotation, whatever it reports, until [`Self::enable_instance`] or its deregistration.
     #[doc(alias = "maintenance")]
     pub async fn disable_instance(&self, id: &str, note: Option<&str>) -> Result<InstanceInfo, Error> {
         let call = ApiCall::write(Method::PUT, instance_path(&self.name, id) + "/maintenance");
@@ -120,7 +120,7 @@ impl Service {
             .await
     }
 
-    /// Overrides the weight that an instance reports, until [`Self::reset_instance_weight`] or its removal.
+    /// Overrides the weight that an instance reports, until [`Self::reset_instance_weight`] or its deregistration.
     pub async fn set_instance_weight(&self, id: &str, weight: u16) -> Result<InstanceInfo, Error> {
         let call = ApiCall::write(Method::PUT, instance_path(&self.name, id) + "/weight");
         self.client.request_json(call.query("weight", weight.to_string())).await

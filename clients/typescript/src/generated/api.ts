@@ -508,6 +508,11 @@ export class Api extends ApiBase {
     return this.call('DELETE /v1/queues/{name}', params, options);
   }
 
+  /** End the delay or retry backoff of waiting messages. */
+  queuesExpedite(params: { name: string; id?: string }, options?: WriteOptions): Promise<api.QueueCount> {
+    return this.call('POST /v1/queues/{name}/expedite', params, options);
+  }
+
   /** Change a queue's flow control, and keep its other settings. */
   queuesFlow(params: { name: string; body?: api.QueueFlow }, options?: WriteOptions): Promise<api.Queue> {
     return this.call('POST /v1/queues/{name}/flow', params, options, { body: 'json' });

@@ -31,5 +31,5 @@ export const DURATION_FIELDS: ReadonlySet<string> = new Set([
 
 /** The settings that responses have beside `config`. */
 export const BESIDE_CONFIG: readonly string[] = [
-  'burst', 'dedup', 'group_concurrency', 'max_in_flight', 'order', 'rate', 'strategy',
+  'burst', 'dedup', 'group_concurrency', 'max_in_flight', 'order', 'rate', 'strategy', 'ttl',
 ];

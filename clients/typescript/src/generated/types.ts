@@ -1989,6 +1989,8 @@ export interface Queue {
   overdue_since?: string;
   /** The rate of deliveries, such as `100/1m`. Absent if there is no limit. */
   rate?: string;
+  /** How long the queue is kept while it is unused. Absent if it is kept until it is deleted. */
+  ttl?: string;
   /** Why the ready messages cannot be delivered: `paused`, `max_in_flight` or `rate`. Absent if they can. */
   waiting_for?: Open<QueueWaitingFor>;
 }
@@ -2123,6 +2125,11 @@ export interface QueueConfig {
   order?: Open<QueueOrder>;
   /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
   rate?: string;
+  /**
+   * The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
+   * dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+   */
+  ttl?: string;
 }
 
 /**
@@ -2173,6 +2180,11 @@ export interface QueueConfigRequest {
   order?: QueueOrder | undefined;
   /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
   rate?: string | undefined;
+  /**
+   * The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
+   * dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+   */
+  ttl?: Duration | undefined;
 }
 
 /** A receiver that is waiting for messages. */
@@ -3071,8 +3083,8 @@ export interface ServiceConfigRequest {
 /** Response of `GET /v1/services/{service}`: the instances of a service. */
 export interface ServiceInstances {
   /**
-   * True if so few instances are healthy (see `protect`) that all are returned, even if only healthy ones were
-   * requested.
+   * True if so few instances are healthy (none, or see `protect`) that others are returned too, even if only
+   * healthy ones were requested.
    */
   degraded: boolean;
   /** The number of healthy instances among those that match the other filters. */
@@ -3092,6 +3104,11 @@ export interface ServiceInstances {
    * if DNS cannot serve the name.
    */
   dns_name?: string;
+  /**
+   * The removed instances whose maintenance or weight applies again when their IDs register. Absent if there are
+   * none, or if the request has a filter.
+   */
+  kept_overrides?: Instance[];
   /** The strategy of picks that name none, if one was set. */
   strategy?: Open<DefaultStrategy>;
 }

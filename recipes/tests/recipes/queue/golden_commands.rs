@@ -193,6 +193,7 @@ impl GoldenCommands for Commands {
             queue::Outcome::Configured { is_new } => {
                 if *is_new { "configured" } else { "configured anew" }.into()
             }
+            queue::Outcome::Expedited { count, .. } => format!("expedited {count}"),
             queue::Outcome::Done => "done".into(),
             queue::Outcome::Controlled { generation: number, released, items: count } => {
                 format!("generation={number} items={count}{}", if *released { " released" } else { "" })
@@ -380,6 +381,7 @@ pub fn config(words: &mut script::CommandArgs) -> Config {
         single_active: words.flag("single_active"),
         paused: words.flag("paused"),
         implied: None,
+        ttl: None,
         flow: None,
     }
 }

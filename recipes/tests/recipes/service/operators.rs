@@ -6,7 +6,7 @@ use coracle_recipes::service::{
     self, Instance, InstanceDescription, InstanceRef, InstanceUpdate, Maintenance, Operation, OverrideChange,
     Register, Status,
 };
-use coracle_store::{Action, Attach, Millis, Settings};
+use coracle_store::{Action, Attach, FeatureLevel, Millis, Settings};
 
 use crate::driver::{Driver, attach, message};
 
@@ -189,4 +189,69 @@ fn enabling_an_instance_ends_a_maintenance_that_a_renewal_set() {
 
     run(&mut driver, Operation::Override(named("a"), OverrideChange::Maintenance(None)));
     assert_eq!(instance(&driver).status(), Status::Passing);
+}
+
+fn overridden(level: FeatureLevel) -> Driver {
+    let mut driver = Driver::at(level);
+    register(&mut driver, "a", 1);
+    let maintenance = Some(Maintenance::default());
+    run(&mut driver, Operation::Override(named("a"), OverrideChange::Maintenance(maintenance)));
+    run(&mut driver, Operation::Override(named("a"), OverrideChange::Weight(Some(5))));
+    driver
+}
+
+fn kept_ids(driver: &Driver) -> Vec<String> {
+    service::kept_overrides(driver.store.view(), "web").map(|it| it.id()).collect()
+}
+
+#[test]
+fn overrides_outlast_every_removal_but_a_deliberate_one() {
+    let assert_kept = |level, is_kept: bool, end: fn(&mut Driver)| {
+        let mut driver = overridden(level);
+        end(&mut driver);
+        driver.wait(DEREGISTER_AFTER);
+        assert_eq!(service::read(driver.store.view(), "web").instances, 0);
+
+        let session = driver.store.view().epoch().session_id(2);
+        register(&mut driver, "a", session.0);
+        assert_eq!(instance(&driver).status() == Status::Maintenance, is_kept);
+        assert_eq!(instance(&driver).weight() == 5, is_kept);
+        assert!(kept_ids(&driver).is_empty());
+    };
+
+    let newest = FeatureLevel::NEWEST;
+    assert_kept(newest, true, |driver| driver.expire(&[1]));
+    assert_kept(newest, true, |driver| assert!(driver.close(&[1])));
+    assert_kept(newest, true, |driver| run(driver, Operation::DeregisterFailed(named("a"))));
+    assert_kept(newest, true, Driver::restore);
+    assert_kept(newest, false, |driver| run(driver, Operation::Deregister(named("a"))));
+    assert_kept(newest, false, |driver| run(driver, Operation::Drain(named("a"), Millis(1_000))));
+    assert_kept(FeatureLevel::FORWARDING, false, |driver| driver.expire(&[1]));
+}
+
+#[test]
+fn a_kept_record_ends_with_its_last_override() {
+    let mut driver = overridden(FeatureLevel::NEWEST);
+    driver.close(&[1]);
+
+    run(&mut driver, Operation::Override(named("a"), OverrideChange::Maintenance(None)));
+    assert_eq!(kept_ids(&driver), ["a"]);
+    run(&mut driver, Operation::Override(named("a"), OverrideChange::Weight(None)));
+    assert_eq!(driver.store.live_bytes(), 0);
+}
+
+#[test]
+#[ignore = "slow tier: needs a large state"]
+fn the_oldest_kept_record_is_displaced() {
+    let mut driver = Driver::new();
+    for number in 1..=service::MAX_KEPT_OVERRIDES as u64 + 1 {
+        let id = number.to_string();
+        register(&mut driver, &id, number);
+        run(&mut driver, Operation::Override(named(&id), OverrideChange::Weight(Some(5))));
+        driver.close(&[number]);
+    }
+
+    let kept = kept_ids(&driver);
+    assert_eq!(kept.len(), service::MAX_KEPT_OVERRIDES);
+    assert!(!kept.contains(&"1".to_owned()));
 }

@@ -31,7 +31,7 @@ fn problem(
     let show = || subject.command("show");
 
     if all == 0 {
-        return Some(without_instances(view, subject));
+        return without_instances(view, subject);
     }
     if healthy == 0 {
         let text = format!("has no healthy instance. See why with {}, then repair one or start one.", show());
@@ -59,18 +59,18 @@ fn problem(
     })
 }
 
-/// A service without instances exists for its settings, or because its last instance expired or failed.
-fn without_instances(view: View<'_>, subject: Subject<'_>) -> AttentionItem {
+/// A service without instances exists for its settings or kept overrides, or because its last instance expired or failed.
+fn without_instances(view: View<'_>, subject: Subject<'_>) -> Option<AttentionItem> {
     let loss = losses::read(view, &Object::Service(subject.name.into()));
     if service::settings(view, subject.name).is_some() {
         let text = format!(
             "has settings, but no instance. Start one. If the service is retired, remove its settings with {}.",
             subject.command("config --reset")
         );
-        return subject.problem(Kind::NoHealthyInstance, loss.map(|it| it.since), &text);
+        return Some(subject.problem(Kind::NoHealthyInstance, loss.map(|it| it.since), &text));
     }
 
     let text = "has no instance, because its last one expired, failed or ended in a restore. Start one.";
-    let problem = subject.problem(Kind::NoHealthyInstance, loss.map(|it| it.since), text);
-    dismissible(problem, None, &subject.command("dismiss"))
+    let problem = subject.problem(Kind::NoHealthyInstance, Some(loss?.since), text);
+    Some(dismissible(problem, None, &subject.command("dismiss")))
 }

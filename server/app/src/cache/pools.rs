@@ -234,6 +234,8 @@ impl TrackedPool {
 /// The undecoded instances of a service at one revision.
 pub struct InstanceRows {
     pub rows: Vec<StoredInstance>,
+    /// The removed instances whose overrides are kept.
+    pub kept: Vec<StoredInstance>,
     /// `None` if the service uses the default settings.
     pub settings: Option<Settings>,
     pub revision: Revision,
@@ -261,6 +263,7 @@ async fn read_rows_in_batches(
 ) -> Result<InstanceRows, HistoryError> {
     let mut instances = node.read(|store| InstanceRows {
         rows: service::instances(store.view(), service, None).take(slice).collect(),
+        kept: service::kept_overrides(store.view(), service).collect(),
         settings: service::settings(store.view(), service),
         revision: store.revision(),
         log_time: store.now(),

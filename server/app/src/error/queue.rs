@@ -35,8 +35,15 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
                 .with("id", id.to_string())
         }
         Rejection::WrongKind(kind, what) => {
+            // A queue that does not exist counts as a FIFO queue.
+            let cause = if *kind == Kind::Fifo && matches!(&**what, "id" | "generation") {
+                "needs a barrier queue, and there is none with this name: it has expired, was deleted or was never \
+                 configured"
+            } else {
+                "is not supported by this kind of queue"
+            };
             let kind = kind_name(*kind);
-            let detail = format!("{what} is not supported by this kind of queue kind={kind}");
+            let detail = format!("{what} {cause} kind={kind}");
             ApiError::new(ErrorCode::QueueKindMismatch, detail).with("kind", kind).with("what", what)
         }
         Rejection::SessionRequired => ApiError::new(

@@ -77,6 +77,11 @@ fn routes() -> Routes {
             .summary("Delete the waiting messages that were sent before this request.")
             .audited(Audit::InFile)
             .urgency(Urgency::Exempt),
+        Endpoint::post("/v1/queues/{name}/expedite", expedite, Object(Verb::Write))
+            .summary("End the delay or retry backoff of waiting messages.")
+            .description("Each keeps its ID, its deliveries and its position in its group.")
+            .audited(Audit::InFile)
+            .needs(FeatureLevel::expedites_messages),
         Endpoint::post("/v1/queues/{name}/open", open, Object(Verb::Read))
             .summary("Resume delivery, or signal or release the filling generation of a barrier queue.")
             .audited(Audit::InFile)
@@ -169,6 +174,21 @@ async fn purge(
     Write(call, caller, ()): Write,
 ) -> ApiResult<wire::RedriveResult> {
     let done = app::purge(&call.state, caller, &name, params.in_flight).await?;
+    Ok(Reply::written(&done, &body::count(done.outcome, done.revision)))
+}
+
+params! { struct ExpediteParams {
+    /// Expedite only this message. If it is not delayed, `count` is 0.
+    id: Option<String> = messages::MESSAGE_ID,
+}}
+
+async fn expedite(
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<ExpediteParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<wire::RedriveResult> {
+    let id = params.id.as_deref().map(messages::parse_id).transpose()?;
+    let done = app::expedite(&call.state, caller, &name, id).await?;
     Ok(Reply::written(&done, &body::count(done.outcome, done.revision)))
 }
 

@@ -124,6 +124,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/queues/{name}/nack", Small),
     ("POST", "/v1/queues/{name}/open", Small),
     ("POST", "/v1/queues/{name}/purge", Small),
+    ("POST", "/v1/queues/{name}/expedite", Small),
     ("GET", "/v1/queues/{name}/receipts", Small),
     ("POST", "/v1/queues/{name}/receive", Large("queue_responses_have_bounded_cost")),
     ("POST", "/v1/queues/{name}/redrive", Small),

@@ -109,6 +109,21 @@ pub enum QueueCommand {
         #[arg(long = "id", value_name = "ID")]
         ids: Vec<String>,
     },
+    /// End the delay or retry backoff of a message, or of all, so that it runs now
+    #[command(
+        visible_alias = "run-now",
+        after_help = "Examples:\n  coracle queue expedite mail 812-0\n  coracle queue expedite mail --all"
+    )]
+    Expedite {
+        /// Name of the queue
+        queue: String,
+        /// ID of the message, from `peek --state delayed`
+        #[arg(required_unless_present = "all")]
+        id: Option<String>,
+        /// Expedite all delayed messages, including those that were sent with --delay
+        #[arg(long, conflicts_with = "id")]
+        all: bool,
+    },
     /// Stop delivering messages until `queue resume`
     #[command(after_help = "Example:\n  coracle queue pause mail")]
     Pause {
@@ -313,6 +328,7 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
             let done = named(&queue)?.redrive(to.as_deref()).await?;
             output.item(&done, &[("redriven", done.count.to_string())])
         }
+        QueueCommand::Expedite { queue, id, .. } => expedite(connection, &queue, id.as_deref()).await,
         QueueCommand::Pause { queue } => print_control_result(connection, named(&queue)?.close().await?),
         QueueCommand::Resume { queue } => print_control_result(connection, named(&queue)?.open().await?),
         QueueCommand::Open { queue, now, signal, guard } => {
@@ -415,6 +431,24 @@ async fn redrive_ids(
         Some(first) if first.reason == SkipReason::NotFound => Err(Failure::Exit(NOT_FOUND)),
         Some(_) => Err(Failure::Exit(CONDITION_FAILED)),
     }
+}
+
+/// Expedites the message `id`, and fails if it is not delayed. Without an ID, it expedites all.
+async fn expedite(connection: &Connection, queue: &str, id: Option<&str>) -> Result<(), Failure> {
+    let queue = connection.client()?.queue(queue);
+    let done = match id {
+        Some(id) => queue.expedite(id).await?,
+        None => queue.expedite_all().await?,
+    };
+    connection.output().item(&done, &[("expedited", done.count.to_string())])?;
+
+    if let Some(id) = id.filter(|_| done.count == 0) {
+        report!(
+            "coracle: no delayed message has this ID; `queue peek` shows what a message waits for id={id}"
+        );
+        return Err(Failure::Exit(NOT_FOUND));
+    }
+    Ok(())
 }
 
 /// Prints the outcome of an `ack` or `nack` for each receipt.

@@ -67,13 +67,13 @@ pub enum ServiceCommand {
         #[arg(long, value_name = "DURATION", default_value = "30s")]
         deadline: Span,
     },
-    /// Take an instance out of rotation, whatever it reports, until it is enabled or removed
+    /// Take an instance out of rotation, whatever it reports, until it is enabled or deregistered
     #[command(after_help = "Example:\n  coracle service disable web web-1 --note 'new disk'")]
     Disable(overrides::DisableArgs),
     /// Put an instance back into rotation
     #[command(after_help = "Example:\n  coracle service enable web web-1")]
     Enable(overrides::InstanceArgs),
-    /// Override the weight that an instance reports, until it is reset or the instance is removed
+    /// Override the weight that an instance reports, until it is reset or the instance is deregistered
     #[command(
         after_help = "Examples:\n  coracle service weight web web-1 10\n  coracle service weight web web-1 --reset"
     )]
@@ -263,6 +263,7 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
             if service_info.items.iter().any(|it| it.liveness == api::Liveness::Permanent) {
                 report!("coracle: {PERMANENT}");
             }
+            service_info.kept_overrides.iter().for_each(overrides::report_kept);
             connection.output().list(&service_info.items, &HEADER, row)
         }
         ServiceCommand::Pick(args) => pick(connection, args).await,

@@ -99,6 +99,27 @@ function retried(responses) {
 }
 
 /** @type {(holder: string, message: Message) => boolean} */
+export function mayExpedite(holder, { state }) {
+  return state === 'delayed' && may('write', 'queues', holder);
+}
+
+/** Without an ID, all delayed messages run. @type {(holder: string, id?: string) => Promise<View>} */
+export async function expedite(holder, id) {
+  const outcome = await confirmAction({
+    title: id ? `Run the message ${id} now?` : ['Run all delayed messages of ', name(holder), ' now?'],
+    detail: id
+      ? 'Its delay or retry backoff ends. It keeps its position in its group.'
+      : 'All delays and retry backoffs end, also of messages that were sent for later or that a search hides. Each group keeps its order.',
+    label: 'Run now',
+    requests: () => [{ method: 'POST', path: path`v1/queues/${holder}/expedite`, params: { id } }],
+  });
+  if (!outcome) return null;
+
+  const [result] = /** @type {Schemas['QueueCount'][]} */ (outcome.responses);
+  return notice(result.count > 0 ? 'ok' : 'warn', `Ended the delay of ${plural(result.count, 'message')}.`);
+}
+
+/** @type {(holder: string, message: Message) => boolean} */
 export function mayRequeue(holder, { state }) {
   return state === 'in_flight' && may('write', 'queues', holder);
 }

@@ -8,7 +8,7 @@ import { perform } from '../../ui/result.js';
 import { table } from '../../ui/table.js';
 import { age, badge, button, name, objectLink, ownerLink, prose, relativeTime } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
-import { mayRequeue, mayRetry, remove, requeue, retry } from './actions.js';
+import { expedite, mayExpedite, mayRequeue, mayRetry, remove, requeue, retry } from './actions.js';
 
 /** @typedef {import('./actions.js').Message} Message */
 /** @typedef {import('../../ui/dom.js').View} View */
@@ -87,6 +87,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
   /** @type {(message: Message) => View} */
   const rowButtons = (message) => [
     mayRetry(holder, message) && button('Retry', () => perform(context, retry(holder, [message]))),
+    mayExpedite(holder, message) && button('Run now', () => perform(context, expedite(holder, message.id))),
     mayRequeue(holder, message) && button('Requeue', () => perform(context, requeue(holder, message))),
     mayDelete && button('Delete', () => perform(context, remove(holder, [message])), 'danger'),
   ];
@@ -148,7 +149,11 @@ export function messageTable(label, holder, messages, context, moreButtons) {
       some((it) => it.priority) && { label: 'Priority', kind: 'number', cell: (it) => it.priority ?? 0 },
       { label: 'Deliveries', kind: 'number', cell: (it) => count((it.dead ?? it).deliveries) },
       { label: areDead ? 'Dead for' : 'Age', kind: 'number', cell: (it) => age(it.sent) },
-      (isSelectable || some((it) => mayRequeue(holder, it))) && { label: 'Actions', kind: 'actions', cell: rowButtons },
+      (isSelectable || some((it) => mayRequeue(holder, it) || mayExpedite(holder, it))) && {
+        label: 'Actions',
+        kind: 'actions',
+        cell: rowButtons,
+      },
     ]),
   ];
 }

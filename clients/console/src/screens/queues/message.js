@@ -9,7 +9,7 @@ import { perform, resultView } from '../../ui/result.js';
 import { answer, button, facts, heading, name, objectLink, prose, relativeTime, section } from '../../ui/text.js';
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { valueBlock } from '../../ui/value.js';
-import { mayRequeue, mayRetry, remove, requeue, retry } from './actions.js';
+import { expedite, mayExpedite, mayRequeue, mayRetry, remove, requeue, retry } from './actions.js';
 import { explainAbsence, explainDeadLetter, explainMessage, loadAhead } from './explanation.js';
 import { messageLink } from './message-table.js';
 import { findMessages, hasReadableDeadLetters, mayAffect, readQueue } from './reads.js';
@@ -52,6 +52,7 @@ export const messageScreen = defineScreen({
     const { queueName, queue, deadName, id, message, holder, isSearched, ahead, history, filter } = data;
     const actions = message && [
       mayRetry(holder, message) && button('Retry', () => perform(context, retry(holder, [message])), 'primary'),
+      mayExpedite(holder, message) && button('Run now', () => perform(context, expedite(holder, message.id))),
       mayRequeue(holder, message) && button('Requeue', () => perform(context, requeue(holder, message))),
       may('purge', 'queues', holder) && button('Delete', () => perform(context, remove(holder, [message])), 'danger'),
     ];

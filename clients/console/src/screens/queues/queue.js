@@ -25,7 +25,7 @@ import {
   section,
   series,
 } from '../../ui/text.js';
-import { retryAll, setPaused } from './actions.js';
+import { expedite, retryAll, setPaused } from './actions.js';
 import { FIGURES, readingOf } from './activity.js';
 import { backlogBar, backlogSize } from './backlog.js';
 import { deadSentence, diagnose } from './diagnosis.js';
@@ -242,6 +242,8 @@ function messageSection({ queueName, queue }, page, context) {
     isDeadLetterName(queueName) &&
     mayWrite &&
     button('Retry all', () => perform(context, retryAll(queueName, queueName, queue?.length ?? 0)));
+  const runAll =
+    Boolean(queue?.delayed) && mayWrite && button('Run all now', () => perform(context, expedite(queueName)));
   const isFiltered = isSearch(route) || route.params.has('state') || route.params.has('cursor');
   const nothing = mayWrite
     ? empty('There are no messages. Send one:', sendRequest(queueName))
@@ -249,7 +251,7 @@ function messageSection({ queueName, queue }, page, context) {
   return section(
     'Messages',
     items.length > 0
-      ? messageTable('Messages', queueName, items, context, all)
+      ? messageTable('Messages', queueName, items, context, all || runAll)
       : isFiltered
         ? noMatch(page, 'message')
         : nothing,
@@ -287,7 +289,7 @@ function deadSection(state, page, context) {
 }
 
 /** @type {(queue: Queue) => View} */
-function settings({ config, dead_letter: deadName, consumer, consumerName }) {
+function settings({ config, ttl, dead_letter: deadName, consumer, consumerName }) {
   const { retry, barrier } = config;
   return section(
     'Settings',
@@ -297,6 +299,7 @@ function settings({ config, dead_letter: deadName, consumer, consumerName }) {
       ['Maximum deliveries', config.max_deliveries === 0 ? 'unlimited' : config.max_deliveries],
       ['Retry backoff', retry ? `${retry.min} to ${retry.max}` : 'none'],
       ['Retention', config.retention],
+      ['Deleted when unused for', ttl],
       ['Maximum length', config.max_length && count(config.max_length)],
       ['Dead-letter queue', deadName && objectLink('queues', deadName)],
       [

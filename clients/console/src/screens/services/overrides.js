@@ -12,7 +12,7 @@ import { name, notice } from '../../ui/text.js';
 /** Resolves to a notice of what happened, or to `null` if nothing did. @typedef {(pool: Pool, instance: Instance) => Promise<View>} Action */
 
 const MAX_WEIGHT = 1000;
-const LASTS = 'This survives its renewals and health checks, and ends when the instance is removed.';
+const LASTS = 'This survives its renewals, health checks and expiry, and ends when it is deregistered or drained.';
 
 /** Returns nothing if the user may not change the instance, or it is draining. @type {(pool: Pool, instance: Instance, context: import('../../live/visit.js').Context<import('./drain.js').Local>) => View} */
 export function overrideButtons(pool, instance, { local, reload }) {

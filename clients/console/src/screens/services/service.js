@@ -68,6 +68,7 @@ export const serviceScreen = defineScreen({
     h('div', { role: 'status' }, context.local.result),
     pool && [scopeNotice(pool), serviceFacts(pool)],
     pool?.service.items.length ? instancesSection(pool, context) : registration(filter.name),
+    pool && keptSection(pool, context),
     recentEvents(history, filter),
   ],
 });
@@ -210,6 +211,27 @@ function instancesSection(pool, context) {
       hint(
         `${plural(permanent, 'instance is', 'instances are')} permanent. A permanent instance keeps its status even if its process has died.`,
       ),
+  );
+}
+
+/** @type {(pool: Pool, context: Context) => View} */
+function keptSection(pool, context) {
+  const kept = pool.service.kept_overrides ?? [];
+  if (kept.length === 0) return null;
+
+  /** @type {(instances: Instance[]) => View} */
+  const keptTable = (instances) =>
+    table('Kept overrides', instances, (it) => it.id, [
+      { label: 'Instance', cell: (it) => name(it.id) },
+      { label: 'Disabled', kind: 'wide', cell: (it) => it.own_status && ['yes ', it.note && name(it.note, 256)] },
+      { label: 'Weight', kind: 'number', cell: (it) => it.own_weight !== undefined && count(it.weight) },
+      { label: 'Gone', cell: (it) => it.lost && relativeTime(it.lost) },
+      { label: 'Actions', kind: 'actions', cell: (it) => overrideButtons(pool, it, context) },
+    ]);
+  return section(
+    'Kept overrides',
+    hint('These instances are gone. Their overrides apply again when their IDs register.'),
+    firstRows('kept', kept, context, keptTable),
   );
 }
 

@@ -204,6 +204,7 @@ class QueueConfigRequest(TypedDict, total=False):
     max_in_flight: int
     order: str
     rate: str
+    ttl: Duration
 
 
 class QueueFinalizerRequest(TypedDict, total=False):

@@ -1018,6 +1018,15 @@ class AsyncApi(PlainCalls):
             "DELETE", f"/v1/queues/{segment(name, 'name')}", models.Deleted, {"if_held": if_held}, needs_key=True,
         )
 
+    async def queues_expedite(
+        self, name: str, *, id: str | None = None, if_held: Sequence[str] | None = None,
+    ) -> models.QueueCount:
+        """End the delay or retry backoff of waiting messages."""
+        return await self._call(
+            "POST", f"/v1/queues/{segment(name, 'name')}/expedite", models.QueueCount, {"id": id, "if_held": if_held},
+            needs_key=True,
+        )
+
     async def queues_flow(
         self, name: str, body: bodies.QueueFlow | None = None, *, if_held: Sequence[str] | None = None,
     ) -> models.Queue:
@@ -2093,6 +2102,7 @@ class Api(PlainCalls):
     queues_break = blocking(AsyncApi.queues_break)
     queues_close = blocking(AsyncApi.queues_close)
     queues_delete = blocking(AsyncApi.queues_delete)
+    queues_expedite = blocking(AsyncApi.queues_expedite)
     queues_flow = blocking(AsyncApi.queues_flow)
     queues_get = blocking(AsyncApi.queues_get)
     queues_list = blocking(AsyncApi.queues_list)

@@ -946,7 +946,7 @@ class Put(Model):
 
 class Queue(Model):
     """Response of `GET /v1/queues/{name}`: the current state of a queue."""
-    _beside_config = ('burst', 'dedup', 'group_concurrency', 'max_in_flight', 'order', 'rate')
+    _beside_config = ('burst', 'dedup', 'group_concurrency', 'max_in_flight', 'order', 'rate', 'ttl')
     blocked: int
     bytes: int
     config: QueueConfig
@@ -977,6 +977,7 @@ class Queue(Model):
     order: str | None
     overdue_since: datetime | None
     rate: str | None
+    ttl: timedelta | None
     waiting_for: str | None
 
 
@@ -1023,6 +1024,7 @@ class QueueConfig(Model):
     max_in_flight: int | None
     order: str | None
     rate: str | None
+    ttl: timedelta | None
 
 
 class QueueConsumer(Model):
@@ -1434,6 +1436,7 @@ class ServiceInstances(Model):
     config: ServiceConfig | None
     warning: str | None
     dns_name: str | None
+    kept_overrides: list[Instance] | None
     strategy: str | None
 
 

@@ -1,9 +1,11 @@
-//! Administrative operations on queues: configure, pause, control, delete, purge and transfer.
+//! Administrative operations on queues: configure, pause, control, delete, purge, expedite and transfer.
 
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::Control;
-use coracle_recipes::queue::{self, Config, FlowChange, Operation, Outcome, Rejection, Statistics};
-use coracle_store::{FeatureLevel, SessionId};
+use coracle_recipes::queue::{
+    self, Config, FlowChange, MessageId, Operation, Outcome, Rejection, Statistics,
+};
+use coracle_store::{FeatureLevel, Revision, SessionId};
 
 use super::{QUEUES, QueueSnapshot, moved};
 use crate::error::queue::rejection_error;
@@ -40,6 +42,10 @@ pub async fn configure(
     flow: FlowChange,
     keeps_pause: bool,
 ) -> Result<AppReply<QueueConfigured>, ApiError> {
+    if config.ttl.is_some() {
+        app.require_rule(FeatureLevel::expires_queues, caller.deadline).await?;
+    }
+
     let operation = if keeps_pause && app.has_rule(FeatureLevel::keeps_queue_pause, caller.deadline).await? {
         Operation::Reconfigure(name.into(), config.clone().into(), flow)
     } else if flow == FlowChange::default() {
@@ -213,4 +219,40 @@ async fn purge_in_batches(
         }
     }
     Ok(all)
+}
+
+/// Ends the delay or backoff of the message `id`, or else of all that were sent before now. Returns their number.
+///
+/// # Errors
+/// A write fails. Some messages may already be ready.
+pub async fn expedite(
+    app: &App,
+    caller: Caller,
+    name: &str,
+    id: Option<MessageId>,
+) -> Result<AppReply<u64>, ApiError> {
+    app.require_rule(FeatureLevel::expedites_messages, caller.deadline).await?;
+    app.read_barrier(caller.deadline).await?;
+
+    let mut first = id.unwrap_or(MessageId { revision: Revision(0), number: 0 });
+    let last = id.unwrap_or(MessageId { revision: app.revision(), number: u32::MAX });
+    let mut total = 0;
+    let mut replayed = false;
+    let mut part = 0;
+
+    loop {
+        let done =
+            app.run_part(&caller, part, Operation::Expedite { queue: name.into(), first, last }).await?;
+        let Outcome::Expedited { count, next } = done.outcome else {
+            return Err(ApiError::unexpected_outcome(&done.outcome));
+        };
+        total += count;
+        replayed |= done.replayed;
+
+        let Some(next) = next else {
+            return Ok(AppReply { revision: done.revision, replayed, outcome: total });
+        };
+        first = next;
+        part += 1;
+    }
 }

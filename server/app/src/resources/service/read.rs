@@ -23,6 +23,8 @@ const BATCH_SIZE: usize = 64;
 pub struct MatchingInstances {
     /// Not decoded: a decoded instance with many labels takes twenty times the memory.
     rows: Vec<StoredInstance>,
+    /// The removed instances whose overrides are kept. Empty if the request has a filter.
+    pub kept: Vec<StoredInstance>,
     /// Whether one of them has no session.
     pub has_permanent: bool,
     /// How many of them are healthy.
@@ -41,9 +43,10 @@ struct InstanceMatch {
 }
 
 impl MatchingInstances {
-    /// `None` if the service has neither instances nor settings.
+    /// `None` if the service has no instances, settings or kept overrides.
     pub(crate) fn of_service(taken: InstanceRows, filter: &Filter) -> Option<Self> {
-        (!taken.rows.is_empty() || taken.settings.is_some()).then(|| Self::of(taken, filter))
+        let exists = !taken.rows.is_empty() || !taken.kept.is_empty() || taken.settings.is_some();
+        exists.then(|| Self::of(taken, filter))
     }
 
     fn of(taken: InstanceRows, filter: &Filter) -> Self {
@@ -68,6 +71,7 @@ impl MatchingInstances {
         let has_permanent = matches.iter().any(|it| it.is_permanent);
         Self {
             rows: matches.into_iter().map(|it| it.row).collect(),
+            kept: if filter.is_empty() { taken.kept } else { Vec::new() },
             has_permanent,
             healthy: counts.healthy(),
             degraded: rotation.is_degraded(),
@@ -85,7 +89,7 @@ impl MatchingInstances {
 pub async fn read(app: &App, name: &str, filter: Filter) -> ObjectAtRevision<Option<MatchingInstances>> {
     let taken = read_rows(&app.node, name).await;
     let revision = taken.revision;
-    let is_large = taken.rows.len() > BATCH_SIZE;
+    let is_large = taken.rows.len() + taken.kept.len() > BATCH_SIZE;
     let matching = move || MatchingInstances::of_service(taken, &filter);
     let snapshot = if is_large { run_blocking(matching).await } else { matching() };
     ObjectAtRevision { value: snapshot, revision, is_large }

@@ -219,6 +219,7 @@ pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueInfo {
     let mut body = wire::QueueInfo::default();
     name.clone_into(&mut body.name);
     body.config = config::to_json(&seen.config);
+    body.ttl = seen.config.ttl.map(ids::span);
     body.configured = seen.configured;
     body.length = seen.ready + seen.blocked + seen.delayed + seen.in_flight + seen.held;
     body.ready = seen.ready;

@@ -115,6 +115,7 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
     let duration = |field, given, least| checked_duration(field, given, least..=MAX_DURATION.0);
     let visibility = duration("visibility", wanted.visibility, MIN_VISIBILITY.0)?;
     let retention = duration("retention", wanted.retention, MIN_VISIBILITY.0)?;
+    let ttl = duration("ttl", wanted.ttl, MIN_VISIBILITY.0)?;
     let dedup_window = duration("dedup_window", wanted.dedup_window, 1)?;
     if let Some(retry) = wanted.retry {
         duration("retry.min", Some(retry.min), 0)?;
@@ -149,6 +150,7 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
         paused: wanted.paused,
         implied: None,
         flow: None,
+        ttl,
         barrier: barrier_of_kind(app, wanted.kind, wanted.barrier)?,
     })
 }

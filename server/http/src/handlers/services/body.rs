@@ -6,7 +6,8 @@ use coracle_app::request::body_budget::{Packed, Packer};
 use coracle_app::resources::service::{InstanceSnapshot, ListEncoder, MatchingInstances, ServiceOverview};
 use coracle_app::stream::watch::ServiceProtection;
 use coracle_recipes::service::{
-    Instance, InstanceCounts, InstanceDescription, Liveness, changes_settings, instance_change,
+    Instance, InstanceCounts, InstanceDescription, Liveness, StoredInstance, changes_settings,
+    instance_change,
 };
 use coracle_store::{Event, Revision, Timestamp};
 use serde::Serialize;
@@ -44,6 +45,8 @@ struct ServiceInstances<I> {
     healthy: u64,
     degraded: bool,
     items: I,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    kept_overrides: Vec<api::InstanceInfo>,
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
     revision: u64,
@@ -68,6 +71,12 @@ impl ListEncoder for InstanceListEncoder {
             healthy: found.healthy as u64,
             degraded: found.degraded,
             items: json::LazyList(|| found.items().map(|(id, it)| instance(&id, &it))),
+            kept_overrides: found
+                .kept
+                .iter()
+                .map(StoredInstance::read)
+                .map(|(id, it)| instance(&id, &it))
+                .collect(),
             warning: found.has_permanent.then(|| PERMANENT_WARNING.to_owned()).or(hint),
             revision: revision.0,
         };

@@ -10,8 +10,7 @@ use crate::handlers::prelude::*;
 
 const MAINTENANCE: &str = "/v1/services/{name}/instances/{id}/maintenance";
 const WEIGHT: &str = "/v1/services/{name}/instances/{id}/weight";
-const LASTS: &str =
-    "This survives the instance's renewals and registrations, and ends when the instance is removed.";
+const LASTS: &str = "This survives the instance's renewals, registrations and expiry, and ends when it is deregistered or drained.";
 
 pub fn routes() -> Routes {
     let endpoints = [

@@ -1,6 +1,7 @@
 //! Tests what an operator can find out about a queue and do to it. This file has the requests that the tests share.
 
 mod events;
+mod expedite;
 mod redrive;
 mod search;
 mod status;

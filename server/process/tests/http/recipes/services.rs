@@ -8,11 +8,13 @@ use coracle_app::resources::service;
 use coracle_app::wait::deferred::Deferred;
 use coracle_recipes::service::{Filter, PickRequest, Strategy};
 use coracle_server::Config;
+use coracle_test_support::wait;
 use futures::FutureExt;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::reads::status::{metric, read};
 use crate::support::client::Client;
-use crate::support::server::start;
+use crate::support::server::{TestServer, start};
 
 fn moment(instance: &Value, member: &str) -> u64 {
     instance[member].as_str().unwrap().parse::<Instant>().unwrap().unix_ms()
@@ -153,4 +155,59 @@ async fn the_session_of_a_registration_is_named_after_its_instance() {
     let sessions = server.expect(200, "GET", "/v1/sessions", "").await.json();
     assert_eq!(sessions["items"][0]["name"], "web-1@10.0.0.7");
     server.stop().await;
+}
+
+async fn register(server: &TestServer, id: &str, query: &str, fields: &str) {
+    let body = format!(r#"{{"address":"{id}"{fields}}}"#);
+    server.expect(201, "PUT", &format!("/v1/services/web/instances/{id}?{query}"), body).await;
+}
+
+#[tokio::test]
+async fn each_kind_of_pick_has_its_own_rotation() {
+    let server = start(|_| {}).await;
+    for (id, zone) in [("a", "east"), ("b", "east"), ("c", "west"), ("d", "west")] {
+        register(&server, id, "", &format!(r#","zone":"{zone}""#)).await;
+    }
+
+    let mut client = Client::connect(server.address).await;
+    for other in ["zone=west", "strategy=random", "strategy=sticky&key=k", "zone=east&exclude=c", "n=3"] {
+        let mut picked = BTreeSet::new();
+        for _ in 0..2 {
+            picked.insert(client.get("/v1/services/web/pick?format=raw&zone=east").await.text());
+            client.get(&format!("/v1/services/web/pick?{other}")).await;
+        }
+        assert_eq!(Vec::from_iter(picked), ["a\n", "b\n"], "{other}");
+    }
+}
+
+#[tokio::test]
+async fn a_pick_waits_while_all_weights_are_zero() {
+    let server = start(|_| {}).await;
+    register(&server, "a", "", r#","weight":0"#).await;
+
+    let pick = server.expect(200, "GET", "/v1/services/web/pick?format=raw&wait=5m", "");
+    let raise = async {
+        wait::until("the pick waits", async || metric(&server, "parked_requests").await == 1).await;
+        server.expect(200, "PUT", "/v1/services/web/instances/a/weight?weight=1", "").await;
+    };
+    let (picked, ()) = tokio::join!(pick, raise);
+    assert_eq!(picked.text(), "a\n");
+}
+
+#[tokio::test]
+async fn the_overrides_of_an_instance_that_is_gone_are_listed_until_they_end() {
+    let server = start(|_| {}).await;
+    let session = server.session().await;
+    register(&server, "a", &format!("session={session}"), "").await;
+    server.expect(200, "PUT", "/v1/services/web/instances/a/maintenance?note=bad", "").await;
+    server.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+
+    let listed = read(&server, "services/web").await;
+    assert_eq!(listed["items"], json!([]));
+    assert_eq!(listed["kept_overrides"][0]["id"], "a");
+    assert_eq!(listed["kept_overrides"][0]["note"], "bad");
+    assert_eq!(read(&server, "attention?family=services").await["items"], json!([]));
+
+    server.expect(200, "DELETE", "/v1/services/web/instances/a/maintenance", "").await;
+    server.expect(404, "GET", "/v1/services/web", "").await;
 }

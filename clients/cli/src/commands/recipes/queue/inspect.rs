@@ -200,6 +200,7 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
     if queue.full_config().paused {
         fields.push(("paused", "yes".to_owned()));
     }
+    fields.extend(queue.ttl.map(|ttl| ("ttl", ttl.to_string())));
     fields.extend(flow_fields(queue));
 
     if let Some(filling) = &queue.filling {

@@ -56,6 +56,20 @@ pub async fn weight(connection: &Connection, args: WeightArgs) -> Result<(), Fai
     print(connection, &instance)
 }
 
+/// Reports the overrides of an instance that is gone, and the commands that end them.
+pub fn report_kept(instance: &InstanceInfo) {
+    let id = &instance.id;
+    if instance.own_status.is_some() {
+        report!("coracle: an instance is gone, and stays disabled until `service enable` id={id:?}");
+    }
+    if instance.own_weight.is_some() {
+        let weight = instance.weight;
+        report!(
+            "coracle: an instance is gone, and keeps its weight until `service weight --reset` id={id:?} weight={weight}"
+        );
+    }
+}
+
 fn print(connection: &Connection, instance: &InstanceInfo) -> Result<(), Failure> {
     let fields = [("status", instance.status.as_str().to_owned()), ("weight", instance.weight.to_string())];
     connection.output().item(instance, &fields)

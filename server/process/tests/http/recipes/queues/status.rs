@@ -4,6 +4,7 @@ use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::{call, column, get, post, send, settle_next, text};
+use crate::reads::status::read;
 use crate::support::client::{Client, Frames};
 use crate::support::server::{TestServer, start};
 
@@ -127,4 +128,18 @@ async fn pausing_and_resuming_keep_the_configuration() {
     post(&server, "q/close").await;
     post(&server, "q/open").await;
     call(&server, 404, "GET", "q", "").await;
+}
+
+#[tokio::test]
+async fn a_resend_to_an_expired_barrier_queue_names_the_cause() {
+    let server = start(|_| {}).await;
+    let configured = call(&server, 201, "PUT", "q", r#"{"kind":"barrier","ttl":"1s"}"#).await;
+    assert_eq!(configured["ttl"], "1s");
+
+    let is_gone = async || read(&server, "queues").await["items"][0].is_null();
+    wait::until("the queue expires", is_gone).await;
+
+    let problem = call(&server, 409, "POST", "q/messages?id=a&generation=1", "").await;
+    assert_eq!(problem["code"], "queue_kind_mismatch");
+    assert!(text(&problem["detail"]).contains("it has expired"), "{problem}");
 }

@@ -763,6 +763,13 @@ public final class Api {
         return Blocking.await(() -> async.queuesDelete(name, query));
     }
 
+    /** End the delay or retry backoff of waiting messages. <code>POST /v1/queues/{name}/expedite</code>. */
+    public Model.QueueCount queuesExpedite(String name) { return queuesExpedite(name, new Query()); }
+    /** Accepts id, if_held. */
+    public Model.QueueCount queuesExpedite(String name, Query query) {
+        return Blocking.await(() -> async.queuesExpedite(name, query));
+    }
+
     /** Change a queue's flow control, and keep its other settings. <code>POST /v1/queues/{name}/flow</code>. */
     public Model.Queue queuesFlow(String name, Requests.QueueFlow body) { return queuesFlow(name, body, new Query()); }
     /** Accepts if_held. */
@@ -2092,6 +2099,12 @@ public final class Api {
         public CompletableFuture<Model.Deleted> queuesDelete(String name, Query query) {
             return context.call(Call.delete("/v1/queues/" + Text.segment(name)).queries(query.parameters)
                     , Model.Deleted::fromJson);
+        }
+
+        public CompletableFuture<Model.QueueCount> queuesExpedite(String name) { return queuesExpedite(name, new Query()); }
+        public CompletableFuture<Model.QueueCount> queuesExpedite(String name, Query query) {
+            return context.call(Call.post("/v1/queues/" + Text.segment(name) + "/expedite")
+                    .queries(query.parameters), Model.QueueCount::fromJson);
         }
 
         public CompletableFuture<Model.Queue> queuesFlow(String name, Requests.QueueFlow body) { return queuesFlow(name, body, new Query()); }

@@ -2969,7 +2969,7 @@ public final class Model {
             @Nullable Long generationsWaiting, @Nullable Instant oldest, @Nullable Duration oldestAge,
             @Nullable QueueTotals totals) implements JsonResponse {
         public static Queue fromJson(Map<?, ?> json) {
-            var in = new Fields(json).withInConfig("burst", "dedup", "group_concurrency", "max_in_flight", "order", "rate");
+            var in = new Fields(json).withInConfig("burst", "dedup", "group_concurrency", "max_in_flight", "order", "rate", "ttl");
             var decoded = new Queue(in.required("blocked", Fields.LONG), in.required("bytes", Fields.LONG),
                     in.required("config", Fields.struct(QueueConfig::fromJson)),
                     in.required("configured", Fields.BOOLEAN), in.required("dead", Fields.LONG),
@@ -2993,6 +2993,7 @@ public final class Model {
             ORDER.set(decoded, in.optional("order", Fields.STRING));
             OVERDUE_SINCE.set(decoded, in.optional("overdue_since", Fields.INSTANT));
             RATE.set(decoded, in.optional("rate", Fields.STRING));
+            TTL.set(decoded, in.optional("ttl", Fields.DURATION));
             WAITING_FOR.set(decoded, in.optional("waiting_for", Fields.STRING));
             return decoded;
         }
@@ -3064,6 +3065,14 @@ public final class Model {
          */
         public @Nullable String rate() { return RATE.get(this); }
 
+        private static final AddedField<@Nullable Duration> TTL = new AddedField<>(null);
+
+        /**
+         * How long the queue is kept while it is unused. Absent if it is kept until it is deleted.
+         * It is not a component of this record.
+         */
+        public @Nullable Duration ttl() { return TTL.get(this); }
+
         private static final AddedField<@Nullable String> WAITING_FOR = new AddedField<>(null);
 
         /**
@@ -3085,7 +3094,7 @@ public final class Model {
                     "oldest_age", oldestAge(), "totals", totals(), "burst", burst(), "dedup", dedup(),
                     "group_concurrency", groupConcurrency(), "max_in_flight", maxInFlight(),
                     "next_delivery", nextDelivery(), "order", order(), "overdue_since", overdueSince(),
-                    "rate", rate(), "waiting_for", waitingFor());
+                    "rate", rate(), "ttl", ttl(), "waiting_for", waitingFor());
         }
 
         @Override public String toString() {
@@ -3098,7 +3107,7 @@ public final class Model {
                     "oldestAge=" + oldestAge(), "totals=" + totals(), "burst=" + burst(), "dedup=" + dedup(),
                     "groupConcurrency=" + groupConcurrency(), "maxInFlight=" + maxInFlight(),
                     "nextDelivery=" + nextDelivery(), "order=" + order(), "overdueSince=" + overdueSince(),
-                    "rate=" + rate(), "waitingFor=" + waitingFor()) + "]";
+                    "rate=" + rate(), "ttl=" + ttl(), "waitingFor=" + waitingFor()) + "]";
         }
     }
 
@@ -3215,6 +3224,7 @@ public final class Model {
             MAX_IN_FLIGHT.set(decoded, in.optional("max_in_flight", Fields.LONG));
             ORDER.set(decoded, in.optional("order", Fields.STRING));
             RATE.set(decoded, in.optional("rate", Fields.STRING));
+            TTL.set(decoded, in.optional("ttl", Fields.DURATION));
             return decoded;
         }
 
@@ -3270,13 +3280,22 @@ public final class Model {
          */
         public @Nullable String rate() { return RATE.get(this); }
 
+        private static final AddedField<@Nullable Duration> TTL = new AddedField<>(null);
+
+        /**
+         * The queue is deleted after this long without a write, unless it is paused or has messages, waiting
+         * receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+         * It is not a component of this record.
+         */
+        public @Nullable Duration ttl() { return TTL.get(this); }
+
         @Override public Map<String, Object> toJson() {
             return Trees.object("kind", kind(), "overflow", overflow(), "paused", paused(),
                     "single_active", singleActive(), "barrier", barrier(), "dead_letter", deadLetter(),
                     "dedup_window", dedupWindow(), "max_deliveries", maxDeliveries(), "max_length", maxLength(),
                     "retention", retention(), "retry", retry(), "visibility", visibility(), "burst", burst(),
                     "dedup", dedup(), "group_concurrency", groupConcurrency(), "max_in_flight", maxInFlight(),
-                    "order", order(), "rate", rate());
+                    "order", order(), "rate", rate(), "ttl", ttl());
         }
 
         @Override public String toString() {
@@ -3286,7 +3305,7 @@ public final class Model {
                     "maxDeliveries=" + maxDeliveries(), "maxLength=" + maxLength(), "retention=" + retention(),
                     "retry=" + retry(), "visibility=" + visibility(), "burst=" + burst(), "dedup=" + dedup(),
                     "groupConcurrency=" + groupConcurrency(), "maxInFlight=" + maxInFlight(), "order=" + order(),
-                    "rate=" + rate()) + "]";
+                    "rate=" + rate(), "ttl=" + ttl()) + "]";
         }
     }
 
@@ -4571,8 +4590,8 @@ public final class Model {
 
     /**
      * Response of <code>GET /v1/services/{service}</code>: the instances of a service.
-     * @param degraded True if so few instances are healthy (see <code>protect</code>) that all are returned,
-     * even if only healthy ones were requested.
+     * @param degraded True if so few instances are healthy (none, or see <code>protect</code>) that others are
+     * returned too, even if only healthy ones were requested.
      * @param healthy The number of healthy instances among those that match the other filters.
      * @param items The instances that match the filters.
      * @param name The service's name.
@@ -4591,6 +4610,7 @@ public final class Model {
                     in.optional("config", Fields.struct(ServiceConfig::fromJson)),
                     in.optional("warning", Fields.STRING));
             DNS_NAME.set(decoded, in.optional("dns_name", Fields.STRING));
+            KEPT_OVERRIDES.set(decoded, in.list("kept_overrides", Fields.struct(Instance::fromJson)));
             STRATEGY.set(decoded, in.optional("strategy", Fields.STRING));
             return decoded;
         }
@@ -4604,6 +4624,15 @@ public final class Model {
          */
         public @Nullable String dnsName() { return DNS_NAME.get(this); }
 
+        private static final AddedField<List<Instance>> KEPT_OVERRIDES = new AddedField<>(List.of());
+
+        /**
+         * The removed instances whose maintenance or weight applies again when their IDs register. Absent if there
+         * are none, or if the request has a filter.
+         * It is not a component of this record.
+         */
+        public List<Instance> keptOverrides() { return KEPT_OVERRIDES.get(this); }
+
         private static final AddedField<@Nullable String> STRATEGY = new AddedField<>(null);
 
         /**
@@ -4616,13 +4645,14 @@ public final class Model {
         @Override public Map<String, Object> toJson() {
             return Trees.object("degraded", degraded(), "healthy", healthy(), "items", items(), "name", name(),
                     "revision", revision(), "config", config(), "warning", warning(), "dns_name", dnsName(),
-                    "strategy", strategy());
+                    "kept_overrides", Trees.unlessEmpty(keptOverrides()), "strategy", strategy());
         }
 
         @Override public String toString() {
             return "ServiceInstances[" + String.join(", ", "degraded=" + degraded(), "healthy=" + healthy(),
                     "items=" + items(), "name=" + name(), "revision=" + revision(), "config=" + config(),
-                    "warning=" + warning(), "dnsName=" + dnsName(), "strategy=" + strategy()) + "]";
+                    "warning=" + warning(), "dnsName=" + dnsName(), "keptOverrides=" + keptOverrides(),
+                    "strategy=" + strategy()) + "]";
         }
     }
 

@@ -453,6 +453,11 @@ public final class Requests {
          * default).
          */
         public QueueConfig rate(@Nullable String rate) { set("rate", rate); return this; }
+        /**
+         * The queue is deleted after this long without a write, unless it is paused or has messages, waiting
+         * receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+         */
+        public QueueConfig ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
     }
 
     /** A message that is delivered after the last item of a generation. */

@@ -1,0 +1,55 @@
+//! Deletes a queue that has been unused for its `ttl`. Requires feature level 12.
+//!
+//! The TTL starts again with every write, and runs only while the deletion would lose nothing and hide no loss.
+
+use super::barrier::DeliveryMode;
+use super::keys::QueueKeys;
+use super::txn::QueueTxn;
+use super::{delete, read, timers};
+use crate::losses::{self, Object};
+
+impl QueueTxn<'_, '_> {
+    pub fn restart_ttl(&mut self) {
+        let ttl = self.config.ttl.filter(|_| self.is_unused());
+        self.head.expires = ttl.map(|ttl| self.txn.now().after(ttl));
+        if self.head.expires == self.before.expires {
+            return;
+        }
+
+        if let Some(at) = self.before.expires {
+            timers::clear_queue_expiry(self.txn, &self.keys, at);
+        }
+        if let Some(at) = self.head.expires {
+            timers::set_queue_expiry(self.txn, &self.keys, at);
+        }
+    }
+
+    /// Handles the timer of the TTL. Dead letters need their queue for a redrive, so they start it again.
+    pub fn expire_queue(self) {
+        if self.head.expires.is_none_or(|at| at > self.txn.now()) {
+            return;
+        }
+
+        let name = self.keys.name();
+        let dead = read::dead_letter(&self.config, &name)
+            .and_then(|dead| read::head(self.txn.view(), &QueueKeys::new(&dead)));
+        if dead.is_some_and(|head| head.length() > 0) {
+            return self.finish();
+        }
+
+        let deleted = delete::delete(self.txn, &name);
+        debug_assert!(deleted.is_ok(), "a configured queue can be deleted");
+    }
+
+    fn is_unused(&self) -> bool {
+        // Nothing acknowledges the items of a broadcast.
+        let is_broadcast =
+            self.config.barrier.as_ref().is_some_and(|it| it.delivery == DeliveryMode::Broadcast);
+        let pending = if is_broadcast { self.generation(self.head.filling).live } else { self.head.length() };
+
+        pending == 0
+            && self.head.waiting == 0
+            && !self.config.paused
+            && losses::read(self.txn.view(), &Object::Queue(self.keys.name().into())).is_none()
+    }
+}
