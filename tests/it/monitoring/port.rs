@@ -81,14 +81,8 @@ async fn metrics_port_responds_when_other_ports_are_saturated() {
             silent.push(TcpStream::connect(&address).await.expect("a connection"));
         }
     }
-
-    // A connection that has closed since may have kept the silent ones out of a regular slot.
-    let deadline = std::time::Instant::now() + wait::TIMEOUT;
-    while at(&node.address()).get("/v1/cluster").send().await.is_ok_and(|reply| reply.status == 200) {
-        assert!(std::time::Instant::now() < deadline, "the client port is not at its connection limit");
-        silent.push(TcpStream::connect(node.address()).await.expect("a connection"));
-    }
-
+    // A node at its connection limit still serves monitoring and renewals, but no ordinary read.
+    node.http().get("/v1/kv/a").expect(503).await;
     for path in ["/livez", "/readyz", "/metrics"] {
         at(&address).get(path).expect(200).await;
     }
