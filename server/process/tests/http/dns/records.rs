@@ -70,7 +70,9 @@ async fn answers_follow_the_list_of_healthy_instances() {
         ("POST /v1/services/web/instances/6/renew?status=critical", "", 4),
         ("DELETE /v1/services/web", "", 2),
         ("DELETE /v1/services/web/instances/4", "", 1),
-        ("POST /v1/services/web/instances/5/renew?status=maintenance", "", 0),
+        ("POST /v1/services/web/instances/5/renew?status=maintenance", "", 1),
+        // The ejected instance was better than none.
+        ("DELETE /v1/services/web/instances/2", "", 0),
     ] {
         dns.anonymous.expect_ok(line, body).await;
         let healthy = dns.anonymous.expect_ok("GET /v1/services/web?healthy=true", "").await;
