@@ -64,6 +64,32 @@ withAuth('shows the state of a forwarding subscription’s queue, and that queue
   await seesNo(limited, 'caught up');
 });
 
+withAuth('lists a topic as troubled while the queue that it feeds is', async ({ api, open }) => {
+  for (const name of ['dead', 'slow', 'idle']) {
+    await api.put(`/v1/topics/fed.${name}/subscriptions/copy`, { forward_to: `fed-${name}` });
+  }
+  await api.post('/v1/topics/fed.dead/messages', 'poison');
+  const { items } = await api.post('/v1/queues/fed-dead/receive?wait=1m');
+  await api.post(path`/v1/queues/fed-dead/nack?fatal=true&receipt=${items[0].receipt}`);
+
+  const page = await open('#/topics?contains=fed.');
+  await sees(page.getByRole('row', { name: 'fed.dead' }), 'dead letters in its queue');
+  await sees(page.getByRole('row', { name: 'fed.slow' }), 'caught up');
+  await api.post('/v1/topics/fed.slow/messages', 'unprocessed');
+  await sees(page.getByRole('row', { name: 'fed.slow' }), 'behind: copy by 1');
+
+  await page.getByRole('link', { name: 'With lag or problems (2)' }).click();
+  await seesNo(page, 'fed.idle');
+  await sees(page.getByRole('table'), 'fed.dead', 'fed.slow');
+
+  await api.post('/v1/queues/fed-slow/receive?ack=true');
+  await seesNo(page, 'fed.slow');
+
+  const limited = await open('#/topics', { token: await tokenWith(api, 'feeding', 'read topics/fed.*') });
+  await sees(answer(limited), 'Not all queues that topics may feed were checked.');
+  await seesNo(limited, 'caught up');
+});
+
 withAuth('lists the subscriptions of matching patterns, as far as the user may read them', async ({ api, open }) => {
   const patterns = async (page) => (await page.locator('[data-label=Pattern]').allTextContents()).sort();
   const subscription = (pattern) => path`/v1/topics/${pattern}/subscriptions/audit`;

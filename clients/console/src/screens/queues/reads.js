@@ -24,6 +24,17 @@ export function isDeadLetterName(queueName) {
   return queueName.endsWith(DEAD_SUFFIX);
 }
 
+/** @type {(queueName: string) => string} */
+export function withoutDeadSuffix(queueName) {
+  return isDeadLetterName(queueName) ? queueName.slice(0, -DEAD_SUFFIX.length) : queueName;
+}
+
+/** The number of messages that are due, but not delivered. @type {(queue: Queue | null) => number} */
+export function waitingIn(queue) {
+  const { ready = 0, blocked = 0, held = 0 } = queue ?? {};
+  return ready + blocked + held;
+}
+
 /** @type {(text: string) => boolean} */
 export function isMessageId(text) {
   return /^\d{1,19}-\d{1,9}$/.test(text);

@@ -1,7 +1,7 @@
 // Adds the state of its queue to a forwarding subscription. Messages wait and fail there, so its own figures look healthy.
 
 import { may } from '../../api/account.js';
-import { mayAffect, readQueue } from '../queues/reads.js';
+import { mayAffect, readQueue, waitingIn } from '../queues/reads.js';
 
 /** @typedef {import('../queues/reads.js').QueueState} QueueState */
 /**
@@ -26,8 +26,8 @@ export async function withQueues(reader, subscriptions) {
 
 /** @type {(subscription: Subscription, target: QueueState) => Subscription} */
 function including(subscription, target) {
-  const { ready = 0, blocked = 0, held = 0, delayed = 0, in_flight: inFlight = 0, oldest, totals } = target.queue ?? {};
-  const waiting = ready + blocked + held;
+  const { delayed = 0, in_flight: inFlight = 0, oldest, totals } = target.queue ?? {};
+  const waiting = waitingIn(target.queue);
 
   return {
     ...subscription,

@@ -8,6 +8,8 @@ import { problemBadges } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
 import { age, badge, name, objectLink, series } from '../../ui/text.js';
 import { publishRequest } from './actions.js';
+import { withFeeders } from './fed-queues.js';
+import { withQueues } from './forwarding.js';
 import { covers, isPattern } from './patterns.js';
 import { byLag, lagSentence, lagText, subscriptionsOf } from './subscriptions.js';
 
@@ -21,16 +23,22 @@ const EXPLAINED_TOPICS = 10;
 export const listScreen = defineScreen({
   async load(reader, route) {
     /** @type {import('../../ui/listing.js').Listing<Schemas['Topic']>} */
-    const listing = await loadListing(reader, route, 'topics');
+    const own = await loadListing(reader, route, 'topics');
+    const feeders = await withFeeders(reader, own, route.params.get('contains'), !route.params.has('cursor'));
+
     const pages = await Promise.all(
-      listing.troubled.slice(0, EXPLAINED_TOPICS).map((it) => subscriptionsOf(reader, it.name, null)),
+      feeders.listing.troubled.slice(0, EXPLAINED_TOPICS).map((it) => subscriptionsOf(reader, it.name, null)),
     );
-    return { listing, behind: byLag(pages.flatMap((page) => page?.items ?? [])).filter((it) => it.lag > 0) };
+    const subscriptions = await withQueues(
+      reader,
+      pages.flatMap((page) => page?.items ?? []),
+    );
+    return { ...feeders, behind: byLag(subscriptions).filter((it) => it.lag > 0) };
   },
 
-  dependsOn: (family) => family === 'topics',
+  dependsOn: (family) => family === 'topics' || family === 'queues',
 
-  view({ listing, behind }, { route }) {
+  view({ listing, behind, withDeadLetters, isComplete }, { route }) {
     const troubled = new Set(listing.troubled.map((it) => it.name));
     const patterns = listing.items.map((it) => it.name).filter((it) => isPattern(it));
     const hasAllPatterns = listing.prefix === '' && !listing.next && route.params.size === 0;
@@ -38,7 +46,8 @@ export const listScreen = defineScreen({
     /** @type {(topic: Schemas['Topic']) => View} */
     const state = (topic) => {
       const slowest = behind.find((it) => it.topic === topic.name);
-      const marks = problemBadges(listing.problems, topic.name);
+      const dead = withDeadLetters.has(topic.name) ? [badge('warn', 'dead letters in its queue'), ' '] : [];
+      const marks = [...problemBadges(listing.problems, topic.name), ...dead];
       if (slowest) return [marks, badge('idle', 'behind'), ': ', name(slowest.name), ` by ${lagText(slowest)}`];
       if (troubled.has(topic.name)) return marks.length > 0 ? marks : badge('idle', 'behind');
 
@@ -46,10 +55,16 @@ export const listScreen = defineScreen({
       if (matching.length > 0) return ['matched by ', series(matching.map((it) => objectLink('topics', it)))];
       if (topic.subscriptions === 0)
         return badge('idle', hasAllPatterns ? 'no subscriptions' : 'no direct subscriptions');
-      return listing.attention.count === troubled.size && !listing.attention.isPartial && badge('ok', 'caught up');
+      const isChecked = isComplete && listing.attention.count === troubled.size && !listing.attention.isPartial;
+      return isChecked && badge('ok', 'caught up');
     };
     return [
-      listingHeading('Topics', listing, listSentence(listing, behind, route.params.has('contains'))),
+      listingHeading(
+        'Topics',
+        listing,
+        listSentence(listing, behind, route.params.has('contains')),
+        !isComplete && ' Not all queues that topics may feed were checked.',
+      ),
       listingView(listing, route, {
         attention: 'With lag or problems',
         empty: (prefix) => empty('Publish a message to create a topic:', publishRequest(`${prefix}orders`)),
@@ -75,5 +90,5 @@ function listSentence({ total, attention }, [worst], isSearch) {
   if (attention.count > 0) return troubled;
   if (attention.isPartial) return `There are ${totalText(total)} ${noun}s, and not all of them were checked.`;
   if (total.count === 0) return `There are no ${noun}s.`;
-  return `No subscription ${isSearch ? 'of a matching topic ' : ''}is behind. A topic's page also shows the queues that it feeds.`;
+  return `No subscription ${isSearch ? 'of a matching topic ' : ''}is behind.`;
 }

@@ -1,0 +1,99 @@
+// Finds the topics that forward into a queue with a backlog or dead letters. The server's `attention` filter omits them.
+
+import { scopes } from '../../api/account.js';
+import { path } from '../../api/http.js';
+import { scan } from '../../ui/listing.js';
+import { readSources } from '../queues/neighbors.js';
+import { isDeadLetterName, waitingIn, withoutDeadSuffix } from '../queues/reads.js';
+
+/** @typedef {import('../../api/http.js').Schemas} Schemas */
+/** @typedef {import('../../api/reader.js').Reader} Reader */
+/** @typedef {import('../../ui/listing.js').Listing<Schemas['Topic']>} Listing */
+/** @typedef {import('../../ui/listing.js').Page<Schemas['Queue']>} Queues */
+/**
+ * @typedef {object} Feeders
+ * @property {Listing} listing The listing, with these topics among the troubled ones.
+ * @property {Set<string>} withDeadLetters The topics that feed a queue with dead letters.
+ * @property {boolean} isComplete Whether all queues were checked.
+ */
+
+const MAX_LISTED_QUEUES = 1000;
+/** Each of these prefixes, queues and topics costs a request. */
+const MAX_READS = 20;
+
+/** @type {(reader: Reader, listing: Listing, contains: string | null, isFirstPage: boolean) => Promise<Feeders>} */
+export async function withFeeders(reader, listing, contains, isFirstPage) {
+  if (listing.total.count === 0) return { listing, withDeadLetters: new Set(), isComplete: true };
+
+  const queues = await troubledQueues(reader);
+  const sources = await Promise.all(queues.names.slice(0, MAX_READS).map((it) => readSources(reader, it)));
+  const topicsOf = (/** @type {typeof sources} */ lists) =>
+    new Set(lists.flatMap((list) => list?.items.map((it) => it.topic) ?? []));
+
+  const names = [...topicsOf(sources)].filter(
+    (name) =>
+      name.startsWith(listing.prefix ?? '') &&
+      name.toLowerCase().includes(contains?.toLowerCase() ?? '') &&
+      !listing.troubled.some((it) => it.name === name),
+  );
+  const topics = await Promise.all(names.slice(0, MAX_READS).map((it) => readTopic(reader, listing, it)));
+  const added = topics.filter((it) => it !== null);
+
+  return {
+    listing: including(listing, added, isFirstPage),
+    withDeadLetters: topicsOf(sources.slice(0, queues.withDeadLetters)),
+    isComplete:
+      queues.isComplete &&
+      Math.max(queues.names.length, names.length) <= MAX_READS &&
+      sources.every((it) => it && it.items.length === it.total),
+  };
+}
+
+/**
+ * Names the queues with dead letters, and then those with a backlog.
+ * @type {(reader: Reader) => Promise<{ names: string[], withDeadLetters: number, isComplete: boolean }>}
+ */
+async function troubledQueues(reader) {
+  const prefixes = scopes('read', 'queues').prefixes.slice(0, MAX_READS);
+  /** @type {Queues[]} */
+  const pages = await Promise.all(
+    prefixes.map((it) => scan(reader, 'v1/queues', { prefix: it || null, limit: MAX_LISTED_QUEUES })),
+  );
+  const queues = pages.flatMap((page) => page.items);
+
+  // An unconfigured queue is not listed while it is empty, but its dead-letter queue is.
+  const dying = new Set(
+    queues
+      .filter((it) => it.dead > 0 || (isDeadLetterName(it.name) && it.length > 0))
+      .map((it) => withoutDeadSuffix(it.name)),
+  );
+  const behind = queues.filter((it) => !isDeadLetterName(it.name) && waitingIn(it) > 0).map((it) => it.name);
+
+  return {
+    names: [...new Set([...dying, ...behind])],
+    withDeadLetters: dying.size,
+    isComplete: prefixes.includes('') && pages.every((page) => !page.next_cursor),
+  };
+}
+
+/** @type {(reader: Reader, listing: Listing, topic: string) => Promise<Schemas['Topic'] | null>} */
+async function readTopic(reader, listing, topic) {
+  return listing.items.find((it) => it.name === topic) ?? (await reader.find(path`v1/topics/${topic}`));
+}
+
+/** @type {(listing: Listing, added: Schemas['Topic'][], isFirstPage: boolean) => Listing} */
+function including(listing, added, isFirstPage) {
+  const troubled = [...listing.troubled, ...added];
+  const others = listing.items.filter((item) => !troubled.some((it) => it.name === item.name));
+
+  // If only some troubled topics were read, the count may include the added ones already.
+  const { count, isPartial } = listing.attention;
+  const hasUnread = count > listing.troubled.length;
+
+  return {
+    ...listing,
+    troubled,
+    items: isFirstPage ? [...troubled, ...others] : listing.items,
+    attention: { count: Math.max(count, troubled.length), isPartial: isPartial || (hasUnread && added.length > 0) },
+  };
+}
