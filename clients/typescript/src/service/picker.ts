@@ -97,21 +97,27 @@ export class Picker {
     this.#lotteries.weighted.set(id, weight);
   }
 
-  pick(strategy: Strategy, exclude: readonly string[]): Instance | undefined {
+  /** Without a strategy, it picks in turn, starting at an instance that is drawn by weight. */
+  pick(strategy: Strategy | undefined, exclude: readonly string[]): Instance | undefined {
     // A retry that took a turn would give the next one back to the instance that has failed.
-    if (strategy === 'round_robin' && exclude.length === 0) return this.#nextInTurn();
+    const isInTurn = strategy === undefined || strategy === 'round_robin';
+    if (isInTurn && exclude.length === 0) return this.#nextInTurn(this.#lotteries[strategy ? 'random' : 'weighted']);
 
     const id = this.#lotteries[strategy === 'weighted' ? 'weighted' : 'random'].draw(exclude);
     return id === undefined ? undefined : this.#instances.get(id);
   }
 
-  #nextInTurn(): Instance | undefined {
+  #nextInTurn(starts: Lottery): Instance | undefined {
     if (this.size === 0) return undefined;
 
     if (!this.#rotation) {
       this.#rotation = this.#instances.values();
       // Clients that start together should not all call the same instance first.
-      for (let skipped = Math.floor(Math.random() * this.size); skipped > 0; skipped--) this.#rotation.next();
+      const first = starts.draw([]);
+      for (const id of this.#instances.keys()) {
+        if (id === first) break;
+        this.#rotation.next();
+      }
     }
     return this.#rotation.next().value ?? (this.#rotation = this.#instances.values()).next().value;
   }

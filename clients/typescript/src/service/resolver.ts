@@ -18,7 +18,10 @@ import type { Update } from '../watch.js';
 import { Picker, STRATEGIES } from './picker.js';
 
 export interface LocalPickOptions {
-  /** Default: the service's `strategy` setting, else `round_robin`. `weighted` picks at random in proportion to the weights. */
+  /**
+   * Default: the service's `strategy` setting, else `round_robin` from an instance that is drawn by weight.
+   * `weighted` picks at random in proportion to the weights.
+   */
   strategy?: 'round_robin' | 'random' | 'weighted' | undefined;
   /** Prefers this zone, and uses the others if it has no instance. */
   zone?: string | undefined;
@@ -89,7 +92,7 @@ export class Resolver extends LocalCopy {
       throw invalid('strategy', '"round_robin", "random" or "weighted"', strategy);
     }
     for (const picker of [zone === undefined ? undefined : this.#zones.get(zone), this.#all]) {
-      const instance = picker?.pick(strategy ?? 'round_robin', exclude);
+      const instance = picker?.pick(strategy, exclude);
       if (!instance) continue;
       if (strategy === undefined && picker?.hasUnequalWeights) this.#warnOfWeights();
       return instance;

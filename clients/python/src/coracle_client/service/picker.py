@@ -27,6 +27,7 @@ class Pool:
         """A heap. A turn that is not in `_next_turns` is outdated."""
         self._next_turns: dict[str, _Turn] = {}
         self._time = 0.0
+        self._has_rotated = False
 
     def __len__(self) -> int:
         return len(self._rotation)
@@ -62,9 +63,16 @@ class Pool:
         id = self._at_random(excluded) if strategy == "random" or excluded else self._in_turn()
         return None if id is None else self._rotation[id]
 
+    def start_by_weight(self) -> None:
+        """Draws the instance that has the first turn, unless the rotation has begun."""
+        if not self._has_rotated and (first := self._by_weight(())):
+            self._rotation.move_to_end(first.id, last=False)
+            self._has_rotated = True
+
     def _in_turn(self) -> str | None:
         if (id := next(iter(self._rotation), None)) is not None:
             self._rotation.move_to_end(id)
+            self._has_rotated = True
         return id
 
     def _at_random(self, excluded: Collection[str]) -> str | None:

@@ -46,7 +46,8 @@ class BaseResolver:
     ) -> Instance:
         """Returns an instance without a request, or raises the problem `no_healthy_instance`.
 
-        Without `strategy`, it uses the one that the service configures, or else `round_robin`.
+        Without `strategy`, it uses the one that the service configures, or else `round_robin`
+        from an instance that is drawn by weight.
         It prefers `zone`, and skips the IDs in `exclude` and the instances with weight 0. With
         `exclude`, it draws at random and leaves the rotation as it is.
         """
@@ -61,6 +62,8 @@ class BaseResolver:
             if isinstance(chosen, _Fallback) and picker.strategy and picker.strategy in _STRATEGIES:
                 chosen = picker.strategy
             for pool in picker.pools(zone):
+                if isinstance(chosen, _Fallback):
+                    pool.start_by_weight()
                 if instance := pool.pick(chosen, excluded):
                     break
         if not instance:
