@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxSendsInFlight is the number of first attempts to one queue or topic from which further ones wait.
+	// maxSendsInFlight is the number of requests to one queue or topic from which further ones wait.
 	maxSendsInFlight = 4
 	// maxCombinedValue is the size above which a value gains nothing from a shared request, which has it in base64.
 	maxCombinedValue = 32 << 10
@@ -20,8 +20,8 @@ const (
 	combiningPause = 10 * time.Minute
 )
 
-// combiner lets the first attempts of concurrent sends and publishes share requests. Every later attempt is the call's
-// single request, so the ordinary retry loop decides each call's result.
+// combiner lets the attempts of concurrent sends and publishes share requests. The ordinary retry loop decides each
+// call's result. Retries share requests too, or an overloaded node would get a hundred for each one that has failed.
 type combiner struct {
 	isDisabled bool
 
@@ -32,7 +32,7 @@ type combiner struct {
 	pausedUntil time.Time
 }
 
-// outbox has the first attempts to one queue or topic. Sends wait only while a request is in flight.
+// outbox has the attempts to one queue or topic. Sends wait only while a request is in flight.
 type outbox struct {
 	inFlight int
 	waiting  []*waitingSend
@@ -60,12 +60,12 @@ func (o object) sendMessage(ctx context.Context, request *wire.Request) (*respon
 
 	plan := o.client.transport.planCall(request, time.Now())
 	if !o.client.combiner.isDisabled && request.Wait == 0 && len(request.Body) <= maxCombinedValue {
-		plan.firstAttempt = o.attemptSend
+		plan.sharedAttempt = o.attemptSend
 	}
 	return o.client.transport.sendPlanned(ctx, request, plan)
 }
 
-// attemptSend makes the first attempt of a send, in a shared request if the outbox is busy.
+// attemptSend makes one attempt of a send, in a shared request if the outbox is busy.
 func (o object) attemptSend(
 	ctx context.Context, request *wire.Request, key string, timeout time.Duration, deadline time.Time,
 ) (*response, *failure) {

@@ -104,7 +104,7 @@ func distribute(route *route, shared *response, sends []*waitingSend) *failure {
 	return nil
 }
 
-// failShared makes each send continue alone. No failure of the request as a whole is final for a message.
+// failShared leaves each send to its own retry loop. No failure of the request as a whole is final for a message.
 func (o object) failShared(failed *failure, sends []*waitingSend) {
 	if !failed.isRetryable && failed.err.Effect() == EffectNone {
 		if isAny(failed.err, ErrRouteNotFound, ErrProtocol) {
@@ -117,6 +117,7 @@ func (o object) failShared(failed *failure, sends []*waitingSend) {
 		own := *failed
 		own.err = copyError(failed.err)
 		own.isRetryable = true
+		own.needsOwnRequest = !failed.isRetryable
 		send.failed = &own
 	}
 }

@@ -164,6 +164,30 @@ func TestAFencedSendIsRepeatedAloneAfterALostResponse(t *testing.T) {
 	equal(t, storedTexts(ctx, "fenced"), "m m")
 }
 
+func TestRetriesShareRequests(t *testing.T) {
+	var shared atomic.Int64
+	ctx, client := connectWithShared(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if shared.Add(1) == 1 {
+			w.WriteHeader(http.StatusTooManyRequests)
+			return
+		}
+		forward.ServeHTTP(w, r)
+	})
+
+	// Full requests leave although the outbox stays occupied.
+	defer client.OccupyOutbox("queues", "retried")()
+	var results []<-chan error
+	for range 100 {
+		results = append(results, background(func() error { return errorOf(client.Queue("retried").Send(ctx, coracle.Text("m"))) }))
+	}
+	for _, result := range results {
+		expect(t, <-result)
+	}
+
+	equal(t, shared.Load(), 2)
+	equal(t, must(client.Queue("retried").Get(ctx)).Ready, 100)
+}
+
 func TestCancelingASendAffectsNoOther(t *testing.T) {
 	arrived := make(chan struct{}, 10)
 	proceed := make(chan struct{})

@@ -57,8 +57,8 @@ type callPlan struct {
 	deadline time.Time
 	// retriesOnlyUnknown ends the call after a failed attempt, unless it may have been applied.
 	retriesOnlyUnknown bool
-	// firstAttempt, if set, replaces [transport.attempt] once.
-	firstAttempt func(context.Context, *wire.Request, string, time.Duration, time.Time) (*response, *failure)
+	// sharedAttempt, if set, replaces [transport.attempt] until a failure needs a request of its own.
+	sharedAttempt func(context.Context, *wire.Request, string, time.Duration, time.Time) (*response, *failure)
 }
 
 // planCall returns the plan for a call whose timeout counts from started.
@@ -93,14 +93,17 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
 		try := t.attempt
-		if attempt == 1 && plan.firstAttempt != nil {
-			try = plan.firstAttempt
+		if plan.sharedAttempt != nil {
+			try = plan.sharedAttempt
 		}
 		response, failed := try(ctx, waits.next(), plan.key, timeout, deadline)
 		if failed == nil {
 			return response, nil
 		}
 
+		if failed.needsOwnRequest {
+			plan.sharedAttempt = nil
+		}
 		if waits.fallBack(failed) {
 			continue
 		}

@@ -25,6 +25,8 @@ type failure struct {
 	isConnection, isTimeout bool
 	// isMisconfigured means that this endpoint will keep failing in the same way.
 	isMisconfigured bool
+	// needsOwnRequest means that another shared request would fail in the same way.
+	needsOwnRequest bool
 }
 
 // final returns the call's error, with the effect of all its attempts.

@@ -207,6 +207,21 @@ def test_each_call_has_its_own_error_after_a_lost_response(coracle, network):
     assert [(it.code, it.effect) for it in errors] == [("queue_full", "none")] * 3
 
 
+def test_retries_share_requests(coracle, network):
+    async def scenario(client):
+        _, resume = network.hold(*range(MAX_IN_FLIGHT))
+        network.steps[FIRST_SHARED] = lose_response
+        tasks = start_sends(client, MAX_IN_FLIGHT + 100)
+        await asyncio.gather(*tasks[MAX_IN_FLIGHT:])
+        resume.set()
+        await asyncio.gather(*tasks)
+
+    run(scenario)
+
+    assert network.sizes().count(100) == 2
+    assert stored(coracle) == numbers(MAX_IN_FLIGHT + 100)
+
+
 def test_a_call_that_is_cancelled_while_it_waits_is_not_sent(coracle, network):
     async def scenario(client):
         arrived, resume = network.hold(*range(MAX_IN_FLIGHT))

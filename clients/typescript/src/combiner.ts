@@ -1,6 +1,6 @@
 /**
- * Lets the first attempts of concurrent sends to one queue or topic share requests. Every later attempt is the call's
- * single request, so the ordinary retry loop decides each call's result.
+ * Lets the attempts of concurrent sends to one queue or topic share requests. The ordinary retry loop decides each
+ * call's result. Retries share requests too, or an overloaded node would get a hundred for each one that has failed.
  */
 
 import { platform } from '#platform';
@@ -12,9 +12,9 @@ import type { Core, WriteOptions } from './core.js';
 import type { Effect } from './errors.js';
 import type { Call, Failure, Reply } from './transport/call.js';
 import { problemFailure } from './transport/response.js';
-import type { FirstAttempt } from './transport/transport.js';
+import type { SharedAttempt } from './transport/transport.js';
 
-/** From this many first attempts to one queue or topic, further ones wait. */
+/** From this many requests to one queue or topic, further ones wait. */
 const MAX_IN_FLIGHT = 4;
 const MAX_SENDS = 100;
 const MAX_BYTES = 256 << 10;
@@ -31,7 +31,7 @@ interface WaitingSend {
   readonly resolve: (outcome: Outcome) => void;
 }
 
-/** The first attempts to one queue or topic. It exists while one of them is in flight. */
+/** The attempts to one queue or topic. It exists while one of them is in flight. */
 interface Outbox {
   readonly path: string;
   readonly waiting: Set<WaitingSend>;
@@ -56,7 +56,10 @@ export class Combiner {
     return this.#core.fetch(call, options, (...attempt) => this.#attempt(path, ...attempt));
   }
 
-  async #attempt(path: string, ...[call, signals, end, sendAlone]: Parameters<FirstAttempt>): Promise<Reply | Failure> {
+  async #attempt(
+    path: string,
+    ...[call, signals, end, sendAlone]: Parameters<SharedAttempt>
+  ): Promise<Reply | Failure> {
     throwIfAborted(signals);
     const outbox = this.#outboxes.get(path) ?? { path, waiting: new Set(), inFlight: 0, bytes: 0 };
     this.#outboxes.set(path, outbox);
@@ -138,7 +141,7 @@ export class Combiner {
   /** Returns one call's outcome. No failure of a shared request is final for a message. */
   #afterFailure(failure: Failure | undefined): Outcome {
     if (failure?.action !== 'stop') return failure ?? 'alone';
-    if (failure.effect === 'unknown') return { ...failure, action: 'repeat' };
+    if (failure.effect === 'unknown') return { ...failure, action: 'repeat', needsOwnRequest: true };
     if (failure.type === 'protocol' || failure.problem?.code === 'route_not_found') this.#pausedUntil = now() + PAUSE;
     return 'alone';
   }
@@ -156,7 +159,8 @@ function split(shared: Reply, count: number): Outcome[] {
   const results: unknown = isRecord(shared.data) && shared.data['results'];
   if (!Array.isArray(results) || results.length !== count || !results.every(isResult)) {
     const detail = `the response does not have a result for each of ${count} messages`;
-    return Array<Failure>(count).fill({ ok: false, type: 'protocol', detail, effect: 'unknown', action: 'repeat' });
+    const failure: Failure = { ok: false, type: 'protocol', detail, effect: 'unknown', action: 'repeat' };
+    return Array<Failure>(count).fill({ ...failure, needsOwnRequest: true });
   }
 
   return results.map(({ status, body, retry_after = 0 }): Outcome => {

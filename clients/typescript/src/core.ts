@@ -20,7 +20,7 @@ import { LossChannels } from './session/losses.js';
 import { Turns } from './queue/turns.js';
 import type { Call, Reply } from './transport/call.js';
 import { Transport } from './transport/transport.js';
-import type { FirstAttempt } from './transport/transport.js';
+import type { SharedAttempt } from './transport/transport.js';
 import { withQuery } from './transport/url.js';
 
 export interface CallOptions {
@@ -140,21 +140,21 @@ export class Core {
     call: Call,
     options: ReadOptions & WriteOptions,
     signals: Signals = [],
-    first?: FirstAttempt,
+    shared?: SharedAttempt,
   ): Promise<Reply<T>> {
     const timeout = this.timeoutOf(options);
     const sent = this.transport.send<T>(
       this.prepare(call, options),
       [this.closing, options.signal, ...signals],
       timeout,
-      first,
+      shared,
     );
     return call.background ? sent : sent.catch(this.rethrow);
   }
 
   /** Like {@link send}, for a call whose response must have a body. */
-  async fetch<T>(call: Call, options: ReadOptions & WriteOptions, first?: FirstAttempt): Promise<T> {
-    const { data, status } = await this.send<T | undefined>(call, options, [], first);
+  async fetch<T>(call: Call, options: ReadOptions & WriteOptions, shared?: SharedAttempt): Promise<T> {
+    const { data, status } = await this.send<T | undefined>(call, options, [], shared);
     if (data !== undefined) return data;
     throw new ProtocolError(
       `the response has status ${status} and no body`,

@@ -155,6 +155,19 @@ test('each call has its own error after a lost response', async (t) => {
   assert.equal((await stored(t, 'full')).length, 7);
 });
 
+test('retries share requests', async (t) => {
+  const held = gate();
+  let responses = 0;
+  const steps = { single: held.step, shared: () => ++responses <= 2 };
+  const { client, sizes } = await observe(t, steps, { attemptTimeout: '1h' });
+  const sends = sendEach(client, 'retried', MAX_IN_FLIGHT + 200);
+  await until(() => sizes().filter((size) => size > 1).length > 2);
+  held.open();
+  await Promise.all(sends);
+
+  assert.deepEqual(await stored(t, 'retried'), numbers(MAX_IN_FLIGHT + 200));
+});
+
 test('an abort ends only its own call, and reports whether that had left', async (t) => {
   const held = gate();
   const { client } = await observe(t, { shared: held.step });

@@ -1,7 +1,8 @@
-"""Lets the first attempts of concurrent sends to one queue or topic share requests.
+"""Lets the attempts of concurrent sends to one queue or topic share requests.
 
-Every later attempt is the call's single request, so the ordinary retry loop decides each call's
-result. A shared request runs on the keep-alive thread, which has no caller's context.
+The ordinary retry loop decides each call's result. Retries share requests too, or an overloaded
+node would get a hundred for each one that has failed. A shared request runs on the keep-alive
+thread, which has no caller's context.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
     from .runtime.engine import Engine
 
 MAX_IN_FLIGHT = 4
-"""From this many first attempts to one queue or topic, further ones wait."""
+"""From this many requests to one queue or topic, further ones wait."""
 _MAX_SENDS = 100
 _MAX_BYTES = 256 << 10
 _MAX_VALUE_BYTES = 32 << 10
@@ -40,6 +41,7 @@ _PAUSE = 600.0
 
 @dataclass(slots=True, eq=False)
 class _Send:
+    request: Request
     encoded: str = ""
     done: Signal = field(default_factory=Signal)
     outcome: Response | CoracleError | None = None
@@ -56,7 +58,7 @@ class _Outbox:
 
 
 class Combiner:
-    """The first attempts of one client's sends. Any thread or task may use it."""
+    """The attempts of one client's sends. Any thread or task may use it."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -70,11 +72,11 @@ class Combiner:
         is_enabled = self._engine.config.combine_sends and now() >= self._paused_until
         if not is_enabled or len(request.body or b"") > _MAX_VALUE_BYTES:
             return await self._engine.caller.send(request)
-        return await self._engine.caller.send(request, first_attempt=partial(self._attempt, path))
+        return await self._engine.caller.send(request, shared_attempt=partial(self._attempt, path))
 
     async def _attempt(self, path: str, request: Request, deadline: float) -> Response:
         transport = self._engine.caller
-        send = _Send()
+        send = _Send(request)
         try:
             if not self._enter(path, send):
                 # Only a call that has to wait pays for the encoding.
@@ -159,7 +161,7 @@ class Combiner:
             shared = await engine.keepalive.attempt(route, request, limit, (engine.closed,))
             outcomes = _split(shared, route, len(sends))
         except CoracleError as error:
-            outcomes = [self._after_failure(error) for _ in sends]
+            outcomes = [self._after_failure(error, it.request) for it in sends]
         else:
             if any(isinstance(it, CoracleError) and needs_other_node(it) for it in outcomes):
                 engine.keepalive.routes.fail_over(route)
@@ -170,11 +172,12 @@ class Combiner:
             send.outcome = outcome
             send.done.set()
 
-    def _after_failure(self, error: CoracleError) -> CoracleError | None:
+    def _after_failure(self, error: CoracleError, request: Request) -> CoracleError | None:
         """Returns one call's outcome. No failure of a shared request is final for a message."""
         if is_transient(error):
             return copy.copy(error)
         if error.effect == "unknown":
+            request.needs_own_request = True
             return UnreachableError(error.args[0], "unknown")
         if has_code(error, codes.ROUTE_NOT_FOUND) or isinstance(error, ProtocolError):
             self._paused_until = now() + _PAUSE

@@ -57,6 +57,8 @@ export interface Failure {
   readonly problem?: ProblemDocument;
   /** The least delay before the next attempt, in milliseconds. */
   readonly retryAfter?: number;
+  /** Whether another shared request would fail in the same way. */
+  readonly needsOwnRequest?: boolean;
 }
 
 export function toError(failure: Failure, effect = failure.effect): CoracleError {

@@ -28,8 +28,8 @@ import { RetriedWait } from './retried-wait.js';
 /** The `Retry-After` of one node's proxy says nothing about the next node, so it delays a failover only this long. */
 const MAX_FAILOVER_DELAY = 1000;
 
-/** Replaces a call's first attempt, which `sendAlone` would make. `end` is the call's deadline. */
-export type FirstAttempt = (
+/** Replaces an attempt of a call, which `sendAlone` would make. `end` is the call's deadline. */
+export type SharedAttempt = (
   call: Call,
   signals: Signals,
   end: number,
@@ -76,7 +76,7 @@ export class Transport {
   }
 
   /** Sends a call until it has a final outcome, or `timeout` has passed on top of its `wait`. */
-  async send<T>(call: Call, signals: Signals, timeout = this.timeout, first?: FirstAttempt): Promise<Reply<T>> {
+  async send<T>(call: Call, signals: Signals, timeout = this.timeout, shared?: SharedAttempt): Promise<Reply<T>> {
     const kind = kindOf(call);
     let mayRedate = kind === 'change' && call.key === undefined;
     if (mayRedate) call.key = this.#keys.next();
@@ -96,9 +96,9 @@ export class Transport {
           const route = this.endpoints.current;
           return this.attempt(next, { route, timeout: limit + (next.wait ?? 0), signals, extension });
         };
-        const outcome = await (first ? first(next, signals, end, attempt) : attempt());
-        first = undefined;
+        const outcome = await (shared ? shared(next, signals, end, attempt) : attempt());
         if (outcome.ok) return outcome as Reply<T>;
+        if (outcome.needsOwnRequest) shared = undefined;
 
         const { problem } = outcome;
         // On a first attempt, an expired key means that a clock is wrong. A new key cannot cause a duplicate.

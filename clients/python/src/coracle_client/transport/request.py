@@ -36,6 +36,8 @@ class Request:
     """Whether the caller prefers an error to a retry, as long as no attempt may have applied."""
     may_have_applied: bool = False
     """Whether any attempt had an unknown effect, even if a later one was rejected."""
+    needs_own_request: bool = False
+    """Whether a shared request has failed in a way that another one would repeat."""
 
     def with_json(self, document: object) -> Request:
         try:

@@ -135,11 +135,11 @@ class Transport:
         *,
         timeout: float | None = None,
         aborts: Sequence[Signal] = (),
-        first_attempt: Callable[[Request, float], Awaitable[Response]] | None = None,
+        shared_attempt: Callable[[Request, float], Awaitable[Response]] | None = None,
     ) -> Response:
         """Returns a successful response. Raises `ClosedError` as soon as one of `aborts` is set.
 
-        `first_attempt` replaces `attempt` once, and gets the call's deadline.
+        `shared_attempt` replaces `attempt`, and gets the call's deadline.
         """
         aborts = (*self.aborts, *aborts)
         wait_end = now() + request.wait
@@ -153,8 +153,8 @@ class Transport:
             route = self.routes.current
             limit = min(ATTEMPT_TIMEOUT + wait, deadline - now())
             try:
-                if first_attempt and not failures:
-                    return await first_attempt(request, deadline)
+                if shared_attempt and not request.needs_own_request:
+                    return await shared_attempt(request, deadline)
                 return await self.attempt(
                     route, request, limit, aborts, wait=wait, call_deadline=deadline
                 )

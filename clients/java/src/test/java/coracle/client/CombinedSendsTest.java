@@ -161,6 +161,19 @@ class CombinedSendsTest {
     }
 
     @Test
+    void retriesShareRequests() throws Exception {
+        occupyOutbox();
+        relay.loseResponse(SHARED);
+        var sends = IntStream.range(0, 100).mapToObj(index -> queue.send("x")).toList();
+        for (var send : sends) {
+            result(send);
+        }
+
+        assertTrue(relay.count(SHARED) > 1);
+        assertEquals(100, texts().stream().filter("x"::equals).count());
+    }
+
+    @Test
     void anInterruptBeforeDepartureHasNoEffect() throws Exception {
         Relay.Hold first = occupyOutbox();
         var effect = new CompletableFuture<Effect>();

@@ -32,6 +32,7 @@ public final class Call {
     private boolean failsFast;
     private volatile @Nullable String idempotencyKey;
     private volatile boolean mayHaveApplied;
+    private volatile boolean needsOwnRequest;
 
     /** Creates a call for a path that is already percent-encoded. */
     public Call(String method, String path) {
@@ -183,6 +184,15 @@ public final class Call {
 
     void noteUnknownEffect() {
         mayHaveApplied = true;
+    }
+
+    /** Whether a shared request has failed in a way that another one would repeat. */
+    boolean needsOwnRequest() {
+        return needsOwnRequest;
+    }
+
+    void requireOwnRequest() {
+        needsOwnRequest = true;
     }
 
     boolean isAnonymous() {

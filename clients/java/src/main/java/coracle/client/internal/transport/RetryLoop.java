@@ -21,9 +21,9 @@ import org.jspecify.annotations.Nullable;
 
 /** The attempts of one call. It decides when to give up, and whether the call may have taken effect. */
 final class RetryLoop {
-    /** Replaces a call's first attempt, which {@code alone} would make. */
-    interface FirstAttempt {
-        CompletableFuture<Response> make(Supplier<CompletableFuture<Response>> alone);
+    /** Replaces an attempt, which {@code alone} would make. The call ends after {@code left}. */
+    interface SharedAttempt {
+        CompletableFuture<Response> make(Supplier<CompletableFuture<Response>> alone, Duration left);
     }
 
     private final Transport transport;
@@ -36,7 +36,6 @@ final class RetryLoop {
     private final AtomicBoolean mayReauthenticate = new AtomicBoolean(true);
     private final RetriedWait waits;
     private long endNanos;
-    private boolean isFirstAttempt = true;
     private boolean mayReplaceKey;
     private boolean mayHaveApplied;
     private int misconfigured;
@@ -58,7 +57,7 @@ final class RetryLoop {
         waits = new RetriedWait(call.waitTime());
     }
 
-    CompletableFuture<Response> run(Duration timeout, FirstAttempt first) {
+    CompletableFuture<Response> run(Duration timeout, SharedAttempt shared) {
         endNanos = System.nanoTime() + timeout.plus(call.idleTime()).toNanos();
         if (call.lacksIdempotencyKey()) {
             call.setIdempotencyKey(keys.next(scheduler.now()));
@@ -68,8 +67,7 @@ final class RetryLoop {
             if (cancellation.isCancelled()) {
                 throw withEffect(Objects.requireNonNull(cancellation.reason()), mayHaveApplied);
             }
-            var attempt = isFirstAttempt ? first.make(() -> attempt(timeout)) : attempt(timeout);
-            isFirstAttempt = false;
+            var attempt = call.needsOwnRequest() ? attempt(timeout) : shared.make(() -> attempt(timeout), left());
             return Futures.recover(attempt.thenApply(Optional::of), this::afterFailure);
         });
     }

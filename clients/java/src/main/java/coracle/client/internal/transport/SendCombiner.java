@@ -19,11 +19,11 @@ import java.util.function.Function;
 import java.util.function.Supplier;
 
 /**
- * Lets the first attempts of concurrent sends to one queue or topic share requests. Every later attempt is the call's single
- * request, so the ordinary retry loop decides each call's result.
+ * Lets the attempts of concurrent sends to one queue or topic share requests. The ordinary retry loop decides each call's
+ * result. Retries share requests too, or an overloaded node would get a hundred for each one that has failed.
  */
 public final class SendCombiner {
-    /** From this many first attempts to one queue or topic, further ones wait. */
+    /** From this many requests to one queue or topic, further ones wait. */
     private static final int MAX_IN_FLIGHT = 4;
 
     private static final int MAX_SENDS = 100;
@@ -54,7 +54,8 @@ public final class SendCombiner {
         if (!isEnabled || call.has("batch") || call.bodyBytes() > MAX_VALUE_BYTES || shared.isPaused()) {
             return transport.send(call, timeout, cancellation);
         }
-        return transport.send(call, timeout, cancellation, alone -> attempt(path, call, timeout, cancellation, alone));
+        return transport.send(
+                call, timeout, cancellation, (alone, left) -> attempt(path, call, left, cancellation, alone));
     }
 
     private CompletableFuture<Response> attempt(
@@ -100,7 +101,7 @@ public final class SendCombiner {
         Futures.ended(send.outcome()).thenRun(cancelTimer).thenRun(detach);
     }
 
-    /** The first attempts to one queue or topic. */
+    /** The attempts to one queue or topic. */
     private final class Outbox {
         private final String path;
         private final List<SharedRequests.Send> waiting = new ArrayList<>();

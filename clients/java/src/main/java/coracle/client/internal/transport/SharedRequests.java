@@ -18,13 +18,13 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
-/** Makes the first attempts of several sends in one request, and gives each the outcome that it would have had alone. */
+/** Makes the attempts of several sends in one request, and gives each the outcome that it would have had alone. */
 public final class SharedRequests {
     /** How long sends travel alone after a server or proxy has rejected a shared request. */
     private static final Duration PAUSE = Duration.ofMinutes(10);
 
     /**
-     * The first attempt of one call.
+     * An attempt of one call.
      *
      * @param outcome is empty if the call has to make its attempt alone
      * @param attempt ends with the outcome, or with that attempt alone
@@ -56,7 +56,7 @@ public final class SharedRequests {
         });
 
         return request.thenAccept(response -> distribute(response, sends)).exceptionally(error -> {
-            AttemptFailure failure = failureOfEach(Futures.cause(error));
+            AttemptFailure failure = failureOfEach(Futures.cause(error), sends);
             sends.forEach(send -> fail(send, failure));
             return null;
         });
@@ -66,6 +66,7 @@ public final class SharedRequests {
         try {
             splitResults(shared, sends);
         } catch (CoracleException malformed) {
+            sends.forEach(send -> send.call().requireOwnRequest());
             throw AttemptFailure.unreachable(shared.describeUnexpected(), Effect.UNKNOWN, malformed);
         }
     }
@@ -104,7 +105,7 @@ public final class SharedRequests {
     }
 
     /** Returns null if each call starts over alone. No failure of a shared request is final for a message. */
-    private @Nullable AttemptFailure failureOfEach(RuntimeException error) {
+    private @Nullable AttemptFailure failureOfEach(RuntimeException error, List<Send> sends) {
         if (!(error instanceof AttemptFailure failure)) {
             // The request was not sent, for example because a login has failed.
             return null;
@@ -113,6 +114,7 @@ public final class SharedRequests {
             return failure;
         }
         if (failure.effect() == Effect.UNKNOWN) {
+            sends.forEach(send -> send.call().requireOwnRequest());
             return failure.toRepeat();
         }
 

@@ -14,7 +14,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
-import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /** Sends calls to the cluster, with authentication, retries and failover. */
@@ -155,17 +154,18 @@ public final class Transport {
 
     /** Retries a call until it has a final result, or {@code timeout} and its {@code wait} have passed. */
     public CompletableFuture<Response> send(Call call, Duration timeout, Cancellation cancellation) {
-        return send(call, timeout, cancellation, Supplier::get);
+        return send(call, timeout, cancellation, (alone, left) -> alone.get());
     }
 
     CompletableFuture<Response> send(
-            Call call, Duration timeout, Cancellation cancellation, RetryLoop.FirstAttempt first) {
-        return new RetryLoop(this, scheduler, keys, call, Kind.CALL, cancellation).run(timeout, first);
+            Call call, Duration timeout, Cancellation cancellation, RetryLoop.SharedAttempt shared) {
+        return new RetryLoop(this, scheduler, keys, call, Kind.CALL, cancellation).run(timeout, shared);
     }
 
     /** Like {@link #send}, but the response has the {@link Response#lines} of a stream. */
     public CompletableFuture<Response> open(Call call, Duration timeout, Cancellation cancellation) {
-        return new RetryLoop(this, scheduler, keys, call, Kind.STREAM, cancellation).run(timeout, Supplier::get);
+        return new RetryLoop(this, scheduler, keys, call, Kind.STREAM, cancellation)
+                .run(timeout, (alone, left) -> alone.get());
     }
 
     /**
