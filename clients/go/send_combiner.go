@@ -12,6 +12,9 @@ import (
 const (
 	// maxSendsInFlight is the number of requests to one queue or topic from which further ones wait.
 	maxSendsInFlight = 4
+	// maxSharedInFlight is the number from which even full requests wait. A node works on all of them at once, so in a
+	// larger burst none might finish in time.
+	maxSharedInFlight = 16
 	// maxCombinedValue is the size above which a value gains nothing from a shared request, which has it in base64.
 	maxCombinedValue = 32 << 10
 	// maxCombinedBytes is the size at which the waiting sends leave at once.
@@ -116,7 +119,8 @@ func (c *combiner) enter(target object, send *waitingSend) (mustWait bool) {
 		send.done = make(chan struct{})
 		box.waiting = append(box.waiting, send)
 		box.bytes += len(send.encoded)
-		if len(box.waiting) == maxBatch || box.bytes >= maxCombinedBytes {
+		isFull := len(box.waiting) >= maxBatch || box.bytes >= maxCombinedBytes
+		if isFull && box.inFlight < maxSharedInFlight {
 			c.depart(target, box)
 		}
 	}
@@ -136,11 +140,18 @@ func (c *combiner) leave(target object) {
 	}
 }
 
-// depart starts a request for all waiting sends. It needs the mutex.
+// depart starts a request for the oldest waiting sends. It needs the mutex.
 func (c *combiner) depart(target object, box *outbox) {
-	sends := box.waiting
-	box.waiting = nil
-	box.bytes = 0
+	var sends []*waitingSend
+	size := 0
+	for len(sends) < min(len(box.waiting), maxBatch) && size < maxCombinedBytes {
+		send := box.waiting[len(sends)]
+		sends = append(sends, send)
+		size += len(send.encoded)
+	}
+
+	box.waiting = slices.Delete(box.waiting, 0, len(sends))
+	box.bytes -= size
 	box.inFlight++
 	if len(sends) == 1 {
 		sends[0].hasSlot = true

@@ -188,6 +188,36 @@ func TestRetriesShareRequests(t *testing.T) {
 	equal(t, must(client.Queue("retried").Get(ctx)).Ready, 100)
 }
 
+func TestABurstHasABoundedNumberOfRequestsInFlight(t *testing.T) {
+	const inFlight = 4 + 12*100
+	const waiting = 250
+	proceed := make(chan struct{})
+	url := intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if r.Method == http.MethodPost {
+			<-proceed
+		}
+		forward.ServeHTTP(w, r)
+	})
+	release := sync.OnceFunc(func() { close(proceed) })
+	defer release()
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{url}, Timeout: 2 * patience})
+
+	var results []<-chan error
+	for range inFlight + waiting {
+		results = append(results, background(func() error { return errorOf(client.Queue("burst").Send(ctx, coracle.Text("m"))) }))
+	}
+	eventually(t, "more than a full request waits", func() bool {
+		calls, _ := client.WaitingSends()
+		return calls >= waiting
+	})
+	release()
+
+	for _, result := range results {
+		expect(t, <-result)
+	}
+	equal(t, must(client.Queue("burst").Get(ctx)).Ready, inFlight+waiting)
+}
+
 func TestCancelingASendAffectsNoOther(t *testing.T) {
 	arrived := make(chan struct{}, 10)
 	proceed := make(chan struct{})

@@ -10,7 +10,7 @@ import pytest
 from conftest import DEADLINE, until
 
 import coracle_client as cc
-from coracle_client.combiner import MAX_IN_FLIGHT
+from coracle_client.combiner import MAX_IN_FLIGHT, MAX_SHARED_IN_FLIGHT
 from coracle_client.transport.routes import Routes
 
 COUNT = 10
@@ -220,6 +220,23 @@ def test_retries_share_requests(coracle, network):
 
     assert network.sizes().count(100) == 2
     assert stored(coracle) == numbers(MAX_IN_FLIGHT + 100)
+
+
+def test_a_burst_has_a_bounded_number_of_requests_in_flight(coracle, network):
+    count = MAX_IN_FLIGHT + 100 * (MAX_SHARED_IN_FLIGHT - MAX_IN_FLIGHT) + 250
+
+    async def scenario(client):
+        _, resume = network.hold(*range(MAX_SHARED_IN_FLIGHT))
+        tasks = start_sends(client, count)
+        await asyncio.sleep(0)
+        waiting = len(client._core.engine.combiner._outboxes["/v1/queues/q"].waiting)
+        resume.set()
+        await asyncio.gather(*tasks)
+        return waiting
+
+    assert run(scenario) == 250
+    assert max(network.sizes()) == 100
+    assert coracle.queue("q").show().ready == count
 
 
 def test_a_call_that_is_cancelled_while_it_waits_is_not_sent(coracle, network):

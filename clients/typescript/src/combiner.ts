@@ -16,6 +16,8 @@ import type { SharedAttempt } from './transport/transport.js';
 
 /** From this many requests to one queue or topic, further ones wait. */
 const MAX_IN_FLIGHT = 4;
+/** From this many, even full requests wait. In a larger burst, a node might finish none in time. */
+const MAX_SHARED_IN_FLIGHT = 16;
 const MAX_SENDS = 100;
 const MAX_BYTES = 256 << 10;
 /** Larger values gain little from a shared request, which has them in base64. */
@@ -100,7 +102,8 @@ export class Combiner {
       const stopListening = onAbort(signals, () => reject(abortError(signals, withdraw())));
       outbox.waiting.add(send);
       outbox.bytes += encoded.length;
-      if (outbox.waiting.size === MAX_SENDS || outbox.bytes >= MAX_BYTES) this.#depart(outbox);
+      const isFull = outbox.waiting.size >= MAX_SENDS || outbox.bytes >= MAX_BYTES;
+      if (isFull && outbox.inFlight < MAX_SHARED_IN_FLIGHT) this.#depart(outbox);
     });
   }
 
@@ -111,9 +114,16 @@ export class Combiner {
   }
 
   #depart(outbox: Outbox): void {
-    const sends = [...outbox.waiting];
-    outbox.waiting.clear();
-    outbox.bytes = 0;
+    const sends: WaitingSend[] = [];
+    let bytes = 0;
+    for (const send of outbox.waiting) {
+      outbox.waiting.delete(send);
+      sends.push(send);
+      bytes += send.encoded.length;
+      if (sends.length === MAX_SENDS || bytes >= MAX_BYTES) break;
+    }
+
+    outbox.bytes -= bytes;
     outbox.inFlight++;
     if (sends.length === 1) sends[0]?.resolve('slot');
     else platform.runDetached(() => void this.#share(outbox, sends));

@@ -168,6 +168,21 @@ test('retries share requests', async (t) => {
   assert.deepEqual(await stored(t, 'retried'), numbers(MAX_IN_FLIGHT + 200));
 });
 
+test('a burst has a bounded number of requests in flight', async (t) => {
+  const { client, sizes } = await observe(t);
+  const inFlight = MAX_IN_FLIGHT + 12 * 100;
+  const stop = new AbortController();
+  const sends = sendEach(client, 'burst', inFlight);
+  const stopped = client.queue('burst').send('x', { signal: stop.signal });
+  sends.push(...sendEach(client, 'burst', 250));
+
+  stop.abort();
+  assert.deepEqual(await failure(stopped), ['AbortError', 'none']);
+  await Promise.all(sends);
+  assert.equal(sizes().at(-1), 100);
+  assert.equal((await messages(t, 'burst')).length, inFlight + 250);
+});
+
 test('an abort ends only its own call, and reports whether that had left', async (t) => {
   const held = gate();
   const { client } = await observe(t, { shared: held.step });

@@ -10,6 +10,7 @@ from __future__ import annotations
 import base64
 import copy
 import json
+from collections import deque
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 MAX_IN_FLIGHT = 4
 """From this many requests to one queue or topic, further ones wait."""
+MAX_SHARED_IN_FLIGHT = 16
+"""From this many, even full requests wait. In a larger burst, a node might finish none in time."""
 _MAX_SENDS = 100
 _MAX_BYTES = 256 << 10
 _MAX_VALUE_BYTES = 32 << 10
@@ -53,7 +56,7 @@ class _Send:
 @dataclass(slots=True)
 class _Outbox:
     in_flight: int = 0
-    waiting: list[_Send] = field(default_factory=list)
+    waiting: deque[_Send] = field(default_factory=deque)
     size: int = 0
 
 
@@ -111,7 +114,8 @@ class Combiner:
             elif send.encoded:
                 outbox.waiting.append(send)
                 outbox.size += len(send.encoded)
-                if len(outbox.waiting) >= _MAX_SENDS or outbox.size >= _MAX_BYTES:
+                is_full = len(outbox.waiting) >= _MAX_SENDS or outbox.size >= _MAX_BYTES
+                if is_full and outbox.in_flight < MAX_SHARED_IN_FLIGHT:
                     self._depart(path, outbox)
             return send.has_slot or bool(send.encoded)
 
@@ -139,10 +143,14 @@ class Combiner:
                 del self._outboxes[path]
 
     def _depart(self, path: str, outbox: _Outbox) -> None:
-        """Starts a request for all waiting sends. It needs the mutex."""
-        sends = outbox.waiting
-        outbox.waiting = []
-        outbox.size = 0
+        """Starts a request for the oldest waiting sends. It needs the mutex."""
+        sends: list[_Send] = []
+        size = 0
+        while outbox.waiting and len(sends) < _MAX_SENDS and size < _MAX_BYTES:
+            sends.append(outbox.waiting.popleft())
+            size += len(sends[-1].encoded)
+
+        outbox.size -= size
         outbox.in_flight += 1
         if len(sends) == 1:
             sends[0].has_slot = True

@@ -174,6 +174,22 @@ class CombinedSendsTest {
     }
 
     @Test
+    void aBurstHasABoundedNumberOfRequestsInFlight() throws Exception {
+        occupyOutbox();
+        var holds = Stream.generate(() -> relay.hold(SHARED)).limit(12).toList();
+        var sends = IntStream.range(0, 1450).mapToObj(index -> queue.send("x")).toList();
+        var hasty = coracle.withTimeout(Duration.ofMillis(200)).queue("q").async();
+        var late = IntStream.range(0, 100).mapToObj(index -> hasty.send("y")).toList();
+
+        var error = assertInstanceOf(UnreachableException.class, failure(late.get(0)));
+        assertEquals(Effect.NONE, error.effect());
+        holds.forEach(Relay.Hold::release);
+        for (var send : sends) {
+            result(send);
+        }
+    }
+
+    @Test
     void anInterruptBeforeDepartureHasNoEffect() throws Exception {
         Relay.Hold first = occupyOutbox();
         var effect = new CompletableFuture<Effect>();

@@ -9,9 +9,10 @@ import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
+import java.util.ArrayDeque;
 import java.util.ArrayList;
+import java.util.Deque;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -25,6 +26,8 @@ import java.util.function.Supplier;
 public final class SendCombiner {
     /** From this many requests to one queue or topic, further ones wait. */
     private static final int MAX_IN_FLIGHT = 4;
+    /** From this many, even full requests wait. In a larger burst, a node might finish none in time. */
+    private static final int MAX_SHARED_IN_FLIGHT = 16;
 
     private static final int MAX_SENDS = 100;
     private static final int MAX_BYTES = 256 << 10;
@@ -104,9 +107,9 @@ public final class SendCombiner {
     /** The attempts to one queue or topic. */
     private final class Outbox {
         private final String path;
-        private final List<SharedRequests.Send> waiting = new ArrayList<>();
+        private final Deque<SharedRequests.Send> waiting = new ArrayDeque<>();
         private int inFlight;
-        private int bytes;
+        private long bytes;
 
         Outbox(String path) {
             this.path = path;
@@ -121,7 +124,8 @@ public final class SendCombiner {
 
             waiting.add(send);
             bytes += send.call().bodyBytes();
-            if (waiting.size() == MAX_SENDS || bytes >= MAX_BYTES) {
+            boolean isFull = waiting.size() >= MAX_SENDS || bytes >= MAX_BYTES;
+            if (isFull && inFlight < MAX_SHARED_IN_FLIGHT) {
                 depart();
             }
             return false;
@@ -153,16 +157,21 @@ public final class SendCombiner {
             }
         }
 
-        /** Starts a request for all waiting sends, on no caller's thread. It needs the monitor. */
+        /** Starts a request for the oldest waiting sends, on no caller's thread. It needs the monitor. */
         private void depart() {
             // A closing client cancels its calls one by one, so the cancellation of these may still be on its way.
             if (closing.isCancelled()) {
                 return;
             }
 
-            var sends = List.copyOf(waiting);
-            waiting.clear();
-            bytes = 0;
+            var sends = new ArrayList<SharedRequests.Send>();
+            int size = 0;
+            while (!waiting.isEmpty() && sends.size() < MAX_SENDS && size < MAX_BYTES) {
+                size += waiting.element().call().bodyBytes();
+                sends.add(waiting.remove());
+            }
+
+            bytes -= size;
             inFlight++;
             scheduler.bursts().execute(() -> {
                 if (sends.size() == 1) {
