@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	coracle "coracle.invalid/client"
 	"coracle.invalid/client/api"
@@ -62,6 +63,39 @@ func TestAStalledReceiveDoesNotDelayTheOthersOfItsRound(t *testing.T) {
 	stop()
 	expect(t, <-result)
 	equal(t, must(queue.Get(ctx)).Ready, 900)
+}
+
+func TestAFullBatchOfRequeuesWaitsForNoOther(t *testing.T) {
+	const handlers = 250
+	// The first nack stalls until a second one is in flight.
+	var nacks atomic.Int64
+	overlap := make(chan struct{})
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if strings.HasSuffix(r.URL.Path, "/nack") {
+			if nacks.Add(1) == 2 {
+				close(overlap)
+			}
+			select {
+			case <-overlap:
+			case <-time.After(patience):
+			}
+		}
+		forward.ServeHTTP(w, r)
+	})}})
+	queue := fill(ctx, "requeued", 300)
+
+	var running atomic.Int64
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	expect(t, client.Queue("requeued").Work(working, func(ctx context.Context, _ *coracle.Job) error {
+		if running.Add(1) == handlers {
+			stop()
+		}
+		<-ctx.Done()
+		return ctx.Err()
+	}, coracle.Concurrency(handlers), coracle.ShutdownGrace(0)))
+
+	equal(t, must(queue.Get(ctx)).Ready, 300)
 }
 
 func TestASlowOnGapDoesNotDelayTheOtherReceivesOfItsRound(t *testing.T) {

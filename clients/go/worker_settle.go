@@ -9,8 +9,8 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
-// settlements are the acks, or the uncounted nacks, that wait for their one request in flight. Acks can also wait for the
-// next receive.
+// settlements are the acks, or the uncounted nacks, that wait for a request in flight until they fill another. Acks can
+// also wait for the next receive.
 type settlements struct {
 	mu        sync.Mutex
 	waiting   []*lease
@@ -45,7 +45,8 @@ func (p *settlements) release(unsettled []*lease) (mustSend bool) {
 }
 
 func (p *settlements) startSending() bool {
-	if p.isHeld || p.isSending || len(p.waiting) == 0 {
+	isFull := len(p.waiting)%maxBatch == 0
+	if p.isHeld || len(p.waiting) == 0 || p.isSending && !isFull {
 		return false
 	}
 	p.isSending = true

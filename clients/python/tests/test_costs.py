@@ -336,3 +336,36 @@ def test_a_member_reads_only_its_own_slots(coracle, requests):
         with group.join("a") as successor:
             assert (replaced.slots(64), successor.slots(64)) == ([], shares[0])
         assert (successor.slots(64), len(other.slots(64))) == ([], 64)
+
+
+def test_a_full_batch_of_requeues_waits_for_no_other(coracle, monkeypatch):
+    queue = coracle.queue("q")
+    for _ in range(2):
+        queue.send_many(["job"] * 100)
+    exchange = Routes.exchange
+    nacks = []
+
+    async def stall_until_second_nack(routes, wire, attempt, **options):
+        if "/nack" in attempt.target:
+            nacks.append(attempt)
+            while len(nacks) < 2:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        return await exchange(routes, wire, attempt, **options)
+
+    async def work():
+        stop = threading.Event()
+        running = []
+
+        async def handle(job):
+            running.append(job)
+            if len(running) == 200:
+                stop.set()
+            await asyncio.sleep(DEADLINE)
+
+        async with AsyncCoracle() as client:
+            await client.queue("q").work(handle, concurrency=200, stop=stop, grace=0)
+
+    monkeypatch.setattr(Routes, "exchange", stall_until_second_nack)
+    asyncio.run(work())
+
+    assert queue.show().ready == 200

@@ -1,6 +1,7 @@
 // A busy worker acknowledges and receives in one request, and the jobs of a receive share one validity.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { test } from 'node:test';
 import { collect, connect, forward, serve, until, warnings } from './setup.js';
 
@@ -125,4 +126,27 @@ test('a renewal ends one job of a receive, and keeps the others', async (t) => {
     jobs.map(({ isOpen }) => isOpen),
     [false, false, true, true],
   );
+});
+
+test('a full batch of requeues waits for no other', async (t) => {
+  const queue = connect(t).queue('requeued');
+  for (let batch = 0; batch < 2; batch++) await queue.sendAll(Array(100).fill({ value: 'job' }));
+  let nacks = 0;
+  const url = await serve(t, async (request, response) => {
+    if (request.url.includes('/nack') && ++nacks === 1) await until(() => nacks > 1);
+    await forward(t, request, response);
+  });
+
+  const shutdown = new AbortController();
+  let running = 0;
+  const handler = async ({ signal }) => {
+    const aborted = once(signal, 'abort');
+    if (++running === 200) shutdown.abort();
+    await aborted;
+    throw signal.reason;
+  };
+  const source = connect(t, { url, attemptTimeout: '1h' }).queue('requeued');
+  await source.work(handler, { concurrency: 200, gracePeriod: 0, signal: shutdown.signal });
+
+  assert.deepEqual(await left(queue), Array(200).fill(['job', 'ready', 0]));
 });

@@ -1,6 +1,6 @@
 /**
- * Keeps one acknowledgement of a worker in flight. Those that finish meanwhile travel together in the next request. A
- * busy worker holds them back instead, and takes them along in its next receive. Messages that are requeued without a
+ * Sends a lone acknowledgement at once. Those that finish meanwhile travel together, when it ends or they fill a request.
+ * A busy worker holds them back instead, and takes them along in its next receive. Messages that are requeued without a
  * failure are batched in the same way.
  */
 
@@ -68,7 +68,7 @@ export class Acks {
 
   release(): void {
     this.#isHeld = false;
-    if (!this.#isSending && this.#waiting.length > 0) void this.#sendAll();
+    if (this.#waiting.length >= (this.#isSending ? MAX_BATCH : 1)) void this.#sendAll();
   }
 
   /** Returns acknowledgements for a receive, by their receipts. Those that `report` leaves need `resend`. */

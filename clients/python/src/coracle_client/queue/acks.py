@@ -1,8 +1,8 @@
-"""Sends acknowledgements, one request at a time. It runs on the keep-alive thread.
+"""Sends acknowledgements in batches. It runs on the keep-alive thread.
 
-A lone one is sent at once. Those that arrive while a request is in flight travel together. A busy
-worker holds them back instead, and takes them along in its next receive. Messages that are requeued
-without a failure are batched in the same way.
+A lone one is sent at once. Those that arrive while a request is in flight travel together, when it
+ends or they fill another. A busy worker holds them back instead, and takes them along in its next
+receive. Messages that are requeued without a failure are batched in the same way.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 
 from ..errors import ClosedError, CoracleError, ProblemError
 from ..generated import codes
@@ -77,6 +78,8 @@ class Acks:
     def add(self, ack: Ack) -> None:
         self._waiting.append(ack)
         self._awaited += ack.is_awaited
+        if self.in_flight and len(self._waiting) >= MAX_MESSAGES and not self.are_held:
+            self._engine.background.spawn(partial(self._send_batch, self._next_batch()))
         self._start()
 
     async def send(self, receipt: str, expired: Signal) -> bool:

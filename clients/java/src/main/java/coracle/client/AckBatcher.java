@@ -19,7 +19,8 @@ import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Sends a worker's acknowledgements. A lone one leaves at once, and those that finish meanwhile travel together.
+ * Sends a worker's acknowledgements. A lone one leaves at once, and those that finish meanwhile travel together, when
+ * it ends or they fill a request.
  *
  * <p>A busy worker holds them instead, and takes them along in its next receive. It must release them before it waits for
  * anything other than such a receive or a free handler.
@@ -135,7 +136,7 @@ final class AckBatcher {
     private void startSending() {
         List<Ack> batch;
         synchronized (this) {
-            batch = isSending ? List.of() : nextBatch();
+            batch = isSending && waiting.size() < Receiver.MAX_MESSAGES ? List.of() : nextBatch();
         }
         sendInTurn(batch, 0);
     }

@@ -40,6 +40,30 @@ class WorkerCostTest {
     }
 
     @Test
+    void aFullBatchOfRequeuesWaitsForNoOther(TestServer server, Coracle direct) throws Exception {
+        var queue = direct.queue("q");
+        queue.sendAll(Collections.nCopies(100, Message.of("job")));
+        queue.sendAll(Collections.nCopies(100, Message.of("job")));
+        var running = new AtomicInteger();
+
+        try (var relay = new Relay(server.url());
+                var coracle = relay.newClient()) {
+            var worker = coracle.queue("q").work(200, job -> {
+                running.incrementAndGet();
+                Thread.sleep(Long.MAX_VALUE);
+            });
+            eventually("all handlers run", () -> running.get() == 200);
+
+            Relay.Hold first = relay.hold("POST .*/nack.*");
+            worker.stopAsync(Duration.ZERO);
+            // The first request has one receipt, so batches that followed it would never give this count.
+            eventually(
+                    "a full batch is requeued", () -> queue.show().orElseThrow().ready() == 100);
+            first.release();
+        }
+    }
+
+    @Test
     void aPostponedJobUsesNoDelivery(Coracle coracle) {
         var queue = coracle.queue("q");
         queue.send("job");
