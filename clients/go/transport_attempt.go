@@ -80,7 +80,7 @@ func (t *transport) exchange(
 	sent := clock.Now()
 	head, failed := t.open(limited, route, request, key)
 	if failed == nil {
-		body, err := io.ReadAll(io.TeeReader(head.Body, limit))
+		body, err := readSized(io.TeeReader(head.Body, limit), head.ContentLength)
 		head.Body.Close()
 		if err == nil {
 			t.noteReport(head.Header)
@@ -95,6 +95,16 @@ func (t *transport) exchange(
 		return nil, &failure{err: err}
 	}
 	return nil, failed
+}
+
+// readSized is like [io.ReadAll], but starts with a buffer for the announced length, which is negative if unknown.
+func readSized(body io.Reader, length int64) ([]byte, error) {
+	// The length can be wrong, so a larger body has to arrive before it takes memory.
+	const maxReserved = 4 << 20
+	// ReadFrom needs spare room to notice the end.
+	buffer := bytes.NewBuffer(make([]byte, 0, min(max(length, 0), maxReserved)+bytes.MinRead))
+	_, err := buffer.ReadFrom(body)
+	return buffer.Bytes(), err
 }
 
 // accept fails over if a successful response is a web page or other text that did not come from a node.
