@@ -64,7 +64,7 @@ class WorkerCostTest {
     }
 
     @Test
-    void aPostponedJobUsesNoDelivery(Coracle coracle) {
+    void aPostponedJobUsesNoDelivery(Coracle coracle) throws Exception {
         var queue = coracle.queue("q");
         queue.send("job");
 
