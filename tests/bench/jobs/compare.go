@@ -11,7 +11,7 @@ import (
 )
 
 func (o *options) scenario(name string) scenario {
-	s := scenario{name: name, senders: o.senders, batchSize: 1, workers: o.workers}
+	s := scenario{name: name, size: o.size, senders: o.senders, clients: o.clients, batchSize: 1, workers: o.workers}
 	switch name {
 	case "batch", "memory":
 		s.senders = o.batches
@@ -64,15 +64,17 @@ func (r *results) addTimed(ctx context.Context, o *options, scenarios []string) 
 // addRounds loads one service at a time. Each round starts with the next one.
 func (r *results) addRounds(ctx context.Context, o *options, s scenario, clusters []*cluster) error {
 	clusters = slices.DeleteFunc(slices.Clone(clusters), func(c *cluster) bool { return !s.includes(c.name) })
-	queues := map[*cluster]queue{}
+	clients := map[*cluster][]queue{}
 	for _, c := range clusters {
-		q, err := c.createQueue(ctx, s)
-		if err != nil {
-			return c.failure(ctx, "creating a queue", err)
+		for range s.clients {
+			q, err := c.createQueue(ctx, s)
+			if err != nil {
+				return c.failure(ctx, "creating a queue", err)
+			}
+			defer q.disconnect()
+			clients[c] = append(clients[c], q)
 		}
-		defer q.disconnect()
-		queues[c] = q
-		if _, err := measureRound(ctx, c, q, s, o.warmup); err != nil {
+		if _, err := measureRound(ctx, c, clients[c], s, o.warmup); err != nil {
 			return c.failure(ctx, "warmup", err)
 		}
 	}
@@ -84,7 +86,7 @@ func (r *results) addRounds(ctx context.Context, o *options, s scenario, cluster
 			if err != nil {
 				return err
 			}
-			measured, err := measureRound(ctx, c, queues[c], s, o.duration)
+			measured, err := measureRound(ctx, c, clients[c], s, o.duration)
 			stopProfile()
 			if err == nil && measured.jobsPerSecond < 0.9*float64(s.rate) {
 				err = fmt.Errorf("the paced rate was not reached: lower --rate reached=%.0f", measured.jobsPerSecond)

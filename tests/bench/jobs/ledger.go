@@ -5,17 +5,31 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 )
 
-const bodyBytes = 256
+const (
+	idBytes = 8
+	// noiseOffsets is how many different contents the jobs of a round can have, apart from their IDs.
+	noiseOffsets = 16 << 20
+)
+
+// noise has the contents of all jobs. Generating them per job would take as long as sending them.
+var noise = sync.OnceValue(func() []byte {
+	random := make([]byte, 2*noiseOffsets)
+	rand.NewChaCha8([32]byte{}).Read(random)
+	return random
+})
 
 // ledger generates the jobs of one round, and checks that each reaches a handler once and unchanged.
 type ledger struct {
 	// firstID is random, so that a job of another round is unknown.
 	firstID uint64
 	started time.Time
+	size    int
+	noise   []byte
 
 	mu sync.Mutex
 	// jobs is indexed by a job's ID minus firstID.
@@ -32,16 +46,14 @@ type job struct {
 	isHandled bool
 }
 
-func newLedger() *ledger { return &ledger{firstID: rand.Uint64(), started: time.Now()} }
+func newLedger(size int) *ledger {
+	return &ledger{firstID: rand.Uint64(), noise: noise(), started: time.Now(), size: size}
+}
 
-// bodyOf returns the ID, followed by pseudorandom bytes that depend on it.
-func bodyOf(id uint64) (body [bodyBytes]byte) {
-	binary.LittleEndian.PutUint64(body[:], id)
-	random := rand.NewPCG(id, id)
-	for i := 8; i < bodyBytes; i += 8 {
-		binary.LittleEndian.PutUint64(body[i:], random.Uint64())
-	}
-	return body
+// contentOf returns the bytes that follow a job's ID. Consecutive jobs share none, so that they cannot be compressed.
+func (l *ledger) contentOf(id uint64) []byte {
+	offset := id * uint64(l.size) % noiseOffsets
+	return l.noise[offset:][:l.size-idBytes]
 }
 
 // issue returns the bodies of new jobs, whose latency counts from sent.
@@ -54,8 +66,8 @@ func (l *ledger) issue(count int, sent time.Time) [][]byte {
 	l.mu.Unlock()
 	bodies := make([][]byte, count)
 	for i := range bodies {
-		body := bodyOf(first + uint64(i))
-		bodies[i] = body[:]
+		id := first + uint64(i)
+		bodies[i] = slices.Concat(binary.LittleEndian.AppendUint64(nil, id), l.contentOf(id))
 	}
 	return bodies
 }
@@ -63,15 +75,17 @@ func (l *ledger) issue(count int, sent time.Time) [][]byte {
 func (l *ledger) handle(body []byte) {
 	now := time.Since(l.started)
 	var id uint64
-	if len(body) == bodyBytes {
+	isIntact := len(body) == l.size
+	if isIntact {
 		id = binary.LittleEndian.Uint64(body)
+		isIntact = bytes.Equal(body[idBytes:], l.contentOf(id))
 	}
-	expected := bodyOf(id)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch index := id - l.firstID; {
-	case index >= uint64(len(l.jobs)) || !bytes.Equal(body, expected[:]):
-		l.violation = fmt.Errorf("a job is corrupted or was never sent body=%x", body)
+	case index >= uint64(len(l.jobs)) || !isIntact:
+		l.violation = fmt.Errorf("a job is corrupted or was never sent body=%.64x", body)
 	case l.jobs[index].isHandled:
 		l.violation = fmt.Errorf("a job was delivered twice index=%d", index)
 	default:

@@ -11,7 +11,10 @@ import (
 )
 
 // maxBacklog holds back senders that are faster than the workers, so that a round ends soon after its last send.
-const maxBacklog = 5000
+const (
+	maxBacklog      = 5000
+	maxBacklogBytes = 20 << 20
+)
 
 // retainedMessages is the retention of a topic, which must exceed the backlog.
 const retainedMessages = 100_000
@@ -19,7 +22,9 @@ const retainedMessages = 100_000
 // scenario describes a load, which is the same for all services. Its name is also that of its queue.
 type scenario struct {
 	name      string
+	size      int
 	senders   int
+	clients   int
 	batchSize int
 	workers   int
 	// rate is in sends per second, and 0 is unlimited.
@@ -40,7 +45,8 @@ func (s scenario) includes(service string) bool { return service != "rabbitmq" |
 // load is one round on one queue.
 type load struct {
 	scenario
-	queue  queue
+	// queues has the same queue once for each client.
+	queues []queue
 	ledger *ledger
 }
 
@@ -50,9 +56,10 @@ func (l *load) sendFor(ctx context.Context, duration time.Duration) error {
 		return l.sendPaced(ctx, duration)
 	}
 	end := time.Now().Add(duration)
+	backlog := min(maxBacklog, maxBacklogBytes/l.size) + 2*l.inFlight()
 	return l.send(ctx, func(yield func(time.Time) bool) {
 		for yield(time.Now()) && time.Now().Before(end) {
-			for l.ledger.backlog() > maxBacklog+2*l.inFlight() && time.Now().Before(end) && ctx.Err() == nil {
+			for l.ledger.backlog() > backlog && time.Now().Before(end) && ctx.Err() == nil {
 				time.Sleep(time.Millisecond)
 			}
 		}
@@ -97,10 +104,11 @@ func receiveAll(times <-chan time.Time) iter.Seq[time.Time] {
 // send lets each sender iterate over the schedule, and send one batch for each element.
 func (l *load) send(ctx context.Context, schedule iter.Seq[time.Time]) error {
 	group, ctx := errgroup.WithContext(ctx)
-	for range l.senders {
+	for number := range l.senders {
+		q := l.queues[number%len(l.queues)]
 		group.Go(func() error {
 			for at := range schedule {
-				if err := l.queue.send(ctx, l.ledger.issue(l.batchSize, at)); err != nil {
+				if err := q.send(ctx, l.ledger.issue(l.batchSize, at)); err != nil {
 					return fmt.Errorf("a send failed: %w", err)
 				}
 			}
@@ -115,8 +123,9 @@ func (l *load) workDuring(ctx context.Context, produce func(context.Context) err
 	group, ctx := errgroup.WithContext(ctx)
 	working, stop := context.WithCancel(ctx)
 	defer stop()
-	for range l.workers {
-		group.Go(func() error { return l.queue.work(working, l.inFlight()/l.workers, l.ledger.handle) })
+	for number := range l.workers {
+		q := l.queues[number%len(l.queues)]
+		group.Go(func() error { return q.work(working, l.inFlight()/l.workers, l.ledger.handle) })
 	}
 	group.Go(func() error {
 		defer stop()
@@ -133,7 +142,7 @@ func (l *load) workDuring(ctx context.Context, produce func(context.Context) err
 
 func (l *load) awaitLength(ctx context.Context, expected int) error {
 	return eventually(ctx, func(ctx context.Context) error {
-		length, err := l.queue.length(ctx)
+		length, err := l.queues[0].length(ctx)
 		if err == nil && length != expected {
 			return fmt.Errorf("the queue has the wrong length length=%d expected=%d", length, expected)
 		}

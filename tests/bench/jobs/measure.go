@@ -17,8 +17,8 @@ type round struct {
 }
 
 // measureRound starts and ends with an empty queue, so its figures include each job's send, delivery and ack.
-func measureRound(ctx context.Context, c *cluster, q queue, s scenario, duration time.Duration) (round, error) {
-	l := &load{scenario: s, queue: q, ledger: newLedger()}
+func measureRound(ctx context.Context, c *cluster, clients []queue, s scenario, duration time.Duration) (round, error) {
+	l := &load{scenario: s, queues: clients, ledger: newLedger(s.size)}
 	ctx, cancel := l.untilStalled(ctx)
 	defer cancel()
 	var serverBefore, clientBefore usage
@@ -59,7 +59,7 @@ func measureMemory(ctx context.Context, c *cluster, s scenario, messages int) (f
 		return 0, err
 	}
 	defer q.disconnect()
-	l := &load{scenario: s, queue: q, ledger: newLedger()}
+	l := &load{scenario: s, queues: []queue{q}, ledger: newLedger(s.size)}
 	ctx, cancel := l.untilStalled(ctx)
 	defer cancel()
 	third := messages / s.batchSize / 3

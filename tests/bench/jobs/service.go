@@ -15,7 +15,7 @@ var starters = map[string]func(context.Context, *cluster) (service, error){
 // service is the part of a running cluster that differs between the products.
 type service interface {
 	version() string
-	// createQueue verifies the new queue's replicas, and connects a producer and a consumer to its leader.
+	// createQueue creates a queue unless it exists, verifies its replicas, and connects a producer and a consumer to its leader.
 	createQueue(ctx context.Context, s scenario) (queue, error)
 }
 
