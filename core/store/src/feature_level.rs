@@ -405,5 +405,7 @@ rules! {
         expires_queues,
         /// An instance's overrides outlast its removal, unless that is deliberate. Below, they end with it.
         keeps_overrides,
+        /// The history archive refers to a large previous value that its segment already has. Below, it repeats it.
+        archives_values_once,
     }
 }

@@ -136,6 +136,7 @@ impl StateMachine {
                 }
             }
         }
+        self.shared.archive.use_format_of(self.marked.0);
     }
 }
 

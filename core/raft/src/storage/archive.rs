@@ -34,7 +34,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coracle_store::{Change, HistoryError, Revision};
+use coracle_store::{Change, FeatureLevel, HistoryError, Revision};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
@@ -114,6 +114,7 @@ struct Shared {
     /// While the backlog is long: the count of written bytes, and since when it has not changed.
     progress: Mutex<Option<(u64, Instant)>>,
     is_full: AtomicBool,
+    writes_values_once: AtomicBool,
     is_closing: AtomicBool,
     status: watch::Sender<WriterStatus>,
     wake: WakeSignal,
@@ -188,6 +189,7 @@ impl Archive {
             max_backlog_bytes,
             progress: Mutex::default(),
             is_full: AtomicBool::new(false),
+            writes_values_once: AtomicBool::new(false),
             is_closing: AtomicBool::new(false),
             wake: WakeSignal::default(),
             counters: Counters::default(),
@@ -202,6 +204,11 @@ impl Archive {
     pub fn start(&mut self, writer: ArchiveWriter) -> io::Result<()> {
         self.thread = Some(IoThread::start("archive", writer.run())?);
         Ok(())
+    }
+
+    /// Allows what the releases that support `level` can read. No older one may be able to open the directory.
+    pub fn use_format_of(&self, level: FeatureLevel) {
+        self.shared.writes_values_once.store(level.archives_values_once(), Ordering::Relaxed);
     }
 
     /// Stops the thread, and waits until it has ended. Changes that are not [synced](Self::sync) may be lost.

@@ -1,7 +1,8 @@
 //! Encodes the history for the checkpoint, as chunks of consecutive changes that can each be decoded alone.
 //!
 //! An event's previous record is omitted if the same chunk already has it as the new record of an earlier event. So a
-//! hot key's value is written once per change, and an old chunk can still be deleted as a whole.
+//! hot key's value is written once per change, and an old chunk can still be deleted as a whole. The history archive
+//! deletes whole files, so its blocks can also refer to a record in an earlier block.
 //!
 //! A change's annotations follow its events as an array, if it has any. The next change starts with a number, so the two
 //! cannot be confused, and a chunk without annotations is the same as in versions that do not know them.
@@ -83,22 +84,36 @@ mod previous {
     pub const HERE: u8 = 1;
     /// The newest record of the key in this chunk so far.
     pub const EARLIER: u8 = 2;
+    /// The position of another block follows, and the record's revision.
+    pub const IN_BLOCK: u8 = 3;
 }
+
+/// Returns the position of an earlier block that has this record of a key, if it need not be written again.
+pub type FindBlock<'a> = &'a dyn Fn(&Key, &Arc<Record>) -> Option<u64>;
+
+/// Returns the record that a key got at a revision, from the block at a position. `None` omits it.
+pub type ReadRecord<'a> = &'a mut dyn FnMut(u64, &Key, Revision) -> Result<Option<Arc<Record>>, Error>;
 
 /// Appends the disk form of consecutive changes, with a checksum, to `buffer`, which must be empty.
 pub fn encode_changes(changes: &[Arc<Change>], buffer: &mut Vec<u8>) {
+    encode_block(changes, &|_, _| None, buffer);
+}
+
+/// Like [`encode_changes`], with references to earlier blocks.
+pub fn encode_block(changes: &[Arc<Change>], find: FindBlock<'_>, buffer: &mut Vec<u8>) {
     encode_chunk(buffer, |e| {
         changes.iter().try_for_each(|change| {
-            write_change(e, changes[0].revision, change, &change.events, change.annotations.as_deref())
+            let annotations = change.annotations.as_deref();
+            write_change(e, changes[0].revision, change, &change.events, annotations, find)
         })
     });
 }
 
-/// Like [`encode_changes`] for one [`Change::piece`], without copying its events.
-pub fn encode_piece(change: &Change, positions: Range<usize>, buffer: &mut Vec<u8>) {
+/// Like [`encode_block`] for one [`Change::piece`], without copying its events.
+pub fn encode_piece(change: &Change, positions: Range<usize>, find: FindBlock<'_>, buffer: &mut Vec<u8>) {
     let events = &change.events[positions.clone()];
     let annotations = change.annotations.as_ref().and_then(|all| all.of_piece(positions));
-    encode_chunk(buffer, |e| write_change(e, change.revision, change, events, annotations.as_ref()));
+    encode_chunk(buffer, |e| write_change(e, change.revision, change, events, annotations.as_ref(), find));
 }
 
 type EncodeResult = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
@@ -116,6 +131,7 @@ fn write_change(
     change: &Change,
     events: &[Event],
     annotations: Option<&Annotations>,
+    find: FindBlock<'_>,
 ) -> EncodeResult {
     e.u64(change.revision.0)?.u64(change.time.0)?.array(events.len() as u64)?;
     for event in events {
@@ -123,7 +139,10 @@ fn write_change(
         match &event.previous {
             None => e.u8(previous::NONE)?,
             Some(record) if record.mod_revision >= first => e.u8(previous::EARLIER)?,
-            Some(record) => e.u8(previous::HERE)?.encode(&**record)?,
+            Some(record) => match find(&event.key, record) {
+                Some(block) => e.u8(previous::IN_BLOCK)?.u64(block)?.encode(record.mod_revision)?,
+                None => e.u8(previous::HERE)?.encode(&**record)?,
+            },
         };
     }
 
@@ -144,12 +163,12 @@ pub fn decode_changes(bytes: &[u8]) -> Result<Vec<Change>, Error> {
 /// Tells whether the events of a key are wanted.
 pub type KeyFilter<'a> = &'a dyn Fn(&Key) -> bool;
 
-/// Like [`decode_changes`]. With `only`, each change has only the wanted events, and no annotations.
+/// Decodes a block or a piece. With `only`, each change has only the wanted events, and no annotations.
 ///
 /// # Errors
 /// If the bytes are damaged.
-pub fn decode_events(bytes: &[u8], only: Option<KeyFilter<'_>>) -> Result<Vec<Change>, Error> {
-    decode_filtered(bytes, &|_, _| None, only)
+pub fn decode_block(bytes: &[u8], only: Option<KeyFilter<'_>>, read: ReadRecord<'_>) -> Result<Vec<Change>, Error> {
+    decode_filtered(bytes, &|_, _| None, only, read)
 }
 
 /// Decodes a chunk. `shared` returns a record that is already in memory, if there is one, to avoid a second copy.
@@ -157,13 +176,14 @@ pub(crate) fn decode(
     bytes: &[u8],
     shared: &dyn Fn(&Key, Revision) -> Option<Arc<Record>>,
 ) -> Result<Vec<Change>, Error> {
-    decode_filtered(bytes, shared, None)
+    decode_filtered(bytes, shared, None, &mut |_, _, _| Err(Error::message("a chunk refers to a block")))
 }
 
 fn decode_filtered(
     bytes: &[u8],
     shared: &dyn Fn(&Key, Revision) -> Option<Arc<Record>>,
     only: Option<KeyFilter<'_>>,
+    read: ReadRecord<'_>,
 ) -> Result<Vec<Change>, Error> {
     let bytes = hash::strip_checksum(bytes).ok_or_else(|| Error::message("checksum mismatch"))?;
     let Some((&FORMAT, bytes)) = bytes.split_first() else {
@@ -174,6 +194,7 @@ fn decode_filtered(
         decoder: Decoder::new(bytes),
         shared,
         only,
+        read,
         latest: BTreeMap::new(),
         pool: AnnotationPool::default(),
     };
@@ -189,6 +210,7 @@ struct ChunkDecoder<'a> {
     decoder: Decoder<'a>,
     shared: &'a dyn Fn(&Key, Revision) -> Option<Arc<Record>>,
     only: Option<KeyFilter<'a>>,
+    read: ReadRecord<'a>,
     /// The newest record of each key so far, which later events refer to as their previous record.
     latest: BTreeMap<Key, Option<Arc<Record>>>,
     pool: AnnotationPool,
@@ -221,9 +243,12 @@ impl ChunkDecoder<'_> {
         let cause = self.decoder.decode()?;
         if self.only.is_some_and(|is_wanted| !is_wanted(&key)) {
             self.decoder.skip()?;
-            if self.decoder.u8()? == previous::HERE {
-                self.decoder.skip()?;
-            }
+            let following = match self.decoder.u8()? {
+                previous::HERE => 1,
+                previous::IN_BLOCK => 2,
+                _ => 0,
+            };
+            (0..following).try_for_each(|_| self.decoder.skip())?;
             return Ok(None);
         }
 
@@ -244,6 +269,7 @@ impl ChunkDecoder<'_> {
                 let earlier = self.latest.get(key).cloned().flatten();
                 earlier.map(Some).ok_or_else(|| Error::message("the previous record is not in the chunk"))
             }
+            previous::IN_BLOCK => (self.read)(self.decoder.u64()?, key, self.decoder.decode()?),
             _ => Err(Error::message("unknown encoding of a previous record")),
         }
     }

@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use coracle_store::checkpoint::chunk::{KeyFilter, decode_events};
-use coracle_store::{Change, Revision, Timestamp};
-use minicbor::{Decode, Encode};
+use coracle_store::checkpoint::chunk::{KeyFilter, ReadRecord, decode_block};
+use coracle_store::{Change, Key, Record, Revision, Timestamp};
+use minicbor::{Decode, Encode, decode};
 
 use super::frame::{FrameBuffers, FrameFile, damaged};
 
@@ -104,14 +104,30 @@ impl Block {
         only: Option<KeyFilter<'_>>,
     ) -> io::Result<(Self, u64)> {
         let next = file.read_into(offset, buffers)?;
-        Ok((
-            Self::decode(&buffers.payload, only)
-                .ok_or_else(|| damaged("a block cannot be decoded", offset))?,
-            next,
-        ))
+
+        let mut failure = None;
+        let block = Self::decode(&buffers.payload, only, &mut |earlier, key, revision| {
+            Self::read_record(file, earlier, key, revision).map(Some).map_err(|error| {
+                failure = Some(error);
+                decode::Error::message("an earlier block cannot be read")
+            })
+        });
+
+        let block = block.ok_or_else(|| failure.unwrap_or_else(|| damaged("a block cannot be decoded", offset)))?;
+        Ok((block, next))
     }
 
-    fn decode(payload: &[u8], only: Option<KeyFilter<'_>>) -> Option<Self> {
+    /// Returns the record that `key` got at `revision`. It does not follow this block's references, which form chains.
+    fn read_record(file: &FrameFile, offset: u64, key: &Key, revision: Revision) -> io::Result<Arc<Record>> {
+        let (payload, _) = file.read(offset)?;
+        let block = Self::decode(&payload, Some(&|other| other == key), &mut |_, _, _| Ok(None));
+
+        let change = block.iter().flat_map(|block| &block.changes).find(|it| it.revision == revision);
+        let record = change.and_then(|change| change.events.first()?.record.clone());
+        record.ok_or_else(|| damaged("a block lacks a record that a later one refers to", offset))
+    }
+
+    fn decode(payload: &[u8], only: Option<KeyFilter<'_>>, read: ReadRecord<'_>) -> Option<Self> {
         let (changes, trailer) = payload.split_last_chunk::<TRAILER_BYTES>()?;
         let piece = Piece {
             events_before: u32::from_le_bytes(*trailer.first_chunk()?),
@@ -119,7 +135,7 @@ impl Block {
             change_bytes: u64::from_le_bytes(*trailer.last_chunk()?),
         };
         let changes: Vec<Arc<Change>> =
-            decode_events(changes, only).ok()?.into_iter().map(Into::into).collect();
+            decode_block(changes, only, read).ok()?.into_iter().map(Into::into).collect();
         let is_dense =
             changes.windows(2).all(|two| two[0].revision.0.checked_add(1) == Some(two[1].revision.0));
         let is_valid =

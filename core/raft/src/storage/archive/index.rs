@@ -82,7 +82,7 @@ pub(super) struct OpenBlock {
 pub(super) type OpenIndex = Arc<Vec<Arc<OpenBlock>>>;
 
 /// Returns the events of whole changes, for [`OpenBlock::new`].
-pub(super) fn events_of(changes: &[Arc<Change>]) -> impl Iterator<Item = (Revision, &[Event])> {
+pub(super) fn events_of(changes: &[Arc<Change>]) -> impl Iterator<Item = (Revision, &[Event])> + Clone {
     changes.iter().map(|change| (change.revision, &*change.events))
 }
 

@@ -1,11 +1,12 @@
 //! Appends blocks to a segment file, and finds the valid blocks of a segment whose index is missing or wrong.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
-use coracle_store::checkpoint::chunk::{encode_changes, encode_piece};
-use coracle_store::{Change, Event, InjectedBug, Revision};
+use coracle_store::checkpoint::chunk::{encode_block, encode_piece};
+use coracle_store::{Change, Event, InjectedBug, Key, Record, Revision};
 
 use super::Shared;
 use super::block::{BATCH_BYTES, BLOCK_BYTES, Block, BlockInfo, Piece, Run, count_fitting};
@@ -25,6 +26,28 @@ const LARGE_BLOCK_BYTES: u64 = 64 * 1024;
 const MAX_BATCHES: usize = 1024;
 /// The bytes that are searched at once for the next frame after a damaged one.
 const SEARCH_BYTES: usize = 4096;
+/// A value of this size is written once per segment. A block has few of them, so it refers to few other blocks.
+const LARGE_VALUE_BYTES: usize = 1024;
+
+/// The large records that a segment has and that are not replaced yet, each with the offset of its block.
+#[derive(Default)]
+struct LargeRecords(BTreeMap<Key, (Weak<Record>, u64)>);
+
+impl LargeRecords {
+    fn update(&mut self, event: &Event, block: u64) {
+        let is_large = |record: &&Arc<Record>| record.value.len() >= LARGE_VALUE_BYTES;
+        if let Some(record) = event.record.as_ref().filter(is_large) {
+            self.0.insert(event.key.clone(), (Arc::downgrade(record), block));
+        } else if event.previous.as_ref().filter(is_large).is_some() {
+            self.0.remove(&event.key);
+        }
+    }
+
+    fn block_of(&self, key: &Key, record: &Arc<Record>) -> Option<u64> {
+        let (written, block) = self.0.get(key)?;
+        (written.as_ptr() == Arc::as_ptr(record)).then_some(*block)
+    }
+}
 
 /// A segment that is being written.
 pub(super) struct SegmentWriter {
@@ -41,6 +64,7 @@ pub(super) struct SegmentWriter {
     payload: Vec<u8>,
     /// The last blocks of the current batch, which are not written yet.
     frames: UnwrittenFrames,
+    large: LargeRecords,
 }
 
 impl SegmentWriter {
@@ -58,6 +82,7 @@ impl SegmentWriter {
             is_name_synced: false,
             payload: Vec::new(),
             frames: UnwrittenFrames::default(),
+            large: LargeRecords::default(),
         })
     }
 
@@ -77,6 +102,7 @@ impl SegmentWriter {
             self.length = before.0;
             self.blocks.truncate(before.1);
             self.frames = UnwrittenFrames::default();
+            self.large = LargeRecords::default();
         }
         written
     }
@@ -92,7 +118,7 @@ impl SegmentWriter {
                 }
                 _ => {
                     self.payload.clear();
-                    encode_changes(changes, &mut self.payload);
+                    encode_block(changes, &|key, record| self.large.block_of(key, record), &mut self.payload);
                     self.finish_block(shared, events_of(changes), Piece::default(), run)?;
                 }
             }
@@ -109,7 +135,8 @@ impl SegmentWriter {
                 change_bytes: run.bytes,
             };
             self.payload.clear();
-            encode_piece(change, positions.clone(), &mut self.payload);
+            let find = |key: &Key, record: &Arc<Record>| self.large.block_of(key, record);
+            encode_piece(change, positions.clone(), &find, &mut self.payload);
             self.finish_block(shared, [(change.revision, &change.events[positions])], piece, run)?;
         }
         Ok(())
@@ -119,13 +146,20 @@ impl SegmentWriter {
     fn finish_block<'a>(
         &mut self,
         shared: &Shared,
-        events: impl IntoIterator<Item = (Revision, &'a [Event])>,
+        events: impl IntoIterator<Item = (Revision, &'a [Event])> + Clone,
         piece: Piece,
         run: Run,
     ) -> io::Result<()> {
         if self.frames.bytes() >= BATCH_BYTES {
             self.flush(shared)?;
         }
+
+        if shared.writes_values_once.load(Ordering::Relaxed) {
+            for event in events.clone().into_iter().flat_map(|(_, events)| events) {
+                self.large.update(event, self.length);
+            }
+        }
+
         piece.append_to(&mut self.payload);
         self.blocks.push(OpenBlock::new(
             BlockInfo { offset: self.length, run },

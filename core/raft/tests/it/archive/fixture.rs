@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use coracle_raft::runtime::files::sim::{DataLoss, SimDisk};
 use coracle_raft::storage::archive::{Archive, ArchiveOptions, ArchiveWriter};
-use coracle_store::{Revision, SessionId};
+use coracle_store::{FeatureLevel, Revision, SessionId};
 use futures::FutureExt;
 
 use super::history::{History, Write, delete, key_group, put};
@@ -52,7 +52,9 @@ fn open(
         tail_start,
         key_group,
     };
-    Archive::open(Arc::new(disk.clone()), options)
+    let (archive, writer) = Archive::open(Arc::new(disk.clone()), options)?;
+    archive.use_format_of(FeatureLevel::NEWEST);
+    Ok((archive, writer))
 }
 
 /// Returns the path of a segment's file.

@@ -6,6 +6,7 @@ mod faults;
 mod fixture;
 mod format;
 mod history;
+mod large_values;
 mod model;
 mod node;
 mod readers;
