@@ -11,8 +11,6 @@ import (
 const (
 	// proofLifetime is below idleTimeout, because a pool would replace a closed connection with an unproven one.
 	proofLifetime = 8 * time.Second
-	// proofPatience is how long an attempt waits for a proven connection, unless it is a wait or a stream.
-	proofPatience = 3 * time.Second
 	// maxProbes proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node.
 	maxProbes = 512
 )
@@ -29,6 +27,9 @@ type provenConnections struct {
 	idle chan *connection
 	// probes counts those in flight on new connections.
 	probes atomic.Int64
+	// proofs changes with each proof. isFutile means that there has been none since a failed probe began.
+	proofs   atomic.Int64
+	isFutile atomic.Bool
 }
 
 // take returns an idle connection, or nil.
@@ -46,6 +47,7 @@ func (p *provenConnections) take() *connection {
 }
 
 func (p *provenConnections) clear() {
+	p.isFutile.Store(false)
 	for idle := p.take(); idle != nil; idle = p.take() {
 		idle.pool.CloseIdleConnections()
 	}
@@ -68,6 +70,8 @@ func (r *routes) keep(used *connection, head *http.Response) bool {
 	}
 
 	used.responded = time.Now()
+	r.proven.proofs.Add(1)
+	r.proven.isFutile.Store(false)
 	r.active.Load().address.Store(used.address.Load())
 	select {
 	case r.proven.idle <- used:
@@ -77,8 +81,8 @@ func (r *routes) keep(used *connection, head *http.Response) bool {
 	return true
 }
 
-// connectionFor returns the first proven connection from any source, or else a new one. A wait or stream has no limit
-// on its patience, because it would stay at a silent node for its whole length.
+// connectionFor returns the first proven connection from any source. If probes are futile, it returns a new one, except
+// to a wait or stream, which would stay at a silent node for its whole length.
 func (t *transport) connectionFor(ctx context.Context, isLong bool) (*connection, error) {
 	if idle := t.routes.proven.take(); idle != nil {
 		return idle, nil
@@ -86,10 +90,7 @@ func (t *transport) connectionFor(ctx context.Context, isLong bool) (*connection
 
 	ctx, giveUp := context.WithCancel(ctx)
 	defer giveUp()
-	if !isLong {
-		defer time.AfterFunc(proofPatience, giveUp).Stop()
-	}
-	go t.probeUntil(ctx, giveUp)
+	go t.probeUntil(ctx, giveUp, isLong)
 
 	select {
 	case idle := <-t.routes.proven.idle:
@@ -100,9 +101,12 @@ func (t *transport) connectionFor(ctx context.Context, isLong bool) (*connection
 }
 
 // probeUntil probes new connections at growing intervals, until ctx is done or no proof is needed.
-func (t *transport) probeUntil(ctx context.Context, giveUp func()) {
+func (t *transport) probeUntil(ctx context.Context, giveUp func(), isLong bool) {
 	defer giveUp()
 	for sent := 0; ctx.Err() == nil && t.routes.balancer.needsProof(); sent++ {
+		if !isLong && t.routes.proven.isFutile.Load() {
+			return
+		}
 		go t.probeNew(sent)
 		sleep(ctx, searchInterval<<min(sent, 3))
 	}
@@ -117,8 +121,12 @@ func (t *transport) probeNew(skipped int) {
 
 	ctx, cancel := context.WithTimeout(t.routes.open, attemptTimeout)
 	defer cancel()
+	proofs := t.routes.proven.proofs.Load()
 	if created, err := t.routes.newConnection(skipped); err == nil {
 		t.prove(ctx, created)
+	}
+	if t.routes.proven.proofs.Load() == proofs {
+		t.routes.proven.isFutile.Store(true)
 	}
 }
 

@@ -22,8 +22,6 @@ use super::liveness::{PROBE_INTERVAL, PROBE_TIMEOUT, SEARCH_INTERVAL, probe};
 const PROOF_PERIOD: Duration = Duration::from_secs(30);
 /// A pool closes a connection that is idle for longer, and would replace it with an unproven one.
 const PROOF_LIFETIME: Duration = Duration::from_secs(8);
-/// How long an attempt waits for a proven connection, unless it is a wait or a stream.
-const PROOF_PATIENCE: Duration = Duration::from_secs(3);
 /// Proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node.
 const MAX_PROBES: usize = 512;
 /// How many new connections may look for a node that responds.
@@ -49,6 +47,9 @@ pub(super) struct Balancer {
     idle: VecDeque<(Connection, Instant)>,
     /// The probes on new connections.
     probes: Vec<JoinHandle<()>>,
+    /// When the latest finished probe began. If nothing was proven since, probes are futile.
+    probed: Option<Instant>,
+    proved: Option<Instant>,
 }
 
 impl Balancer {
@@ -96,6 +97,7 @@ impl Routes {
         }
 
         balancer.restarted = Some(now);
+        balancer.probed = None;
         balancer.idle.clear();
         let is_silent = std::mem::replace(&mut balancer.is_silent, watch::Sender::new(false));
         drop(balancer);
@@ -104,8 +106,8 @@ impl Routes {
         is_silent.send_replace(true);
     }
 
-    /// Sends a request on the first proven connection from any source, or else on a new one. The response's extensions
-    /// have that [`Connection`], to [keep](Self::keep) once the body has been read.
+    /// Sends a request on the first proven connection from any source, or on a new one if probes are futile. The
+    /// response's extensions have that [`Connection`], to [keep](Self::keep) once the body has been read.
     pub(super) async fn send_proven(
         self: &Arc<Self>,
         request: reqwest::RequestBuilder,
@@ -115,9 +117,7 @@ impl Routes {
         let proven = tokio::select! {
             biased;
             idle = self.next_idle() => Some(idle),
-            () = self.keep_probing() => None,
-            // A wait or stream would stay at a silent node for its whole length.
-            () = sleep(PROOF_PATIENCE), if !is_wait(request.url()) => None,
+            () = self.keep_probing(is_wait(request.url())) => None,
         };
         let Some(connection) = proven.or_else(|| self.new_connection(0)) else {
             return shared_pool.execute(request).await;
@@ -134,7 +134,9 @@ impl Routes {
     pub(super) fn keep(&self, connection: Connection, status: StatusCode) -> bool {
         let is_proof = status != StatusCode::GONE && !status.is_server_error();
         if is_proof {
-            self.balancer().idle.push_back((connection, Instant::now()));
+            let mut balancer = self.balancer();
+            balancer.proved = Some(Instant::now());
+            balancer.idle.push_back((connection, Instant::now()));
             self.offers.add_permits(1);
         }
         is_proof
@@ -154,9 +156,12 @@ impl Routes {
     }
 
     /// Probes new connections at growing intervals, for as long as proof is needed.
-    async fn keep_probing(self: &Arc<Self>) {
+    async fn keep_probing(self: &Arc<Self>, is_long: bool) {
+        // A wait or stream would stay at a silent node for its whole length.
+        let goes_on = |it: &Balancer| it.needs_proof() && (is_long || it.probed <= it.proved);
+
         let mut sent = 0;
-        while self.balancer().needs_proof() {
+        while goes_on(&self.balancer()) {
             self.start_probe(sent);
             sleep(SEARCH_INTERVAL * (1 << sent.min(3))).await;
             sent += 1;
@@ -170,7 +175,11 @@ impl Routes {
         if balancer.probes.len() < MAX_PROBES {
             let routes = Arc::clone(self);
             balancer.probes.push(tokio::spawn(async move {
+                let began = Some(Instant::now());
                 routes.prove(routes.new_connection(skipped), PROBE_TIMEOUT).await;
+
+                let mut balancer = routes.balancer();
+                balancer.probed = balancer.probed.max(began);
             }));
         }
     }

@@ -17,8 +17,6 @@ import type { Route } from './endpoints.js';
 const PROOF_PERIOD = 30_000;
 /** A pool closes a connection that is idle for longer, and would replace it with an unproven one. */
 const PROOF_LIFETIME = 8000;
-/** How long an attempt waits for a proven connection, unless it is a wait or a stream. */
-const PROOF_PATIENCE = 3000;
 /** Proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node. */
 const MAX_PROBES = 512;
 export const PROBE_TIMEOUT = 6000;
@@ -68,6 +66,9 @@ export class Balancer {
   readonly #waiting = new Set<(proven: Connection) => void>();
   /** How many probes are in flight on new connections. */
   #probes = 0;
+  /** When the latest finished probe began. If nothing was proven since, probes are futile. */
+  #probed = -Infinity;
+  #proved = -Infinity;
   #restarted = -Infinity;
   #proofUntil = -Infinity;
   #searched = -Infinity;
@@ -94,6 +95,7 @@ export class Balancer {
     if (isKnown) return;
 
     this.#restarted = now();
+    this.#probed = -Infinity;
     this.closeIdle();
     this.#reconnect();
     for (const abandon of this.busyRoutes) abandon();
@@ -106,14 +108,12 @@ export class Balancer {
     return now() < previous + SEARCH_PAUSE ? 1 : SEARCH_WIDTH;
   }
 
-  /** Sends a request on a proven connection, or else on a new one. */
+  /** Sends a request on a proven connection, or on a new one if probes are futile. */
   send(request: HttpRequest, isWait: boolean): Exchange {
     const cancelled = new AbortController();
     let exchange: Exchange | undefined;
     const send = async (): Promise<HttpResponse> => {
-      // A wait or stream would stay at a silent node for its whole length.
-      const end = isWait || request.stream ? Infinity : now() + PROOF_PATIENCE;
-      const proven = this.#take() ?? (await this.#awaitProven(end, cancelled.signal));
+      const proven = this.#take() ?? (await this.#awaitProven(isWait || request.stream, cancelled.signal));
       const connection = proven ?? this.#current().newConnection(0);
       let response: HttpResponse | undefined;
       try {
@@ -138,7 +138,7 @@ export class Balancer {
   }
 
   /** Probes at growing intervals, and returns the first proven connection from any source. */
-  #awaitProven(end: number, signal: AbortSignal): Promise<Connection | undefined> {
+  #awaitProven(isLong: boolean, signal: AbortSignal): Promise<Connection | undefined> {
     return new Promise((resolve) => {
       let timer: ReturnType<typeof setTimeout> | undefined;
       const finish = (proven?: Connection): void => {
@@ -147,14 +147,14 @@ export class Balancer {
         resolve(proven);
       };
       const probe = (sent: number): void => {
-        if (now() >= end || !this.needsProof) {
+        // A wait or stream would stay at a silent node for its whole length.
+        if ((this.#probed > this.#proved && !isLong) || !this.needsProof) {
           finish();
           return;
         }
 
         this.startProbe(sent);
-        const delay = Math.min(SEARCH_INTERVAL * 2 ** Math.min(sent, 3), end - now());
-        timer = setTimeout(probe, Math.max(delay, 0), sent + 1);
+        timer = setTimeout(probe, SEARCH_INTERVAL * 2 ** Math.min(sent, 3), sent + 1);
         platform.unref(timer);
       };
 
@@ -169,8 +169,12 @@ export class Balancer {
     if (this.#probes >= MAX_PROBES) return;
 
     const connection = this.#current().newConnection(skipped);
+    const began = now();
     this.#probes++;
-    void this.#prove(connection, PROBE_TIMEOUT).finally(() => this.#probes--);
+    void this.#prove(connection, PROBE_TIMEOUT).finally(() => {
+      this.#probes--;
+      this.#probed = Math.max(this.#probed, began);
+    });
   }
 
   /** Returns whether an idle connection responds to a probe within `limit`. */
@@ -203,6 +207,7 @@ export class Balancer {
       return false;
     }
 
+    this.#proved = now();
     this.#current().preferAddress(connection.address);
     const [first] = this.#waiting;
     if (first) first(connection);

@@ -27,8 +27,6 @@ from .wire import ATTEMPT_TIMEOUT, Attempt, Wire
 _PROOF_PERIOD = 30.0
 """How long attempts need proven connections after the last sign of a silent node."""
 _PROOF_LIFETIME = 8.0
-_PROOF_PATIENCE = 3.0
-"""How long an attempt waits for a proven connection, unless it is a wait or a stream."""
 _MAX_PROBES = 512
 """Proves enough connections for 1,000 distant sessions, although some probes get no response."""
 SEARCH_INTERVAL = 0.2
@@ -59,6 +57,9 @@ class Balancer:
         self._waiting = {False: deque[Signal](), True: deque[Signal]()}
         self._probes = 0
         """How many probes are in flight on new connections."""
+        self._proved = -math.inf
+        self._probed = -math.inf
+        """When the latest finished probe began. If nothing was proven since, probes are futile."""
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
@@ -75,6 +76,7 @@ class Balancer:
             if is_known:
                 return
             self._restarted = now()
+            self._probed = -math.inf
         self.close_idle()
         self._restart()
 
@@ -88,9 +90,8 @@ class Balancer:
         route, end = attempt.route, now() + attempt.timeout
         pinned = response = None
         if self.needs_proof:
-            # A wait or stream would stay at a silent node for its whole length.
-            give_up = end if is_wait or attempt.is_stream else min(end, now() + _PROOF_PATIENCE)
-            attempt.route = pinned = await self._acquire(wire, give_up, attempt.aborts)
+            is_long = is_wait or attempt.is_stream
+            attempt.route = pinned = await self._acquire(wire, end, attempt.aborts, is_long=is_long)
             attempt.timeout = end - now()
             attempt.connect_timeout = min(attempt.connect_timeout, attempt.timeout)
         else:
@@ -108,14 +109,18 @@ class Balancer:
             self._note_report(response)
         return response
 
-    async def _acquire(self, wire: Wire, end: float, aborts: Sequence[Signal]) -> Route:
-        """Returns the first proven connection from any source, or else a new one."""
+    async def _acquire(
+        self, wire: Wire, end: float, aborts: Sequence[Signal], *, is_long: bool
+    ) -> Route:
+        """Returns the first proven connection from any source, or a new one if that is futile."""
         waiting = self._waiting[isinstance(wire, SocketWire)]
         waiting.append(woken := Signal())
         sent = 0
         try:
             while not (proven := self.take(wire)) and now() < end:
-                if any_set(aborts) or not self.needs_proof:
+                # A wait or stream would stay at a silent node for its whole length.
+                gives_up = self._probed > self._proved and not is_long
+                if gives_up or any_set(aborts) or not self.needs_proof:
                     break
                 if woken.is_set:  # Another attempt has taken the connection.
                     waiting.appendleft(woken := Signal())
@@ -137,7 +142,9 @@ class Balancer:
                 self._probes += 1
             try:
                 if self._probes <= _MAX_PROBES:
+                    began = now()
                     await self.prove(via, self._current().pinned(skipped), ATTEMPT_TIMEOUT, [abort])
+                    self._probed = max(self._probed, began)
             finally:
                 with self._mutex:
                     self._probes -= 1
@@ -166,7 +173,7 @@ class Balancer:
             pinned.close()
             return False
 
-        pinned.last_response = now()
+        pinned.last_response = self._proved = now()
         self._current().address = pinned.address
         self._idle[isinstance(wire, SocketWire)].append(pinned)
         with contextlib.suppress(IndexError):

@@ -16,9 +16,6 @@ final class Dispatcher {
     /** The time between the first probes on new connections to a single URL. */
     static final Duration SEARCH_INTERVAL = Duration.ofMillis(200);
 
-    /** How long an attempt waits for a proven connection, unless it is a wait or a stream. */
-    private static final Duration PROOF_PATIENCE = Duration.ofSeconds(3);
-
     /** Proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node. */
     private static final int MAX_PROBES = 512;
 
@@ -48,38 +45,40 @@ final class Dispatcher {
         this.background = background;
     }
 
-    /** While a node is silent, returns the first proven connection from any source, or else a new one. */
+    /** While a node is silent, returns the first proven connection from any source, or a new one if that is futile. */
     CompletableFuture<Target> choose(Routes.Lease lease, boolean isWait, Cancellation cancellation) {
         if (!balancer.needsProof()) {
             return locate(lease, false);
         }
 
         var proven = cancellation.bind(routes.proven().await());
-        // A wait or stream would stay at a silent node for its whole length.
-        if (!isWait && !proven.isDone()) {
-            scheduler.after(PROOF_PATIENCE, () -> proven.complete(Optional.empty()));
-        }
-        probeUntil(proven, lease, 0);
+        probeUntil(proven, lease, isWait, 0);
         return proven.thenCompose(found ->
                 found.map(CompletableFuture::completedFuture).orElseGet(() -> locate(routes.leaseOwn(lease, 0), true)));
     }
 
-    private void probeUntil(CompletableFuture<Optional<Target>> proven, Routes.Lease lease, int sent) {
-        if (proven.isDone() || !balancer.needsProof()) {
+    private void probeUntil(CompletableFuture<Optional<Target>> proven, Routes.Lease lease, boolean isWait, int sent) {
+        // A wait or stream would stay at a silent node for its whole length.
+        boolean givesUp = !isWait && routes.proven().isFutile();
+        if (givesUp || proven.isDone() || !balancer.needsProof()) {
             proven.complete(Optional.empty());
             return;
         }
 
         startProbe(lease, sent);
         Duration delay = SEARCH_INTERVAL.multipliedBy(1L << Math.min(sent, 3));
-        scheduler.after(delay, () -> scheduler.execute(() -> probeUntil(proven, lease, sent + 1)));
+        scheduler.after(delay, () -> scheduler.execute(() -> probeUntil(proven, lease, isWait, sent + 1)));
     }
 
     /** Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it. */
     void startProbe(Routes.Lease attempt, int skipped) {
         if (probes.tryAcquire()) {
             var target = Futures.attempt(() -> locate(routes.leaseOwn(attempt, skipped), true));
-            prove(attempt, target, Transport.ATTEMPT_TIMEOUT, background).thenRun(probes::release);
+            long proofs = routes.proven().proofs();
+            prove(attempt, target, Transport.ATTEMPT_TIMEOUT, background).thenRun(() -> {
+                probes.release();
+                routes.proven().noteProbeEnded(proofs);
+            });
         }
     }
 

@@ -33,6 +33,8 @@ final class ProvenConnections {
     private final List<ConnectionPool> pools = new ArrayList<>();
     private final Deque<Idle> idle = new ArrayDeque<>();
     private final Deque<CompletableFuture<Optional<Target>>> waiting = new ArrayDeque<>();
+    private long proofs;
+    private boolean isFutile;
     private boolean isClosed;
 
     ProvenConnections(Scheduler scheduler, Supplier<ConnectionPool> newPool) {
@@ -69,6 +71,19 @@ final class ProvenConnections {
         return waiting.getLast();
     }
 
+    synchronized long proofs() {
+        return proofs;
+    }
+
+    synchronized void noteProbeEnded(long proofsAtItsStart) {
+        isFutile |= proofs == proofsAtItsStart;
+    }
+
+    /** Returns whether nothing has been proven since a failed probe began. */
+    synchronized boolean isFutile() {
+        return isFutile;
+    }
+
     void offer(Target proven) {
         var first = waiterOrIdle(proven);
         while (first != null && !first.complete(Optional.of(proven))) {
@@ -77,6 +92,8 @@ final class ProvenConnections {
     }
 
     private synchronized @Nullable CompletableFuture<Optional<Target>> waiterOrIdle(Target proven) {
+        proofs++;
+        isFutile = false;
         if (isClosed) {
             proven.pool().release();
             return null;
@@ -102,6 +119,7 @@ final class ProvenConnections {
     }
 
     synchronized void retire(Predicate<ConnectionPool> which) {
+        isFutile = false;
         pools.removeIf(which);
         List.copyOf(idle).stream().filter(it -> which.test(it.target().pool())).forEach(this::expire);
     }
