@@ -298,10 +298,9 @@ step_client_mutations() { need_python && with_release clients/check mutations; }
 inputs[library_benchmarks]='api/conformance/runner clients/go/internal/driver tests/bench/libraries tests/company/application.py'
 step_library_benchmarks() { with_release tests/bench/libraries/run --library go; }
 
-# This too only shows that the measurements still work. RabbitMQ is unpacked and not installed, so no system service starts.
+# This too only shows that the measurements still work.
 inputs[job_benchmarks]='tests/bench/jobs'
 step_job_benchmarks() {
-	apt-get update -qq
 	go -C tests/bench/jobs test ./...
 	with_release tests/bench/jobs/run --rounds 1 --duration 1s --rate 20 --waiting 3000
 }

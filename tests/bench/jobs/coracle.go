@@ -81,6 +81,9 @@ func (s *coracleService) createQueue(ctx context.Context, load scenario) (_ queu
 	if err := q.producer.Queue(q.name).Configure(ctx, api.QueueConfigRequest{}); err != nil {
 		return nil, err
 	}
+	if load.name == "rejections" {
+		return &coracleRejections{coracleQueue: q}, nil
+	}
 	if load.usesTopic() {
 		return createTopic(ctx, q)
 	}

@@ -40,7 +40,12 @@ func (s scenario) usesTopic() bool {
 }
 
 // includes reports whether a service takes part. RabbitMQ's quorum queues keep no log of consumed messages.
-func (s scenario) includes(service string) bool { return service != "rabbitmq" || !s.usesTopic() }
+func (s scenario) includes(service string) bool {
+	if s.name == "rejections" {
+		return service == "coracle"
+	}
+	return service != "rabbitmq" || !s.usesTopic()
+}
 
 // load is one round on one queue.
 type load struct {

@@ -54,7 +54,7 @@ func main() {
 func parseOptions() (*options, error) {
 	o := &options{}
 	listFlag(&o.services, "services", "coracle,rabbitmq,nats")
-	listFlag(&o.scenarios, "scenarios", "single,batch,stream,subscription,forwarding,latency,memory")
+	listFlag(&o.scenarios, "scenarios", "single,rejections,batch,stream,subscription,forwarding,latency,memory")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds of each scenario except memory")
 	flag.DurationVar(&o.duration, "duration", 2*time.Second, "time for which a service is sent jobs in one round")
 	flag.DurationVar(&o.warmup, "warmup", 500*time.Millisecond, "duration of an unmeasured first round")

@@ -73,6 +73,8 @@ func describe(o *options, s scenario) (title string, _ []metric) {
 	switch s.name {
 	case "single":
 		return fmt.Sprintf("Single sends, %d in flight", s.inFlight()), throughputMetrics
+	case "rejections":
+		return fmt.Sprintf("Single sends, with a rejected one every %v", rejectionInterval), throughputMetrics
 	case "batch":
 		return fmt.Sprintf("Batches of %d, %d in flight", s.batchSize, s.inFlight()), throughputMetrics
 	case "stream", "subscription", "forwarding":
