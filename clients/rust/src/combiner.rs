@@ -1,24 +1,28 @@
-//! Combines the first attempts of concurrent sends to a queue, or publishes to a topic.
+//! Combines the attempts of concurrent sends to a queue, or publishes to a topic.
 //!
 //! An attempt leaves at once unless [`MAX_IN_FLIGHT`] requests are in flight. Those that wait leave together when one of
-//! them ends, or when they fill a request. Every later attempt of a call is an ordinary single request.
+//! them ends, or when they fill a request. Retries share requests too, or an overloaded node would get a hundred for each
+//! one that has failed.
 //!
 //! Requests run in tasks, so that a caller that stops polling holds up no other.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coracle_api::{Effect, MAX_COMBINED_SENDS};
+use futures::FutureExt;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::call::ApiCall;
-use crate::transport::{Attempt, AttemptError};
+use crate::transport::{AttemptError, SharedAttempt};
 use crate::{Coracle, Error};
 
 const MAX_IN_FLIGHT: usize = 4;
+/// From this number on, even full requests wait. A node works on all at once, so in a larger burst none might finish in time.
+const MAX_FULL_IN_FLIGHT: usize = 16;
 const MAX_BYTES: usize = 256 << 10;
 
 /// The queues and topics of a client that have a request in flight.
@@ -28,7 +32,7 @@ pub(crate) struct Combiner(Mutex<HashMap<Target, Traffic>>);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Target {
     path: String,
-    /// Calls with the same deadline end in the order of their start, so none waits past its deadline.
+    /// A request ends with the earliest of its calls, so those with a short deadline travel apart.
     deadline: Duration,
 }
 
@@ -40,9 +44,9 @@ struct Traffic {
 
 #[derive(Debug)]
 struct WaitingSend {
-    call: ApiCall,
-    started: Instant,
-    result: oneshot::Sender<Result<Attempt, Error>>,
+    call: Arc<ApiCall>,
+    end: Instant,
+    result: oneshot::Sender<Result<SharedAttempt, Error>>,
 }
 
 /// Counts as one request in flight.
@@ -53,7 +57,7 @@ struct Slot {
 }
 
 impl Coracle {
-    /// Sends or publishes one message. Its first attempt may share a request with those of concurrent calls.
+    /// Sends or publishes one message. Its attempts may share requests with those of concurrent calls.
     pub(crate) async fn send_message<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T, Error> {
         if !self.transport.can_combine(&call) {
             return self.request_json(call).await;
@@ -61,52 +65,78 @@ impl Coracle {
 
         let call = self.traced(call);
         let call = self.transport.with_valid_key(&call);
-        let started = Instant::now();
-        let (result, receiver) = oneshot::channel();
-        self.enqueue(WaitingSend { call: ApiCall::clone(&call), started, result });
-
-        let first = receiver.await.unwrap_or_else(|_| {
-            let detail = "the runtime that sent the request has shut down".to_owned();
-            Ok(Err(AttemptError::Interrupted { detail, effect: Effect::Unknown }))
-        })?;
-        if let Ok(response) = &first {
-            return response.json();
-        }
-
-        let left = self.deadline().saturating_sub(started.elapsed());
+        let share = |call: ApiCall, end| self.attempt_shared(call, end).boxed();
         tokio::select! {
             biased;
-            result = self.transport.resume(&call, left, Some(first)) => result?.json(),
+            result = self.transport.send_with(&call, self.deadline(), Some(&share)) => result?.json(),
             () = self.lifecycle.closing() => Err(Error::Closed { effect: Effect::Unknown }),
         }
     }
 
-    fn enqueue(&self, send: WaitingSend) {
-        let target = Target { path: send.call.path_without_query().to_owned(), deadline: self.deadline() };
+    async fn attempt_shared(&self, call: ApiCall, end: Instant) -> Result<SharedAttempt, Error> {
+        self.lifecycle.check_open()?;
+        let target = Target { path: call.path_without_query().to_owned(), deadline: self.deadline() };
+        let call = Arc::new(call);
+        let (result, mut receiver) = oneshot::channel();
+        self.enqueue(target.clone(), WaitingSend { call: call.clone(), end, result });
+
+        let interrupted = |detail: &str, effect| {
+            let attempt = Err(AttemptError::Interrupted { detail: detail.to_owned(), effect });
+            Ok(SharedAttempt { attempt, needs_own_request: false })
+        };
+        let received = match timeout_at(end, &mut receiver).await {
+            Ok(received) => received,
+            Err(_) if self.combiner.withdraw(&target, &call) => {
+                return interrupted("earlier sends have got no response in time", Effect::None);
+            }
+            Err(_) => receiver.await,
+        };
+        received.unwrap_or_else(|_| {
+            interrupted("the runtime that sent the request has shut down", Effect::Unknown)
+        })
+    }
+
+    fn enqueue(&self, target: Target, send: WaitingSend) {
         let mut targets = self.combiner.targets();
         let traffic = targets.entry(target.clone()).or_default();
         traffic.waiting.push(send);
-        if traffic.in_flight >= MAX_IN_FLIGHT && !traffic.is_full() {
+        let sends = traffic.take_request(traffic.in_flight);
+        if sends.is_empty() {
             return;
         }
 
         traffic.in_flight += 1;
-        let sends = std::mem::take(&mut traffic.waiting);
         drop(targets);
         tokio::spawn(Slot { client: self.clone(), target, is_held: true }.drain(sends));
     }
 }
 
 impl Combiner {
+    /// Returns whether the call was still waiting.
+    fn withdraw(&self, target: &Target, call: &Arc<ApiCall>) -> bool {
+        let mut targets = self.targets();
+        let Some(Traffic { waiting, .. }) = targets.get_mut(target) else { return false };
+        waiting.extract_if(.., |send| Arc::ptr_eq(&send.call, call)).next().is_some()
+    }
+
     fn targets(&self) -> MutexGuard<'_, HashMap<Target, Traffic>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Traffic {
-    fn is_full(&self) -> bool {
-        let bytes: usize = self.waiting.iter().map(|send| send.call.body_bytes()).sum();
-        self.waiting.len() == MAX_COMBINED_SENDS || bytes >= MAX_BYTES
+    /// Takes the oldest sends that fit into a request, if that may leave beside `others`.
+    fn take_request(&mut self, others: usize) -> Vec<WaitingSend> {
+        let mut count = 0;
+        let mut bytes = 0;
+        while count < self.waiting.len().min(MAX_COMBINED_SENDS) && bytes < MAX_BYTES {
+            bytes += self.waiting[count].call.body_bytes();
+            count += 1;
+        }
+
+        let is_full = count == MAX_COMBINED_SENDS || bytes >= MAX_BYTES;
+        let limit = if is_full { MAX_FULL_IN_FLIGHT } else { MAX_IN_FLIGHT };
+        if others < limit { self.waiting.drain(..count).collect() } else { Vec::new() }
     }
 }
 
@@ -127,8 +157,9 @@ impl Slot {
     fn take_waiting(&mut self) -> Vec<WaitingSend> {
         let mut targets = self.client.combiner.targets();
         let traffic = targets.get_mut(&self.target).expect("a target is listed while it has a slot");
-        if !traffic.waiting.is_empty() && traffic.in_flight <= MAX_IN_FLIGHT {
-            return std::mem::take(&mut traffic.waiting);
+        let sends = traffic.take_request(traffic.in_flight - 1);
+        if !sends.is_empty() {
+            return sends;
         }
 
         self.is_held = false;
@@ -137,10 +168,10 @@ impl Slot {
     }
 
     async fn attempt(&self, sends: Vec<WaitingSend>) {
-        let Some(oldest) = sends.first() else { return };
+        let Some(end) = sends.iter().map(|send| send.end).min() else { return };
         let Coracle { lifecycle, transport, .. } = &self.client;
-        let left = self.target.deadline.saturating_sub(oldest.started.elapsed());
-        let calls: Vec<_> = sends.iter().map(|send| &send.call).collect();
+        let left = end.saturating_duration_since(Instant::now());
+        let calls: Vec<_> = sends.iter().map(|send| &*send.call).collect();
 
         let closed = |effect| calls.iter().map(|_| Err(Error::Closed { effect })).collect();
         let results = if lifecycle.check_open().is_err() {

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::affinity::ClusterAffinity;
 use self::attempt_deadline::AttemptDeadline;
-pub(crate) use self::combined::Combining;
+pub(crate) use self::combined::{Combining, ShareFn, SharedAttempt};
 pub(crate) use self::credentials::{CredentialSource, Credentials};
 pub(crate) use self::failure::AttemptError;
 use self::failure::{classify_send_error, interrupted, is_foreign_page, is_unsent, timed_out, tls_failure};
@@ -129,7 +129,7 @@ impl Transport {
 
     /// Sends a call, retrying and failing over until it has a final result or `deadline` has passed.
     pub(crate) async fn send(&self, call: &ApiCall, deadline: Duration) -> Result<ApiResponse, Error> {
-        self.resume(&self.with_valid_key(call), deadline, None).await
+        self.send_with(&self.with_valid_key(call), deadline, None).await
     }
 
     /// Replaces a call's idempotency key if the cluster would reject it as expired.
@@ -142,12 +142,12 @@ impl Transport {
         }
     }
 
-    /// Like [`Self::send`], for a call whose `first` attempt may already have been made.
-    pub(crate) async fn resume(
+    /// Like [`Self::send`], and makes the attempts through `share` for as long as that can work.
+    pub(crate) async fn send_with(
         &self,
         call: &ApiCall,
         deadline: Duration,
-        mut first: Option<Attempt>,
+        mut share: Option<&ShareFn<'_>>,
     ) -> Result<ApiResponse, Error> {
         let waits_until = Instant::now() + call.wait;
         let end = waits_until + deadline;
@@ -164,8 +164,12 @@ impl Transport {
             // A requested wait is always allowed in full, even past the deadline, because waiting is not a failure.
             let timeout = self.attempt_timeout.min(if call.wait.is_zero() { left } else { deadline });
             let generation = self.rotation.generation();
-            let attempt = match first.take() {
-                Some(attempt) => attempt,
+            let attempt = match share {
+                Some(attempt_shared) => {
+                    let shared = attempt_shared(ApiCall::clone(&call), end).await?;
+                    share.take_if(|_| shared.needs_own_request);
+                    shared.attempt
+                }
                 None => self.send_once(&call, timeout + call.wait).await?,
             };
             let failure = match attempt {

@@ -1,4 +1,4 @@
-//! Makes the first attempts of several sends in one request, and gives each the outcome that it would have had alone.
+//! Makes the attempts of several sends in one request, and gives each the outcome that it would have had alone.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use coracle_api::{CombinedResult, CombinedResults, CombinedSend, CombinedSends, Effect, ErrorCode, Problem};
+use futures::future::BoxFuture;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
@@ -18,6 +19,17 @@ use crate::call::ApiCall;
 const MAX_VALUE_BYTES: usize = 32 << 10;
 /// How long sends travel alone after an older server or a proxy has rejected a shared request.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_mins(10);
+
+/// Makes an attempt that may share its request, for a call that ends at the given time.
+pub(crate) type ShareFn<'a> =
+    dyn Fn(ApiCall, Instant) -> BoxFuture<'a, Result<SharedAttempt, Error>> + Sync + 'a;
+
+#[derive(Debug)]
+pub(crate) struct SharedAttempt {
+    pub attempt: Attempt,
+    /// Whether another shared request would fail in the same way.
+    pub needs_own_request: bool,
+}
 
 /// Whether sends may share requests.
 #[derive(Debug)]
@@ -50,32 +62,42 @@ impl Transport {
         &self,
         calls: &[&ApiCall],
         left: Duration,
-    ) -> Vec<Result<Attempt, Error>> {
+    ) -> Vec<Result<SharedAttempt, Error>> {
         let timeout = self.attempt_timeout.min(left);
+        let ordinary = |attempt| SharedAttempt { attempt, needs_own_request: false };
         if let [only] = calls {
-            return vec![self.send_once(only, timeout).await];
+            return vec![self.send_once(only, timeout).await.map(ordinary)];
         }
 
         let route = self.routes.in_use();
         let attempts = match self.send_shared(calls, timeout).await {
-            Ok(attempts) => attempts,
-            Err(failure) => return calls.iter().map(|_| Ok(Err(failure.clone()))).collect(),
+            Ok(Ok(attempts)) => attempts,
+            Ok(Err(failure)) => return calls.iter().map(|_| Ok(ordinary(Err(failure.clone())))).collect(),
+            Err(failure) => {
+                let alone = || SharedAttempt { attempt: Err(failure.clone()), needs_own_request: true };
+                return calls.iter().map(|_| Ok(alone())).collect();
+            }
         };
         if attempts.iter().any(|attempt| attempt.as_ref().is_err_and(|failure| failure.retry().1)) {
             self.routes.fail_over(route);
         }
-        attempts.into_iter().map(Ok).collect()
+        attempts.into_iter().map(ordinary).map(Ok).collect()
     }
 
-    /// A failure of the shared request says nothing about any one message, so it is always retryable.
-    async fn send_shared(&self, calls: &[&ApiCall], timeout: Duration) -> Result<Vec<Attempt>, AttemptError> {
+    /// A failure of the shared request says nothing about any one message, so it is always retryable. The outer error is
+    /// one that another shared request would repeat.
+    async fn send_shared(
+        &self,
+        calls: &[&ApiCall],
+        timeout: Duration,
+    ) -> Result<Result<Vec<Attempt>, AttemptError>, AttemptError> {
         let retryable =
             |error: Error| AttemptError::Interrupted { detail: error.to_string(), effect: error.effect() };
         let request = shared_call(calls).map_err(retryable)?;
 
         let response = match self.send_once(&request, timeout).await.map_err(retryable)? {
             Ok(response) => response,
-            Err(failure) if failure.retry().0 => return Err(failure),
+            Err(failure) if failure.retry().0 => return Ok(Err(failure)),
             Err(failure) => {
                 if matches!(failure.code(), Some(ErrorCode::RouteNotFound | ErrorCode::Unrecognised)) {
                     *self.combining.unsupported_at() = Some(Instant::now());
@@ -90,7 +112,7 @@ impl Transport {
                 format!("there is not one result per send sends={} results={}", calls.len(), results.len());
             return Err(AttemptError::Interrupted { detail, effect: Effect::Unknown });
         }
-        Ok(results.into_iter().map(|result| own_attempt(&response, result)).collect())
+        Ok(Ok(results.into_iter().map(|result| own_attempt(&response, result)).collect()))
     }
 }
 

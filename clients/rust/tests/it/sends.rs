@@ -98,8 +98,7 @@ async fn each_send_has_its_own_result_and_retries() {
 
 #[tokio::test]
 async fn after_a_failed_shared_request_each_send_is_repeated_with_its_key() {
-    let failures: [fn() -> Reply; 4] = [
-        || Reply::Cut,
+    let failures: [fn() -> Reply; 3] = [
         || Reply::problem(ErrorCode::TooLarge),
         || Reply::json(200, r#"{"results":[]}"#),
         || Reply::json(200, "not JSON"),
@@ -113,7 +112,7 @@ async fn after_a_failed_shared_request_each_send_is_repeated_with_its_key() {
     .await;
     let client = Coracle::builder().endpoints([&fake.url]).build().unwrap();
 
-    for letters in ["1234!a", "1234!bc", "1234!def", "1234!ghij"] {
+    for letters in ["1234!a", "1234!bc", "1234!def"] {
         let before = fake.seen().len();
         let mut results = send_each(&client, letters).await;
         assert_eq!(results.remove(4).unwrap_err().error_code(), Some(ErrorCode::QueueFull));
@@ -125,6 +124,43 @@ async fn after_a_failed_shared_request_each_send_is_repeated_with_its_key() {
             let repeat = seen.iter().find(|request| request.header("idempotency-key") == key).unwrap();
             assert_eq!(BASE64.encode(&repeat.body), send.base64);
         }
+    }
+}
+
+#[tokio::test]
+async fn the_retries_of_a_shared_request_share_requests_too() {
+    let mut is_first = true;
+    let (fake, client) = start(move |request| match is_shared(request) {
+        true if std::mem::take(&mut is_first) => Reply::Cut,
+        true => accept(request),
+        false => Reply::Hang,
+    })
+    .await;
+
+    let full = join_all((0..100).map(|_| client.queue("q").send("x").into_future()));
+    tokio::select! {
+        biased;
+        results = send_each(&client, "1234") => panic!("the sends ended: {results:?}"),
+        results = full => assert!(results.iter().all(Result::is_ok)),
+    }
+    assert_eq!(fake.seen().iter().filter(|request| is_shared(request)).count(), 2);
+}
+
+#[tokio::test]
+async fn a_burst_has_a_bounded_number_of_requests_in_flight() {
+    let is_burst = |request: &Request| request.target.starts_with("/v1/queues/q/");
+    let (fake, client) =
+        start(move |request| if is_burst(request) { Reply::Hang } else { accept(request) }).await;
+    let in_flight = || fake.seen().iter().filter(|request| is_burst(request)).count();
+
+    let burst = join_all((0..2_000).map(|_| client.queue("q").send("x").into_future()));
+    let later = async {
+        wait::until("the first requests arrive", async || in_flight() >= 16).await;
+        client.queue("other").send("x").await.unwrap();
+    };
+    tokio::select! {
+        _ = burst => panic!("the sends ended"),
+        () = later => assert_eq!(in_flight(), 16),
     }
 }
 

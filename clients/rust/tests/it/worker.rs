@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
-use coracle_client::{Coracle, Error, LossReason, Postpone, Queue};
+use coracle_client::{Coracle, Error, JobFeed, LossReason, Nack, Postpone, Queue};
 use coracle_test_support::wait;
 use serde_json::json;
 use tokio::sync::Notify;
@@ -39,6 +39,19 @@ fn denied() -> Reply {
 fn settled(fake: &Fake) -> Vec<String> {
     let targets = fake.seen().into_iter().map(|request| request.target.replace("/v1/queues/mail/", ""));
     targets.filter(|target| target.starts_with("ack") || target.starts_with("nack")).collect()
+}
+
+#[tokio::test]
+async fn the_stopped_jobs_of_a_feed_are_requeued_together() {
+    let (fake, queue) = one_message(|| Reply::json(200, MESSAGE.replace("7-0", "8-0"))).await;
+    let feed = JobFeed::start(queue.clone(), queue.worker()).await.unwrap();
+    let first = feed.receive(1, Duration::ZERO).await.unwrap().remove(0);
+    let second = feed.receive(1, Duration::ZERO).await.unwrap().remove(0);
+
+    let stop = Nack { uncounted: true, reason: Some(JobFeed::STOPPED.into()), ..Nack::default() };
+    tokio::try_join!(first.settle(Some(&stop)), second.settle(Some(&stop))).unwrap();
+
+    assert_eq!(settled(&fake).len(), 1);
 }
 
 #[tokio::test]

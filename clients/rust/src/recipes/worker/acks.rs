@@ -12,9 +12,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use super::MAX_BATCH;
+use crate::cleanup::CleanupTask;
 use crate::client::CloseGuard;
 use crate::recipes::receive::DeliverySource;
-use crate::{Error, Session};
+use crate::{Error, Nack, Session};
 
 type Reply = oneshot::Sender<Result<(), Error>>;
 
@@ -24,6 +25,8 @@ pub(super) struct AckSender(Arc<AckShared>);
 
 struct AckShared {
     source: DeliverySource,
+    /// If set, the deliveries are settled with this instead of being acknowledged.
+    nack: Option<Nack>,
     runtime: Handle,
     state: Mutex<State>,
 }
@@ -63,8 +66,8 @@ pub(super) struct CarriedAcks<'a> {
 }
 
 impl AckSender {
-    pub fn new(source: DeliverySource) -> Self {
-        Self(Arc::new(AckShared { source, runtime: Handle::current(), state: Mutex::default() }))
+    pub fn new(source: DeliverySource, nack: Option<Nack>) -> Self {
+        Self(Arc::new(AckShared { source, nack, runtime: Handle::current(), state: Mutex::default() }))
     }
 
     /// Acknowledges a delivery. If no node responds, that continues in the background.
@@ -172,10 +175,7 @@ impl AckSender {
     /// Sends one request. A failure of the whole request becomes the result of its first delivery only, so that it is
     /// reported once.
     async fn send(&self, batch: Vec<PendingAck>) -> Vec<(Reply, Result<(), Error>)> {
-        let Some(task) = self.0.source.ack_later(batch.iter().map(|ack| ack.receipt.clone()).collect())
-        else {
-            return Vec::new();
-        };
+        let Some(task) = self.0.task_for(&batch) else { return Vec::new() };
 
         let (items, mut failure) = match task.run_for_response().await {
             Ok(response) => {
@@ -261,13 +261,22 @@ impl PendingAck {
     }
 }
 
+impl AckShared {
+    fn task_for(&self, batch: &[PendingAck]) -> Option<CleanupTask> {
+        let receipts = batch.iter().map(|ack| ack.receipt.clone()).collect();
+        match &self.nack {
+            Some(nack) => self.source.nack_later(receipts, nack),
+            None => self.source.ack_later(receipts),
+        }
+    }
+}
+
 impl Drop for AckShared {
     /// Acknowledgements are left only if the runtime has shut down before their task could send them.
     fn drop(&mut self) {
-        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let mut state = std::mem::take(self.state.get_mut().unwrap_or_else(PoisonError::into_inner));
         while !state.waiting.is_empty() {
-            let batch = state.take_batch();
-            let task = self.source.ack_later(batch.iter().map(|ack| ack.receipt.clone()).collect());
+            let task = self.task_for(&state.take_batch());
             drop(task.map(|task| task.on_runtime(&self.runtime)));
         }
     }

@@ -8,6 +8,7 @@ use coracle_api::queue::{Message, MessageInfo, ReceivedBatch};
 use tokio::time::Instant;
 
 use super::Worker;
+use super::acks::AckSender;
 use super::position::WorkerPosition;
 use super::receiving::WorkerReceiver;
 use super::renewal::{OpenDelivery, Renewer};
@@ -21,6 +22,7 @@ pub struct JobFeed {
     worker: Arc<Worker<Message>>,
     position: WorkerPosition,
     state: Mutex<State>,
+    stop_requeues: AckSender,
 }
 
 struct State {
@@ -36,12 +38,16 @@ pub struct FedJob {
     info: MessageInfo,
     delivery: OpenDelivery,
     worker: Arc<Worker<Message>>,
+    stop_requeues: AckSender,
     _renewer: Arc<Renewer>,
 }
 
 impl JobFeed {
     /// The shortest wait after which the worker keeps its position. The next receive must then follow at once.
     pub const IDLE_WAIT: Duration = MAX_RECEIVE_POLL;
+
+    /// The reason of an uncounted nack without a delay, with which the jobs of a stopping worker share requests.
+    pub const STOPPED: &str = "the worker was stopped";
 
     /// Starts a feed with the visibility timeout, owner and error callback of `worker`, which is one of `queue`.
     ///
@@ -51,7 +57,13 @@ impl JobFeed {
         let settings = Settings::read::<ReceivedBatch>(&worker.source, worker.visibility).await?;
         let renewer = Arc::new(Renewer::start(worker.source.clone(), settings.visibility));
         let state = Mutex::new(State { renewer, settings_read: Instant::now(), carries_acks: true });
-        Ok(Self { queue, position: WorkerPosition::new(&worker.source), worker: Arc::new(worker), state })
+
+        let reason = Some(Self::STOPPED.to_owned());
+        let nack = Nack { uncounted: true, delay: Some(Duration::ZERO), reason, ..Nack::default() };
+        let stop_requeues = AckSender::new(worker.source.clone(), Some(nack));
+
+        let position = WorkerPosition::new(&worker.source);
+        Ok(Self { queue, position, worker: Arc::new(worker), state, stop_requeues })
     }
 
     pub fn queue(&self) -> &Queue {
@@ -73,6 +85,7 @@ impl JobFeed {
             info,
             delivery,
             worker: Arc::clone(&self.worker),
+            stop_requeues: self.stop_requeues.clone(),
             _renewer: Arc::clone(&renewer),
         };
         Ok(deliveries.into_iter().map(job).collect())
@@ -169,7 +182,14 @@ impl FedJob {
     /// # Errors
     /// Fails if the server rejects the request.
     pub async fn settle(&self, nack: Option<&Nack>) -> Result<(), Error> {
-        match self.delivery.settle(nack).await {
+        let settled = if nack.is_some_and(|it| it.uncounted && it.reason.as_deref() == Some(JobFeed::STOPPED))
+        {
+            self.delivery.settle_through(&self.stop_requeues).await
+        } else {
+            self.delivery.settle(nack).await
+        };
+
+        match settled {
             Err(error) if error.is_inconclusive() => {
                 self.worker.report(&error);
                 self.worker.source.client.pending_cleanups.all_finished().await;

@@ -60,7 +60,7 @@ pub(super) struct OpenDelivery {
 
 impl Renewer {
     pub fn start(source: DeliverySource, visibility: Duration) -> Self {
-        let acks = AckSender::new(source.clone());
+        let acks = AckSender::new(source.clone(), None);
         let shared = Arc::new(RenewerShared {
             source,
             visibility,
@@ -274,13 +274,12 @@ impl OpenDelivery {
 
     /// Acknowledges the delivery, or with `nack` requeues it. If no node responds, that continues in the background.
     pub async fn settle(&self, nack: Option<&Nack>) -> Result<(), Error> {
+        let Some(nack) = nack else { return self.settle_through(&self.shared.acks).await };
+
         let lifecycle = &self.shared.source.client.lifecycle;
         let guard = lifecycle.guard();
         self.cancel_requeue();
         let receipt = self.terms.receipt.clone();
-        let Some(nack) = nack else {
-            return self.shared.acks.ack(receipt, self.session.clone(), guard).await;
-        };
         let Some(task) = self.shared.source.nack_later(vec![receipt], nack) else { return Ok(()) };
         let run = async move {
             let result = task.run().await;
@@ -288,6 +287,13 @@ impl OpenDelivery {
             result
         };
         lifecycle.until_closing(run).await
+    }
+
+    /// Like [`Self::settle`], in a request that other deliveries may share.
+    pub async fn settle_through(&self, sender: &AckSender) -> Result<(), Error> {
+        let guard = self.shared.source.client.lifecycle.guard();
+        self.cancel_requeue();
+        sender.ack(self.terms.receipt.clone(), self.session.clone(), guard).await
     }
 
     fn cancel_requeue(&self) {

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
-use coracle_client::{FedJob, LossReason, Nack, Queue};
+use coracle_client::{FedJob, JobFeed, LossReason, Nack, Queue};
 use tokio::sync::watch;
 
 use super::batch::BatchFiles;
@@ -13,7 +13,7 @@ use crate::supervisor::{CommandExit, RunLease, Signal, SupervisedCommand};
 use crate::support::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
 
 const NOT_STARTED: &str = "the command could not be started";
-const STOPPED: &str = "the worker was stopped";
+const STOPPED: &str = JobFeed::STOPPED;
 /// The exit code with which a command requests a later retry (`EX_TEMPFAIL` in sysexits).
 const EXIT_RETRY_LATER: u8 = 75;
 /// A signal that is sent to all processes may reach the command before the worker. So a failure counts only if the
