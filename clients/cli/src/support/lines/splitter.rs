@@ -75,12 +75,25 @@ impl Encoding {
             Self::Legacy if matches!(line, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => return None,
             Self::Legacy => line.to_vec(),
             // Lines of UTF-8 would decode too, as one line of unrelated characters.
-            _ if line.ends_with(b"\n") && !line.contains(&0) && str::from_utf8(line).is_ok() => return None,
+            Self::Utf16Little if starts_with_utf8_line(line) => return None,
+            Self::Utf16Big if line.len() >= 8 && line.ends_with(b"\n") && is_utf8_text(line) => return None,
             Self::Utf16Little => from_utf16(b"\xff\xfe")?,
             Self::Utf16Big => from_utf16(b"\xfe\xff")?,
         };
         Some(decoded).filter(|bytes| !bytes.contains(&0))
     }
+}
+
+/// In little-endian UTF-16, a newline of UTF-8 would be an Indic character. No real text has one directly after several
+/// characters whose bytes all look like text.
+fn starts_with_utf8_line(line: &[u8]) -> bool {
+    let Some(unit) = line.chunks_exact(2).position(|unit| unit[1] == b'\n') else { return false };
+    let text = &line[..=2 * unit];
+    (unit >= 2 || text.ends_with(b"\r")) && is_utf8_text(text)
+}
+
+fn is_utf8_text(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_ok_and(|text| text.chars().all(|it| !it.is_control() || it.is_whitespace()))
 }
 
 #[derive(Default)]
@@ -190,9 +203,22 @@ mod tests {
             b"\xef\xbb\xbfa\ncaf\xe9\n",
             b"\xff\xfea\0\n\0bc\r\n",
             b"\xff\xfea\0\n\0bc\n",
+            b"\xff\xfea\0\n\0order\nt\0w\0o\0\n\0",
             b"\xfe\xff\0a\0\nbcd\nefg\n",
         ] {
             assert!(split(input, 1).unwrap_err().ends_with("line=2"), "{input:?}");
+        }
+    }
+
+    #[test]
+    fn utf_16_with_the_byte_of_a_newline_is_text() {
+        for text in ["ਅਆ", "ਮੈਂ", "…ਮ", "中上", "ગુજરાતી"] {
+            let saved = format!("\u{feff}{text}\n{text}");
+            let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for input in [little, big] {
+                assert_eq!(split(&input, 1).unwrap(), [format!("1:{text}"), format!("2:{text}")]);
+            }
         }
     }
 
