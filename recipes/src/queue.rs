@@ -88,7 +88,8 @@ pub(crate) use events::{describe, event_origin, event_owner};
 pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};
 pub use forwarded::HeldBack;
 pub(crate) use forwarded::{
-    ForwardTarget, ForwardWriter, Obstacle, Occupancy, check_forward_target, head_key, obstacle,
+    ForwardTarget, ForwardWriter, Obstacle, Occupancy, check_forward_target, has_allowance_for, head_key,
+    obstacle,
 };
 pub use groups::SCHEDULE_GROUP_PREFIX;
 pub use kept_position::{KeptPosition, kept_position};
@@ -214,7 +215,9 @@ pub(crate) fn apply(
         }
         Operation::Cancel(..) if !txn.level().replaces_messages() => Err(StoreRejection::Malformed),
         Operation::Cancel(queue, dedup_id) => dedup_index::cancel(txn, &queue, &dedup_id),
-        Operation::Expedite { queue, first, last } => expedite::expedite(txn, &queue, first, last),
+        Operation::Expedite { queue, first, last, is_single } => {
+            expedite::expedite(txn, &queue, first, last, is_single)
+        }
         Operation::Leave(queue, ticket) => Ok(receive::leave(txn, &queue, ticket)),
         Operation::Ack(receipts) => settle::ack(txn, &receipts),
         Operation::Nack(receipts, nack) => settle::nack(txn, &receipts, &nack),

@@ -72,9 +72,7 @@ pub use delivery::{
     DeadLetterInfo, Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Nack, Receipt, Receive, Received, Settle,
     is_current, receipts, visibility_end,
 };
-pub use forwarding::{
-    forwarding_subscriptions, forwarding_targets, held_back, is_forwarded, is_forwarding_pending,
-};
+pub use forwarding::{forwarding_subscriptions, held_back, is_forwarded, is_forwarding_pending};
 pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG, PendingLag};
 use log::TopicHandle;
 pub(crate) use log::key_group;
@@ -96,8 +94,8 @@ pub use settings::{MAX_DELIVERIES, Mode, Settings, SettingsChange, VISIBILITY_MS
 pub use subject::{covers, is_pattern, is_subject, is_topic, literal_prefix};
 pub use subscription::names as subscriptions;
 pub use subscription::{
-    MAX_IN_FLIGHT, MAX_SUBSCRIPTIONS, PendingScan, Start, Subscription, SubscriptionName, consumer,
-    dead_letter, in_flight_keys, oldest_requeued, pending, read as subscription, wake_selection,
+    MAX_IN_FLIGHT, MAX_SUBSCRIPTIONS, PendingScan, Start, Subscription, SubscriptionName, busy_consumers,
+    consumer, dead_letter, in_flight_keys, oldest_requeued, pending, read as subscription, wake_selection,
 };
 use subscription_keys::SubscriptionKeyKind;
 pub(crate) use subscription_keys::delivery_timer;
@@ -299,7 +297,7 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
     }
 
     // A team that publishes at its whole write rate must not outrun its own forwarding.
-    txn.yield_to_automatic_writes();
+    txn.yield_to_automatic_writes(|view| is_forwarded(view, &name));
 
     let before = log.bytes;
     let count = messages.len() as u64;

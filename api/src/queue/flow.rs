@@ -81,8 +81,8 @@ shared_fields! {
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
         pub dedup: Option<QueueDedup>,
-        /// The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
-        /// dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+        /// A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals, waiting
+        /// receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
         #[added]
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]

@@ -84,13 +84,17 @@ impl Coracle {
             let attempt = Err(AttemptError::Interrupted { detail: detail.to_owned(), effect });
             Ok(SharedAttempt { attempt, needs_own_request: false })
         };
-        let received = match timeout_at(end, &mut receiver).await {
-            Ok(received) => received,
-            Err(_) if self.combiner.withdraw(&target, &call) => {
-                return interrupted("earlier sends have got no response in time", Effect::None);
-            }
-            Err(_) => receiver.await,
+        let early = tokio::select! {
+            biased;
+            received = timeout_at(end, &mut receiver) => received.ok(),
+            () = self.lifecycle.closing() => None,
         };
+        if early.is_none() && self.combiner.withdraw(&target, &call) {
+            self.lifecycle.check_open()?;
+            return interrupted("earlier sends have got no response in time", Effect::None);
+        }
+
+        let received = if let Some(received) = early { received } else { receiver.await };
         received.unwrap_or_else(|_| {
             interrupted("the runtime that sent the request has shut down", Effect::Unknown)
         })

@@ -166,7 +166,10 @@ impl Transport {
             let generation = self.rotation.generation();
             let attempt = match share {
                 Some(attempt_shared) => {
-                    let shared = attempt_shared(ApiCall::clone(&call), end).await?;
+                    let shared = match attempt_shared(ApiCall::clone(&call), end).await {
+                        Err(Error::Closed { .. }) if unknown => Err(Error::Closed { effect: Effect::Unknown }),
+                        other => other,
+                    }?;
                     share.take_if(|_| shared.needs_own_request);
                     shared.attempt
                 }

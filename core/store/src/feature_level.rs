@@ -397,7 +397,8 @@ rules! {
         counts_all_losses,
         /// Short queues and topics share an allowance beyond a full quota. Below, all sends and publishes are rejected.
         allows_short_sends,
-        /// A message keeps the trace context of its send, and a redriven one its former ID.
+        /// A message keeps the trace context of its send, a redriven one its former ID, and a subscription's
+        /// delivery the name of its worker.
         follows_messages,
         /// The delays of a queue's messages can be ended early.
         expedites_messages,

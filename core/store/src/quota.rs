@@ -122,9 +122,8 @@ impl Txn<'_> {
 
     /// Returns whether a queue or topic of this `size` is short enough for the allowance.
     pub fn fits_allowance(&self, size: impl FnOnce(View<'_>) -> u64) -> bool {
-        let used = self.state.reserve_used.messaging + self.shortage.from_allowance;
-        let unused = self.state.allowance().saturating_sub(used);
-        unused > 0 && size(self.view()) <= unused.min(self.state.settings.quota_bytes) / 2
+        let most = self.state.largest_short_backlog(self.shortage.from_allowance);
+        most > 0 && size(self.view()) <= most
     }
 
     /// Charges new messages to the allowance in an entry that cannot be rejected. Their removal returns the bytes.
@@ -266,6 +265,12 @@ impl State {
         if self.level.allows_short_sends() { allowance_bytes(self.settings.quota_bytes) } else { 0 }
     }
 
+    /// Returns the size up to which a queue or topic can use the allowance, once `taken` more bytes of it are used.
+    fn largest_short_backlog(&self, taken: u64) -> u64 {
+        let unused = self.allowance().saturating_sub(self.reserve_used.messaging + taken);
+        unused.min(self.settings.quota_bytes) / 2
+    }
+
     /// For stored data, the reserve only makes up for a backlog, so all that data must fit into the quota itself.
     fn reserve_covers(&self, purpose: Purpose, used: u64, without_messages: u64) -> bool {
         let quota = self.settings.quota_bytes;
@@ -300,6 +305,12 @@ impl View<'_> {
     #[must_use]
     pub fn is_below_quota(self) -> bool {
         self.state.keys.live_bytes < self.state.settings.quota_bytes
+    }
+
+    /// Like [`Txn::fits_allowance`], between entries.
+    #[must_use]
+    pub fn fits_allowance(self, size: u64) -> bool {
+        size <= self.state.largest_short_backlog(0)
     }
 
     /// Returns whether the state exceeds the quota and its allowance by less than the share of [`Purpose::Messaging`].

@@ -49,7 +49,7 @@ fn receive(fixture: &mut Fixture, from: &SubscriptionName) -> Vec<Receipt> {
     let from = from.clone();
     let attach = Attach::None;
     let acks = Vec::new();
-    let receive = Receive { from, attach, max: 1, visibility: None, acks, ack: false };
+    let receive = Receive { from, attach, max: 1, visibility: None, acks, ack: false, owner: None };
     let Outcome::Received(received) = run(fixture, Operation::Receive(receive)) else { panic!("nothing") };
     received.deliveries.iter().map(|delivery| delivery.receipt).collect()
 }

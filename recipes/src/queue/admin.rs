@@ -184,6 +184,10 @@ pub(super) fn check(queue: &str, config: &Config) -> Result<(), StoreRejection> 
     super::check_duration("retention", config.retention, MIN_VISIBILITY.0)?;
     super::check_duration("dedup_window", config.dedup_window, 1)?;
     config.ttl.map_or(Ok(()), |ttl| super::check_duration("ttl", ttl, MIN_VISIBILITY.0))?;
+    // Any other queue would come back with the default settings, by a send or a forwarded message.
+    if config.ttl.is_some() && config.kind != Kind::Barrier {
+        return Err(Rejection::WrongKind(config.kind, "ttl".into()).into());
+    }
     check_bounds("max_deliveries", config.max_deliveries as usize, 0, 1_000)?;
 
     if let Some(dead_letter) = &config.dead_letter {

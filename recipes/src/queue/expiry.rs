@@ -1,4 +1,4 @@
-//! Deletes a queue that has been unused for its `ttl`. Requires feature level 12.
+//! Deletes a barrier queue that has been unused for its `ttl`. Requires feature level 12.
 //!
 //! The TTL starts again with every write, and runs only while the deletion would lose nothing and hide no loss.
 
@@ -6,6 +6,8 @@ use super::barrier::DeliveryMode;
 use super::keys::QueueKeys;
 use super::txn::QueueTxn;
 use super::{delete, read, timers};
+use crate::EventCause;
+use crate::event_detail::explain;
 use crate::losses::{self, Object};
 
 impl QueueTxn<'_, '_> {
@@ -39,15 +41,18 @@ impl QueueTxn<'_, '_> {
 
         let deleted = delete::delete(self.txn, &name);
         debug_assert!(deleted.is_ok(), "a configured queue can be deleted");
+        explain(self.txn, &self.keys.config(), EventCause::Expired, "");
     }
 
     fn is_unused(&self) -> bool {
         // Nothing acknowledges the items of a broadcast.
         let is_broadcast =
             self.config.barrier.as_ref().is_some_and(|it| it.delivery == DeliveryMode::Broadcast);
-        let pending = if is_broadcast { self.generation(self.head.filling).live } else { self.head.length() };
+        let filling = self.generation(self.head.filling);
+        let pending = if is_broadcast { filling.live } else { self.head.length() };
 
         pending == 0
+            && filling.signals.is_empty()
             && self.head.waiting == 0
             && !self.config.paused
             && losses::read(self.txn.view(), &Object::Queue(self.keys.name().into())).is_none()

@@ -97,6 +97,11 @@ impl Occupancy {
     }
 }
 
+/// Returns whether the allowance would take a message that brings a queue to this size.
+pub(crate) fn has_allowance_for(view: View<'_>, size: u64) -> bool {
+    view.has_excess_below(EXCESS_PERCENT_IF_SHORT) && view.fits_allowance(size)
+}
+
 /// Rejects a queue that a subscription cannot forward into.
 pub(crate) fn check_forward_target(view: View<'_>, queue: &str) -> Result<(), StoreRejection> {
     check_queue(queue)?;
@@ -157,12 +162,16 @@ impl<'t, 'a> ForwardWriter<'t, 'a> {
 
     /// Whether the quota is full, and a send of this message would get space from the allowance.
     fn uses_allowance(&self, found: &LocatedMessage) -> bool {
-        let QueueTxn { txn, keys, config, head, .. } = &self.queue_txn;
-        let size =
-            |view: View<'_>| read::backlog_size(view, keys, config, head) + found.message.body.len() as u64;
+        let txn = &self.queue_txn.txn;
         !txn.view().is_below_quota()
             && txn.view().has_excess_below(EXCESS_PERCENT_IF_SHORT)
-            && txn.fits_allowance(size)
+            && txn.fits_allowance(|_| self.size_with(found))
+    }
+
+    /// Returns the size by which the allowance judges the queue with this message.
+    pub fn size_with(&self, found: &LocatedMessage) -> u64 {
+        let QueueTxn { txn, keys, config, head, .. } = &self.queue_txn;
+        read::backlog_size(txn.view(), keys, config, head) + found.message.body.len() as u64
     }
 
     pub fn add(&mut self, found: &LocatedMessage) {

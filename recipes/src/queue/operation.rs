@@ -117,6 +117,9 @@ pub enum Operation {
         first: MessageId,
         #[n(2)]
         last: MessageId,
+        /// Selects only `last`, and the messages of its group that it would otherwise overtake.
+        #[n(3)]
+        is_single: bool,
     },
 }
 

@@ -9,12 +9,12 @@
 use coracle_store::{Cause, Rejection as StoreRejection, Txn};
 use minicbor::{Decode, Encode};
 
-use super::keys::{ServiceKeys, StoredInstance};
+use super::keys::ServiceKeys;
 use super::lifecycle::{check, check_health_details, find, update_up_since};
 use super::{Instance, InstanceDescription, InstanceRef, Outcome, SCALE, Status};
 use crate::check_bounds;
 
-/// The number of kept records of one service. A further one displaces the oldest.
+/// The number of kept records of one service. A further one displaces the oldest, a disabled one last.
 pub const MAX_KEPT_OVERRIDES: usize = 1_000;
 
 /// An operator's decision to keep an instance out of rotation.
@@ -79,7 +79,7 @@ pub(super) fn keep(txn: &mut Txn<'_>, keys: &ServiceKeys, id: &str, was: &Instan
 
     let all = || keys.all_kept(txn.view());
     if all().count() >= MAX_KEPT_OVERRIDES
-        && let Some(oldest) = all().min_by_key(StoredInstance::revision)
+        && let Some(oldest) = all().min_by_key(|it| (it.read().1.maintenance.is_some(), it.revision()))
     {
         keys.set_kept(txn, &oldest.id(), None);
     }

@@ -215,7 +215,7 @@ impl Pool {
             }
         }
 
-        self.counts.add(Rotation::of(&candidate.instance));
+        self.counts.add(Rotation::of(&candidate.instance), candidate.instance.weight());
         self.bytes += INSTANCE_OVERHEAD + candidate.instance.heap_bytes();
         if candidate.instance.is_healthy() {
             self.healthy.insert(&candidate);
@@ -288,7 +288,7 @@ impl Pool {
     }
 
     fn uncount(&mut self, instance: &Instance) {
-        self.counts.remove(Rotation::of(instance));
+        self.counts.remove(Rotation::of(instance), instance.weight());
         self.bytes -= INSTANCE_OVERHEAD + instance.heap_bytes();
     }
 }

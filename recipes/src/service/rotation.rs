@@ -1,6 +1,6 @@
 //! Decides which instances of a service are in rotation. Picks, DNS, and lists and watches with `healthy=true` share this.
 //!
-//! An instance with weight 0 counts here like any other. It is listed, but gets no traffic.
+//! An instance with weight 0 is listed, but gets no traffic. So it does not keep the others from falling back.
 
 use super::{Instance, SCALE, Settings};
 
@@ -43,30 +43,36 @@ impl Rotation {
 
 /// Counts instances by their [first class](Rotation::of).
 #[derive(Debug, Clone, Copy, Default)]
-pub struct RotationCounts([usize; 3]);
+pub struct RotationCounts {
+    /// Without the instances of weight 0.
+    by_class: [usize; 3],
+    healthy: usize,
+}
 
 impl RotationCounts {
-    pub fn add(&mut self, class: Option<Rotation>) {
+    pub fn add(&mut self, class: Option<Rotation>, weight: u16) {
         if let Some(class) = class {
-            self.0[class as usize] += 1;
+            self.by_class[class as usize] += usize::from(weight > 0);
+            self.healthy += usize::from(class == Rotation::Healthy);
         }
     }
 
-    pub fn remove(&mut self, class: Option<Rotation>) {
+    pub fn remove(&mut self, class: Option<Rotation>, weight: u16) {
         if let Some(class) = class {
-            self.0[class as usize] -= 1;
+            self.by_class[class as usize] -= usize::from(weight > 0);
+            self.healthy -= usize::from(class == Rotation::Healthy);
         }
     }
 
     #[must_use]
     pub fn healthy(&self) -> usize {
-        self.0[Rotation::Healthy as usize]
+        self.healthy
     }
 
     /// Returns which of the counted instances are in rotation.
     #[must_use]
     pub fn rotation(&self, settings: &Settings) -> Rotation {
-        let [healthy, ejected, down] = self.0;
+        let [healthy, ejected, down] = self.by_class;
         let expected_up = healthy + ejected + down;
 
         if healthy * usize::from(SCALE) < expected_up * usize::from(settings.protect) {
@@ -76,5 +82,20 @@ impl RotationCounts {
         } else {
             Rotation::Healthy
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instance_without_weight_does_not_prevent_a_fallback() {
+        let mut counts = RotationCounts::default();
+        counts.add(Some(Rotation::Healthy), 0);
+        counts.add(Some(Rotation::Up), 1);
+
+        assert_eq!(counts.rotation(&Settings::default()), Rotation::Up);
+        assert_eq!(counts.healthy(), 1);
     }
 }

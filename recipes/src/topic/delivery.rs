@@ -66,6 +66,9 @@ pub struct Receive {
     /// Whether to acknowledge the messages on delivery (at most once).
     #[n(5)]
     pub ack: bool,
+    /// The name of a session that the deliveries are detached from. Requires feature level 12.
+    #[n(6)]
+    pub owner: Option<Box<str>>,
 }
 
 /// The result of a receive.
@@ -302,7 +305,11 @@ pub(super) fn delay(
     duration: Millis,
 ) {
     let at = txn.now().after(duration);
-    put(txn, keys.in_flight(position), &InFlight { delivered: Revision(0), until: Some(at), ..delivery });
+    put(
+        txn,
+        keys.in_flight(position),
+        &InFlight { delivered: Revision(0), until: Some(at), owner: None, ..delivery },
+    );
     keys.set_timer(txn, position, at);
     subscription.in_flight += 1;
 }

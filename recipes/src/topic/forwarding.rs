@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | `x` | [`Progress`] | |
 //! | `y` subject, name | empty | Each forwarding subscription |
-//! | `b`, `e`, `a` | | See [`behind`] |
+//! | `b`, `e`, `a`, `A` | | See [`behind`] |
 //! | `q`, `p` | | See [`feed`] |
 //! | `v` queue, topic | empty | Retention has spared a message for that queue, or for the next round if it has no name |
 
@@ -28,7 +28,7 @@ use minicbor::{Decode, Encode};
 use super::log::{self, MessageIdentity, decoded, global_key, put};
 use super::position::{MessagePosition, PublishId};
 use super::retention::{TopicTimer, next_entry_time};
-use super::subscription::{self, Subscription, SubscriptionName};
+use super::subscription::{Subscription, SubscriptionName};
 use super::{RESOURCE_TYPE, subject_index};
 use crate::queue::HeldBack;
 use crate::shared::{names, timer};
@@ -75,13 +75,6 @@ pub fn held_back(view: View<'_>, name: &SubscriptionName) -> Option<HeldBack> {
 #[must_use]
 pub fn is_forwarded(view: View<'_>, topic: &str) -> bool {
     !subject_index::covering(view, &global_key(FORWARDING, &[]), topic).is_empty()
-}
-
-/// Returns the queue of each subscription that forwards the messages of a topic.
-pub fn forwarding_targets<'v>(view: View<'v>, topic: &str) -> impl Iterator<Item = Box<str>> + use<'v> {
-    let subjects = subject_index::covering(view, &global_key(FORWARDING, &[]), topic);
-    let keys = subjects.into_iter().flat_map(move |subject| view.forward_from_prefix(subject));
-    keys.filter_map(move |(key, _)| subscription::read(view, &name_of(key)?)?.settings.forward_to)
 }
 
 /// Lists the forwarding subscriptions of all topics and patterns that sort after `after`.

@@ -25,7 +25,7 @@ const MAX_SCANNED: usize = 1_024;
 const LAST_READ_INTERVAL: Millis = Millis(60_000);
 
 pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, StoreRejection> {
-    let Receive { from, attach, max, visibility, acks, ack } = wanted;
+    let Receive { from, attach, max, visibility, acks, ack, owner } = wanted;
     let max = usize::try_from(*max).unwrap_or(usize::MAX);
     check_bounds("max", max, 1, MAX_RECEIVE_BATCH)?;
     check_bounds("acks", acks.len(), 0, MAX_RECEIPTS)?;
@@ -46,8 +46,9 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
         acked = acknowledged(txn, &keys, &mut subscription, acks);
     }
 
-    let mut receiving =
-        ReceiveContext { subscriber: keys, session: txn.attach(attach, None)?, until: None, needs_ack: !ack };
+    let session = txn.attach(attach, None)?;
+    let owner = owner.as_deref().filter(|_| txn.level().follows_messages());
+    let mut receiving = ReceiveContext { subscriber: keys, session, owner, until: None, needs_ack: !ack };
     receiving.become_consumer(txn, &subscription)?;
     receiving.until = receiving.deadline(txn.now(), *visibility, &subscription);
     if !txn.level().acks_before_receive() {
@@ -197,6 +198,7 @@ fn acknowledged(
 struct ReceiveContext<'n> {
     subscriber: SubscriptionKeys<'n>,
     session: Option<SessionId>,
+    owner: Option<&'n str>,
     until: Option<Timestamp>,
     /// Whether the deliveries must be acknowledged. False for at-most-once delivery.
     needs_ack: bool,
@@ -305,6 +307,7 @@ impl ReceiveContext<'_> {
                 delivered,
                 until: self.until,
                 is_removed: None,
+                owner: self.owner.filter(|owner| txn.has_space_for(owner.len())).map(Into::into),
             };
             let key = self.subscriber.in_flight(position);
             txn.put(key, encode_value(&delivery), ContentType::Binary, self.session);

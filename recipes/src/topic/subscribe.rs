@@ -29,6 +29,7 @@ pub(super) fn subscribe(
     check(name)?;
     let mut keys = name.keys();
     let before = keys.load(txn.view());
+    let chooses_dead_letter = change.dead_letter.is_some();
     let settings = changed_settings(name, before.as_ref(), change);
     check_settings(name, &settings)?;
 
@@ -54,6 +55,7 @@ pub(super) fn subscribe(
         prepare_for_settings(txn, name, &mut subscription, &settings);
     }
 
+    subscription.is_dead_letter_denied.take_if(|_| chooses_dead_letter && settings.forward_to.is_none());
     subscription.settings = settings;
     if level.merges_forwarding() {
         update_forwarding(txn, principal, name, &mut subscription, before.as_ref().map(|it| &it.settings));
@@ -69,7 +71,8 @@ pub(super) fn subscribe(
     Ok(Outcome::Subscribed { is_new: before.is_none(), subscription })
 }
 
-/// Applies a change. One that stops the forwarding puts no dead-letter topic into effect that was denied.
+/// Applies a change. A dead-letter topic that was denied is replaced when the forwarding stops, and does not come back
+/// as a default.
 fn changed_settings(
     name: &SubscriptionName,
     before: Option<&Subscription>,
@@ -78,8 +81,11 @@ fn changed_settings(
     let is_denied =
         change.dead_letter.is_none() && before.is_some_and(|it| it.is_dead_letter_denied.is_some());
     let mut settings = change.apply_to(before.map(|it| it.settings.clone()).unwrap_or_default());
-    if is_denied && settings.forward_to.is_none() {
-        settings.dead_letter = dead_letters::permitted_setting(name);
+
+    let permitted = dead_letters::permitted_setting(name);
+    let is_replaced = before.is_some_and(|it| it.settings.dead_letter == permitted);
+    if is_denied && (is_replaced || settings.forward_to.is_none()) {
+        settings.dead_letter = permitted;
     }
     settings
 }
@@ -112,7 +118,6 @@ fn update_forwarding(
     let settings = &subscription.settings;
     if settings.forward_to.is_none() {
         subscription.forwarder_roles = None;
-        subscription.is_dead_letter_denied = None;
         return forwarding::stop(txn, name);
     }
 

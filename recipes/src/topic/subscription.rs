@@ -13,7 +13,7 @@ use super::position::MessagePosition;
 use super::read::{self, ScanLimits, TopicScan};
 use super::settings::{Mode, Settings};
 use super::subject;
-use super::subscription_keys::{SUBSCRIPTION, SubscriptionKeys};
+use super::subscription_keys::{InFlight, SUBSCRIPTION, SubscriptionKeys};
 use crate::shared::names;
 
 /// The tag of the key that counts the subscriptions of a topic or pattern.
@@ -138,6 +138,22 @@ pub fn in_flight_keys(
     keys.load(view);
     let prefix = keys.all_in_flight();
     view.attached_under(session, prefix.as_bytes()).cloned().collect()
+}
+
+/// Names the consumers of a subscription's oldest messages in flight, in that order.
+#[must_use]
+pub fn busy_consumers(view: View<'_>, name: &SubscriptionName) -> Vec<String> {
+    const MAX_EXAMINED: usize = 50;
+    let mut keys = name.keys();
+    keys.load(view);
+
+    let mut names = Vec::new();
+    for (_, record) in view.forward_from_prefix(keys.all_in_flight()).take(MAX_EXAMINED) {
+        let session_name = || Some(view.session(record.session()?)?.name.clone());
+        let owner = decoded::<InFlight>(&record.value).owner.or_else(session_name).map(String::from);
+        names.extend(owner.filter(|owner| !owner.is_empty() && !names.contains(owner)));
+    }
+    names
 }
 
 /// Returns when the first of a subscription's requeued messages was published, if it is still retained.

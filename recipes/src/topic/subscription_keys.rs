@@ -53,6 +53,9 @@ pub(super) struct InFlight {
     /// Set if retention or its TTL has removed the message, so that it is [lost](super::unconsumed) if the delivery fails.
     #[n(4)]
     pub is_removed: Option<bool>,
+    /// The `owner` of the receive, if the quota had space for it.
+    #[n(5)]
+    pub owner: Option<Box<str>>,
 }
 
 /// A message that was requeued.

@@ -28,6 +28,7 @@ use crate::metrics::capacity::CapacityRejections;
 use crate::request::body_budget::BodyBudget;
 use crate::request::client_memory::{ClientMemory, MemoryCharge, Purpose, REQUEST_BYTES};
 use crate::request::legacy_aliases::LegacyAliases;
+use crate::resources::backlog::LargestBacklog;
 use crate::resources::queue::KeptPositions;
 use crate::wait::local_queue::LocalWaitQueues;
 use crate::wait::wakeup::EvictionReason;
@@ -88,6 +89,7 @@ pub struct AppState {
     pub auth: AuthState,
     pub(crate) rejections: CapacityRejections,
     pub(crate) summary: SummaryState,
+    pub(crate) largest_backlog: LargestBacklog,
     /// Counters for etcd's v2 API.
     pub(crate) v2: V2Counters,
     /// Limits repeated log lines about rejected membership changes.
@@ -139,6 +141,7 @@ impl App {
             auth: AuthState::default(),
             rejections: CapacityRejections::default(),
             summary: SummaryState::default(),
+            largest_backlog: LargestBacklog::default(),
             v2: V2Counters::default(),
             membership_warnings: LogReminder::default(),
             spans: Arc::default(),

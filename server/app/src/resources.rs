@@ -1,6 +1,6 @@
 //! The operations of the native API, with one module per resource type.
 
-mod backlog;
+pub(crate) mod backlog;
 pub mod barrier;
 pub mod counter;
 pub mod election;

@@ -119,6 +119,10 @@ shared_fields! {
         #[added]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub lost: Option<u64>,
+        /// The session names of the consumers that have the 50 oldest messages in flight, the oldest first.
+        #[added]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub busy_consumers: Option<Vec<String>>,
     }
 }
 

@@ -175,15 +175,16 @@ impl View<'_> {
         self.state.policy.roles_of(principal).map(|(name, _)| name.into()).collect()
     }
 
-    /// Returns the roles whose limits apply to what the cluster writes to a key for `authors`. If none of those exists,
-    /// they are the roles whose byte limits count the key.
+    /// Returns the roles whose limits apply to what the cluster writes to a key for `authors`. Those whose byte limits
+    /// count the key stand in for an author that has been deleted.
     #[must_use]
     pub fn accountable_roles(self, authors: &[Box<str>], key: impl FnOnce() -> Key) -> Vec<Box<str>> {
         let policy = &self.state.policy;
-        if !policy.is_auth_enabled() || authors.iter().any(|role| policy.has_role(role)) {
-            return authors.to_vec();
+        let mut roles = authors.to_vec();
+        if policy.is_auth_enabled() && !authors.iter().all(|role| policy.has_role(role)) {
+            roles.extend(policy.roles_counting(&key()).into_iter().filter(|role| !authors.contains(role)));
         }
-        policy.roles_counting(&key())
+        roles
     }
 
     /// Returns when the cluster may next write on behalf of a role, or `None` while the role is at its byte limit.
@@ -210,9 +211,11 @@ impl Txn<'_> {
         }
     }
 
-    /// Rejects this entry while the writes on behalf of the caller's roles are ahead of their rate, because it may add to them.
-    pub fn yield_to_automatic_writes(&mut self) {
-        self.state.write_rates.yields_to_automatic = true;
+    /// Rejects this entry while the writes on behalf of the caller's roles are ahead of their rate, if it `may_add` to them.
+    pub fn yield_to_automatic_writes(&mut self, may_add: impl FnOnce(View<'_>) -> bool) {
+        if self.state.write_rates.is_charging() && may_add(self.view()) {
+            self.state.write_rates.yields_to_automatic = true;
+        }
     }
 }
 

@@ -167,7 +167,11 @@ pub type KeyFilter<'a> = &'a dyn Fn(&Key) -> bool;
 ///
 /// # Errors
 /// If the bytes are damaged.
-pub fn decode_block(bytes: &[u8], only: Option<KeyFilter<'_>>, read: ReadRecord<'_>) -> Result<Vec<Change>, Error> {
+pub fn decode_block(
+    bytes: &[u8],
+    only: Option<KeyFilter<'_>>,
+    read: ReadRecord<'_>,
+) -> Result<Vec<Change>, Error> {
     decode_filtered(bytes, &|_, _| None, only, read)
 }
 

@@ -90,7 +90,9 @@ impl QueueTxn<'_, '_> {
             _ => (Value::from(json.as_bytes()), ContentType::Json),
         };
 
-        let draft = NewMessage::plain(&value, content_type, headers.to_vec());
+        // Its handler continues the trace of the call that has completed the generation.
+        let trace = self.txn.message_trace();
+        let draft = NewMessage { trace, ..NewMessage::plain(&value, content_type, headers.to_vec()) };
         let arrival = ItemArrival { slot, number: of, id: None, role, is_portable: None };
         let (id, body) = self.write_body(draft, Some(arrival));
         self.make_ready(id, &body, &DeliveryHistory::default());

@@ -5,11 +5,12 @@
 //! | `b` subject, name | [`Behind`] | |
 //! | `e` queue, position, subject, name | The name | The subscriptions of a queue, earliest first |
 //! | `a` subject, filter, position, name | The position and the queue | Those that retention waits for, earliest first |
+//! | `A` subject, filter, position, name | The same | Those for which it waits only with recent messages |
 
 use coracle_store::{Cause, Key, Revision, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::feed::Feed;
+use super::feed::{Feed, PACING_GRACE};
 use super::key;
 use crate::shared::names;
 use crate::topic::interests;
@@ -20,6 +21,7 @@ use crate::topic::subscription::{Subscription, SubscriptionName};
 const BY_NAME: u8 = b'b';
 const BY_QUEUE: u8 = b'e';
 const AWAITED: u8 = b'a';
+const PACED: u8 = b'A';
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Behind {
@@ -63,13 +65,15 @@ impl Behind {
     pub fn write(&self, txn: &mut Txn<'_>, name: &SubscriptionName) {
         put(txn, key(BY_NAME, name), self);
         put(txn, self.key_by_queue(name), name);
-        put(txn, self.awaited_key(name), &(self.passed, &self.queue));
+        put(txn, self.awaited_key(AWAITED, name), &(self.passed, &self.queue));
     }
 
     pub fn take(txn: &mut Txn<'_>, name: &SubscriptionName) -> Option<Self> {
         let behind: Self = decoded(&txn.take(&key(BY_NAME, name), Cause::Command)?.value);
         txn.delete(&behind.key_by_queue(name), Cause::Command);
-        txn.delete(&behind.awaited_key(name), Cause::Command);
+        for index in [AWAITED, PACED] {
+            txn.delete(&behind.awaited_key(index, name), Cause::Command);
+        }
         Some(behind)
     }
 
@@ -78,9 +82,9 @@ impl Behind {
         of_queue(&self.queue).extended(&[&self.passed.bytes(), &subject, name.name.as_bytes()])
     }
 
-    fn awaited_key(&self, name: &SubscriptionName) -> Key {
+    fn awaited_key(&self, index: u8, name: &SubscriptionName) -> Key {
         let interest = [names::encode(&name.subject), names::encode(&self.filter)].concat();
-        global_key(AWAITED, &interest).extended(&[&self.passed.bytes(), name.name.as_bytes()])
+        global_key(index, &interest).extended(&[&self.passed.bytes(), name.name.as_bytes()])
     }
 }
 
@@ -105,17 +109,35 @@ pub(super) fn queues(view: View<'_>) -> impl Iterator<Item = Box<str>> {
 
 /// Returns a queue for which retention must leave a message.
 ///
-/// A subscription whose feed [may not await](Feed::may_await) it is not looked at again before its next turn.
+/// A subscription whose feed [may not await](Feed::may_await) it is not looked at again before its next turn, except for
+/// messages that are recent enough for that feed.
 pub(super) fn queue_awaiting(txn: &mut Txn<'_>, topic: &str, message: &MessageIdentity) -> Option<Box<str>> {
-    for interest in interests::matching(txn.view(), &global_key(AWAITED, &[]), topic, message) {
+    let is_recent = txn.now() < message.published.after(PACING_GRACE);
+    let queue = first_awaiting(txn, AWAITED, topic, message, is_recent);
+    queue.or_else(|| is_recent.then(|| first_awaiting(txn, PACED, topic, message, true))?)
+}
+
+fn first_awaiting(
+    txn: &mut Txn<'_>,
+    index: u8,
+    topic: &str,
+    message: &MessageIdentity,
+    is_recent: bool,
+) -> Option<Box<str>> {
+    let all = global_key(index, &[]);
+    for interest in interests::matching(txn.view(), &all, topic, message) {
         while let Some((key, passed, queue)) = first_awaited(txn.view(), &interest)
             && passed < message.position
         {
-            if Feed::read(txn.view(), &queue).is_none_or(|feed| feed.may_await(txn.view(), message.published))
-            {
+            let Some(feed) = Feed::read(txn.view(), &queue) else { return Some(queue) };
+            if feed.may_await(txn.view(), is_recent) {
                 return Some(queue);
             }
+
             txn.delete(&key, Cause::Command);
+            if feed.may_await(txn.view(), true) {
+                put(txn, global_key(PACED, &key.as_bytes()[all.as_bytes().len()..]), &(passed, &queue));
+            }
         }
     }
     None

@@ -52,24 +52,24 @@ pub(super) enum Wait {
     /// For the queue to get shorter, or to be reconfigured.
     #[n(1)]
     Queue,
-    /// For the quota to have space for such a queue.
+    /// For the quota to have space for such a queue, or the allowance for one of that size. The size is rounded up to a
+    /// power of two, so that there are few different waits.
     #[n(2)]
-    Quota(#[n(0)] Occupancy),
+    Quota(#[n(0)] Occupancy, #[n(1)] u64),
     /// For a role to be within its limits again.
     #[n(3)]
     Role(#[n(0)] Box<str>),
 }
 
-impl From<Obstacle> for Wait {
-    fn from(obstacle: Obstacle) -> Self {
+impl Wait {
+    /// `size` is that of the queue with the message that it has refused.
+    pub fn of(obstacle: Obstacle, size: u64) -> Self {
         match obstacle {
             Obstacle::Full | Obstacle::WrongKind => Self::Queue,
-            Obstacle::Quota(occupancy) => Self::Quota(occupancy),
+            Obstacle::Quota(occupancy) => Self::Quota(occupancy, size.next_power_of_two()),
         }
     }
-}
 
-impl Wait {
     pub fn is_over(&self, view: View<'_>) -> bool {
         self.end(view).is_some_and(|at| at <= view.now())
     }
@@ -79,7 +79,9 @@ impl Wait {
         match self {
             Self::Turn => Some(view.now()),
             Self::Queue => None,
-            Self::Quota(occupancy) => occupancy.has_space(view).then(|| view.now()),
+            Self::Quota(occupancy, size) => {
+                (occupancy.has_space(view) || queue::has_allowance_for(view, *size)).then(|| view.now())
+            }
             Self::Role(role) => view.role_may_write_at(role),
         }
     }
@@ -122,17 +124,17 @@ impl Feed {
     pub fn held_back(&self, view: View<'_>) -> Option<HeldBack> {
         match self.wait {
             Wait::Role(_) => Some(HeldBack::RoleLimit),
-            Wait::Turn | Wait::Queue | Wait::Quota(_) => queue::obstacle(view, &self.queue).map(Into::into),
+            Wait::Turn | Wait::Queue | Wait::Quota(..) => queue::obstacle(view, &self.queue).map(Into::into),
         }
     }
 
     /// Whether retention must leave a message that the feed has yet to forward. A subscriber's own limits must not
     /// suspend the retention of other people's topics, but its write rate may spread a burst over some time.
-    pub fn may_await(&self, view: View<'_>, published: Timestamp) -> bool {
+    pub fn may_await(&self, view: View<'_>, is_recent: bool) -> bool {
         match self.wait {
-            Wait::Turn | Wait::Quota(_) => true,
+            Wait::Turn | Wait::Quota(..) => true,
             Wait::Queue => false,
-            Wait::Role(_) => self.wait.end(view).is_some() && view.now() < published.after(PACING_GRACE),
+            Wait::Role(_) => is_recent && self.wait.end(view).is_some(),
         }
     }
 
@@ -158,7 +160,7 @@ pub(in crate::topic) fn on_message_removed(txn: &mut Txn<'_>, position: MessageP
 
 /// Tells a queue's feed, if it has one, that the queue may take a message that it has refused.
 pub(crate) fn on_queue_changed(txn: &mut Txn<'_>, queue: &str) {
-    if Feed::read(txn.view(), queue).is_some_and(|feed| matches!(feed.wait, Wait::Queue | Wait::Quota(_))) {
+    if Feed::read(txn.view(), queue).is_some_and(|feed| matches!(feed.wait, Wait::Queue | Wait::Quota(..))) {
         Feed::set_wait(txn, queue, Some(Wait::Turn), None);
     }
 }
@@ -198,7 +200,7 @@ pub(crate) fn check_invariants(view: View<'_>) -> Checked {
     check_equal("the queues with a feed", &queues, &behind::queues(view).collect())?;
 
     let is_stuck = |feed: &&Feed| {
-        matches!(feed.wait, Wait::Queue | Wait::Quota(_))
+        matches!(feed.wait, Wait::Queue | Wait::Quota(..))
             && !feed.wait.is_over(view)
             && queue::obstacle(view, &feed.queue).is_none()
     };

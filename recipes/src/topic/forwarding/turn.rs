@@ -41,6 +41,8 @@ struct Merge<'q> {
     roles: BTreeSet<Box<str>>,
     /// The message that a role's limit has kept out of the queue.
     blocker: Option<MessagePosition>,
+    /// The size that the queue would have had with the message that it has refused.
+    refused_size: u64,
     has_progressed: bool,
     scanned: usize,
     bytes: usize,
@@ -70,8 +72,8 @@ pub(super) fn take(
 
     let wait = match refusal {
         // Waiting receivers may have taken messages since.
-        Some(Wait::Queue | Wait::Quota(_)) => {
-            Some(queue::obstacle(txn.view(), queue).map_or(Wait::Turn, Wait::from))
+        Some(Wait::Queue | Wait::Quota(..)) => {
+            Some(queue::obstacle(txn.view(), queue).map_or(Wait::Turn, |it| Wait::of(it, merge.refused_size)))
         }
         Some(wait) => Some(wait),
         None => behind::first(txn.view(), queue).map(|_| Wait::Turn),
@@ -96,6 +98,7 @@ impl<'q> Merge<'q> {
             stored: behind::first(view, queue),
             roles: BTreeSet::new(),
             blocker: None,
+            refused_size: 0,
             has_progressed: false,
             scanned: 0,
             bytes: 0,
@@ -160,7 +163,10 @@ impl<'q> Merge<'q> {
         if !found.message.has_expired(writer.txn().now()) {
             let roles = matching.iter().flat_map(|place| self.sources[place.source].roles());
             let roles: BTreeSet<Box<str>> = roles.map(Into::into).collect();
-            writer.check(found)?;
+            if let Err(obstacle) = writer.check(found) {
+                self.refused_size = writer.size_with(found);
+                return Err(Wait::of(obstacle, self.refused_size));
+            }
             check_roles(writer.txn().view(), &roles).inspect_err(|_| self.blocker = Some(found.position))?;
 
             let mark = writer.txn().history_mark();

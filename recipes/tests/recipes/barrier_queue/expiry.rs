@@ -1,7 +1,7 @@
 //! Tests that a queue with a TTL is deleted when its job is over, and no sooner.
 
 use coracle_recipes::losses::{Object, Scope};
-use coracle_recipes::queue::barrier::DeliveryMode;
+use coracle_recipes::queue::barrier::{BarrierQueueConfig, Control, ControlAction, DeliveryMode};
 use coracle_recipes::queue::{self, Config, Kind, Operation, Receive};
 use coracle_store::Millis;
 
@@ -55,6 +55,23 @@ fn a_broadcast_expires_after_its_release() {
 
     job.send(&["x-b"], None);
     assert!(!exists_after(&mut job, TTL));
+}
+
+#[test]
+fn a_signal_keeps_a_queue() {
+    let mut job = job(DeliveryMode::Batch);
+    let barrier =
+        BarrierQueueConfig { signals: vec!["a".into(), "b".into()], ..BarrierQueueConfig::default() };
+    let config =
+        Config { kind: Kind::Barrier, barrier: Some(barrier), ttl: Some(Millis(TTL)), ..Config::default() };
+    job.run(Operation::Configure("q".into(), Some(config)));
+
+    job.run(Operation::Control(Control {
+        queue: "q".into(),
+        token: None,
+        act: ControlAction::Signal("a".into()),
+    }));
+    assert!(exists_after(&mut job, 3 * TTL));
 }
 
 #[test]

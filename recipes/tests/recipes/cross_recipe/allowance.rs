@@ -166,3 +166,27 @@ fn forwarded_dead_letters_stop_only_their_own_queue() {
     assert_eq!(pass(&mut driver, "events"), 1);
     driver.run(&send("busy")).unwrap();
 }
+
+#[test]
+fn a_short_queue_resumes_when_the_allowance_is_free_again() {
+    let mut driver = cluster(FeatureLevel::NEWEST);
+    forward(&mut driver, "failing");
+    forward(&mut driver, "events");
+    assert_eq!(pass(&mut driver, "events"), 1);
+    work(&mut driver, "events", false);
+    while pass(&mut driver, "failing") > 0 {
+        work(&mut driver, "failing", true);
+    }
+
+    let leaked: Vec<_> = (0..20).map(|number| format!("leaked-{number}")).collect();
+    for name in &leaked {
+        fill(&mut driver, &send(name));
+    }
+    assert_eq!(pass(&mut driver, "events"), 0);
+
+    for name in leaked {
+        let _ = driver.run(&queue::Operation::Delete(name.into()).into());
+    }
+    driver.wait(20);
+    assert_eq!(queue::read(driver.store.view(), "events").map(|queue| queue.ready), Some(1));
+}

@@ -86,8 +86,16 @@ impl Source {
                 let from = subscription();
                 let max = max.into();
                 let acks = Vec::new();
-                topic::Operation::Receive(topic::Receive { from, attach, max, visibility, acks, ack: false })
-                    .into()
+                topic::Operation::Receive(topic::Receive {
+                    from,
+                    attach,
+                    max,
+                    visibility,
+                    acks,
+                    ack: false,
+                    owner: None,
+                })
+                .into()
             }
         };
         match driver.run(&receive).unwrap() {

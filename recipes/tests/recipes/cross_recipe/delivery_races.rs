@@ -83,6 +83,7 @@ fn subscriptions(driver: &mut Driver) -> Receive {
             visibility: VISIBILITY,
             acks: Vec::new(),
             ack: false,
+            owner: None,
         };
         let Ok(Outcome::Topic(topic::Outcome::Received(got))) = driver.run(&Receive(receive).into()) else {
             panic!("refused")

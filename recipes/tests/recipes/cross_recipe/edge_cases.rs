@@ -211,6 +211,7 @@ fn every_recipe_can_release_at_a_full_quota() {
         visibility: None,
         acks: Vec::new(),
         ack: false,
+        owner: None,
     };
     let Ok(Outcome::Topic(topic::Outcome::Received(received))) =
         driver.run(&Operation::Topic(topic::Operation::Receive(receive)))

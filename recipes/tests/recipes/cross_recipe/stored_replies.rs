@@ -101,8 +101,15 @@ fn a_retried_receive_gets_the_bodies_from_the_topic() {
     };
     let publish = Publish { topic: "t".into(), messages: vec![message], expect_last_seq: None };
     driver.run(&Operation::Topic(topic::Operation::Publish(publish))).unwrap();
-    let receive =
-        topic::Receive { from, attach: Attach::None, max: 1, visibility: None, acks: Vec::new(), ack: true };
+    let receive = topic::Receive {
+        from,
+        attach: Attach::None,
+        max: 1,
+        visibility: None,
+        acks: Vec::new(),
+        ack: true,
+        owner: None,
+    };
     let receive = Operation::Topic(topic::Operation::Receive(receive));
 
     let first = run_once(&mut driver, &receive);

@@ -53,6 +53,13 @@ const LEVEL_11_COMMANDS: [&str; 13] = [
     "Maintenance(Some",
     "Weight(Some",
 ];
+const LEVEL_12_COMMANDS: [&str; 5] = [
+    "is_single: true",
+    "is_single: false",
+    "ttl: Some(Millis(1500))",
+    r#"forward_to: Some("")"#,
+    r#"ack: false, owner: Some("worker")"#,
+];
 
 #[test]
 #[ignore = "slow tier: generates a whole recording"]
@@ -65,8 +72,8 @@ fn recorded_and_generated_entries_reach_each_rule_of_levels_8_and_9() {
 
 #[test]
 #[ignore = "slow tier: generates a whole recording"]
-fn generated_entries_have_each_command_of_levels_10_and_11() {
-    check_commands(&generate(), FeatureLevel::NEWEST, &LEVEL_11_COMMANDS);
+fn generated_entries_have_each_command_of_levels_10_to_12() {
+    check_commands(&generate(), FeatureLevel::NEWEST, &[&LEVEL_11_COMMANDS[..], &LEVEL_12_COMMANDS].concat());
 }
 
 fn check_commands(entries: &[Entry], level: FeatureLevel, commands: &[&str]) {

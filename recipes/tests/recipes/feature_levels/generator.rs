@@ -5,6 +5,7 @@
 //! of a new level here before that level is recorded.
 
 mod level_11;
+mod level_12;
 mod level_7;
 mod level_8;
 mod level_9;
@@ -19,7 +20,7 @@ use coracle_store::etcd::{self, EtcdCommand, EtcdCompareTarget, EtcdKeyRange};
 use coracle_store::{
     Action, Attach, ClaimCommand, ClaimId, ClaimStep, ClaimedResource, Command, ContentType, FeatureLevel,
     IdempotencyKey, Key, Millis, Operation, Principal, Reply, Requester, ResourceType, Revision, SessionId,
-    Store, Timestamp, Value,
+    Store, Timestamp, Trace, Value,
 };
 
 /// The queue, topic and schedule that runs use from level 8.
@@ -32,11 +33,13 @@ pub struct Generator {
     random: u64,
     store: Store,
     entries: Vec<(Timestamp, Vec<u8>)>,
+    is_traced: bool,
 }
 
 impl Generator {
     fn new(seed: u64) -> Self {
-        Self { random: seed, store: Store::new(Box::new(Recipes), FeatureLevel::NEWEST), entries: Vec::new() }
+        let store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
+        Self { random: seed, store, entries: Vec::new(), is_traced: false }
     }
 
     /// Returns encoded entries: `recorded` by random principals, with generated commands in between.
@@ -63,11 +66,16 @@ impl Generator {
         this.issue_level_8();
         this.issue_level_9();
         this.issue_level_11();
+        this.issue_level_12();
         this.entries
     }
 
     fn apply(&mut self, time: Timestamp, command: &Command) -> Reply {
-        let encoded = command.encode();
+        let mut encoded = command.encode();
+        if self.is_traced {
+            Trace([7; 25]).append_to(&mut encoded);
+        }
+
         let reply = self.store.apply(time, &encoded);
         self.entries.push((time, encoded));
         reply

@@ -242,16 +242,21 @@ fn a_kept_record_ends_with_its_last_override() {
 
 #[test]
 #[ignore = "slow tier: needs a large state"]
-fn the_oldest_kept_record_is_displaced() {
+fn the_oldest_kept_weight_is_displaced() {
     let mut driver = Driver::new();
     for number in 1..=service::MAX_KEPT_OVERRIDES as u64 + 1 {
         let id = number.to_string();
         register(&mut driver, &id, number);
-        run(&mut driver, Operation::Override(named(&id), OverrideChange::Weight(Some(5))));
+        let change = match number {
+            1 => OverrideChange::Maintenance(Some(service::Maintenance::default())),
+            _ => OverrideChange::Weight(Some(5)),
+        };
+        run(&mut driver, Operation::Override(named(&id), change));
         driver.close(&[number]);
     }
 
     let kept = kept_ids(&driver);
     assert_eq!(kept.len(), service::MAX_KEPT_OVERRIDES);
-    assert!(!kept.contains(&"1".to_owned()));
+    assert!(kept.contains(&"1".to_owned()));
+    assert!(!kept.contains(&"2".to_owned()));
 }

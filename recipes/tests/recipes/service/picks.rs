@@ -246,7 +246,7 @@ proptest! {
                     pool.configure(settings.clone());
                 }
             }
-            let count = |of: fn(&Instance) -> bool| all.values().filter(|it| of(it)).count();
+            let count = |of: fn(&Instance) -> bool| all.values().filter(|it| of(it) && it.weight() > 0).count();
             let healthy = count(Instance::is_healthy);
             let up = count(Instance::is_up);
             let wanted = count(Instance::is_expected_up);

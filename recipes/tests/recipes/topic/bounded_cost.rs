@@ -51,7 +51,7 @@ fn receive(driver: &mut Driver, from: &SubscriptionName, attach: Attach) -> Rece
     let from = from.clone();
     let visibility = None;
     let acks = Vec::new();
-    let receive = Receive { from, attach, max: 100, visibility, acks, ack: false };
+    let receive = Receive { from, attach, max: 100, visibility, acks, ack: false, owner: None };
     let outcome = run(driver, Operation::Receive(receive)).unwrap();
     let topic::Outcome::Received(received) = outcome else { panic!("{outcome:?}") };
     received

@@ -320,6 +320,7 @@ fn deliveries_from_before_the_forwarding_reach_the_queue_if_they_fail() {
         visibility: None,
         acks: Vec::new(),
         ack: false,
+        owner: None,
     };
     let receive = Operation::Receive(receive).into();
     let Ok(Outcome::Topic(topic::Outcome::Received(received))) = driver.run(&receive) else {

@@ -39,7 +39,7 @@ fn receive(driver: &mut Driver, from: &SubscriptionName, session: Option<u64>) -
     let visibility = None;
     let acks = Vec::new();
     let ack = session.is_none();
-    let receive = Receive { from, attach, max: 100, visibility, acks, ack };
+    let receive = Receive { from, attach, max: 100, visibility, acks, ack, owner: None };
     let topic::Outcome::Received(received) = run(driver, Operation::Receive(receive)) else { panic!("one") };
     received
 }

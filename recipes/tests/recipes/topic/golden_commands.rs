@@ -138,6 +138,7 @@ impl GoldenCommands for Commands {
                 acks: receipts(words, "acks"),
                 ack: words.flag("at_most_once"),
                 from: name(words),
+                owner: None,
             }),
             "ack" => topic::Operation::Settle {
                 name: name(words),

@@ -297,7 +297,7 @@ impl Run {
                 let acks = Vec::new();
                 let visibility = None;
                 let ack = *at_most_once;
-                let receive = Receive { from, attach, max: *max, visibility, acks, ack };
+                let receive = Receive { from, attach, max: *max, visibility, acks, ack, owner: None };
                 let actual = self.operate(Operation::Receive(receive));
                 let expected = self.model.receive(*of, *session, *max, !at_most_once, revision);
                 let Some(expected) = &expected else {

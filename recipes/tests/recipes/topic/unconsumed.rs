@@ -66,8 +66,15 @@ fn publish(driver: &mut Driver, topic: &str, key: &str, ttl: Option<Millis>) -> 
 
 fn receive(driver: &mut Driver, from: &SubscriptionName, max: u64, ack: bool) -> Received {
     let visibility = Some(Millis(VISIBILITY));
-    let receive =
-        Receive { from: from.clone(), attach: Attach::None, max, visibility, acks: Vec::new(), ack };
+    let receive = Receive {
+        from: from.clone(),
+        attach: Attach::None,
+        max,
+        visibility,
+        acks: Vec::new(),
+        ack,
+        owner: None,
+    };
     match driver.run(&Operation::Receive(receive).into()) {
         Ok(Outcome::Topic(topic::Outcome::Received(received))) => received,
         other => panic!("{other:?}"),

@@ -44,6 +44,7 @@ fn receive(driver: &mut Driver, from: &SubscriptionName, max: u64) -> Vec<(Strin
         visibility: None,
         acks: Vec::new(),
         ack: true,
+        owner: None,
     };
     let outcome = driver.run(&Any::Topic(Operation::Receive(receive))).unwrap();
     let Outcome::Topic(topic::Outcome::Received(received)) = outcome else { panic!("{outcome:?}") };

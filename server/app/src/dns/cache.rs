@@ -169,7 +169,7 @@ impl Instances {
         let matching: Vec<_> = self.all.iter().filter(|it| it.matches(selector)).collect();
         let mut counts = RotationCounts::default();
         for instance in &matching {
-            counts.add(instance.class);
+            counts.add(instance.class, instance.weight);
         }
 
         let rotation = counts.rotation(&self.settings);

@@ -98,12 +98,10 @@ pub async fn send(app: &App, caller: Caller, request: Send) -> Result<AppReply<V
     let principal = caller.principal.clone();
     let destination = [Destination::Queue(request.queue.clone())];
     let sent = app.run_recipe(caller, Operation::Send(request)).await;
-    sent.map_err(|error| name_largest(app, &principal, &destination, error))?.and_then(
-        |outcome| match outcome {
-            Outcome::Sent(sent) => Ok(sent),
-            other => Err(ApiError::unexpected_outcome(&other)),
-        },
-    )
+    name_largest(app, &principal, &destination, sent).await?.and_then(|outcome| match outcome {
+        Outcome::Sent(sent) => Ok(sent),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    })
 }
 
 /// Acknowledges deliveries, which removes their messages.

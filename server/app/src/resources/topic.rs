@@ -71,11 +71,9 @@ pub async fn publish(
     let principal = caller.principal.clone();
     let destination = [Destination::Topic(publish.topic.clone())];
     let published = app.run_recipe(caller, Operation::Publish(publish)).await;
-    published.map_err(|error| name_largest(app, &principal, &destination, error))?.and_then(|outcome| {
-        match outcome {
-            Outcome::Published { first, last } => Ok(PublishedRange { first, last }),
-            other => Err(ApiError::unexpected_outcome(&other)),
-        }
+    name_largest(app, &principal, &destination, published).await?.and_then(|outcome| match outcome {
+        Outcome::Published { first, last } => Ok(PublishedRange { first, last }),
+        other => Err(ApiError::unexpected_outcome(&other)),
     })
 }
 

@@ -34,7 +34,7 @@ pub async fn run(
         return Err(response_too_large().at_revision(reply.revision));
     }
 
-    let reply = AppReply::of(reply).map_err(|error| name_largest(app, &principal, &destinations, error))?;
+    let reply = name_largest(app, &principal, &destinations, AppReply::of(reply)).await?;
     reply.and_then(|outcome| match outcome {
         Outcome::Transaction(done) => Ok(done),
         other => Err(ApiError::unexpected_outcome(&other)),

@@ -30,12 +30,12 @@ impl GuardedEndpoint for HttpEndpoint {
 
     fn action(&self) -> Cow<'static, str> {
         // Log only the route's parameters, because a client may have put a secret in the query by mistake. It may also
-        // have taken `token`, which is a fencing token, for its access token.
+        // have taken `token`, which is a fencing token, for its access token. `contains` is a part of a message.
         let path = self.target.as_ref().map_or(self.route.label, PathAndQuery::path);
         let query = self.target.as_ref().and_then(PathAndQuery::query).unwrap_or_default();
         let is_shown = |pair: &&str| {
             let name = percent_decode_str(pair.split('=').next().unwrap_or_default()).decode_utf8_lossy();
-            name != "token" && self.route.operation.accepts(&name)
+            !matches!(&*name, "token" | "contains") && self.route.operation.accepts(&name)
         };
         let query = query.split('&').filter(is_shown).collect::<Vec<_>>().join("&");
         format!("{} {path}{}{query}", self.route.method, if query.is_empty() { "" } else { "?" }).into()

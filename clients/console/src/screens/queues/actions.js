@@ -108,7 +108,7 @@ export async function expedite(holder, id) {
   const outcome = await confirmAction({
     title: id ? `Run the message ${id} now?` : ['Run all delayed messages of ', name(holder), ' now?'],
     detail: id
-      ? 'Its delay or retry backoff ends. It keeps its position in its group.'
+      ? 'Its delay or retry backoff ends, and so do those of the messages that it would overtake in its group.'
       : 'All delays and retry backoffs end, also of messages that were sent for later or that a search hides. Each group keeps its order.',
     label: 'Run now',
     requests: () => [{ method: 'POST', path: path`v1/queues/${holder}/expedite`, params: { id } }],

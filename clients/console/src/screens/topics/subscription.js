@@ -130,6 +130,7 @@ function totals(subscription) {
     ['Gaps', gaps > 0 && count(gaps)],
     ['Last read', !queue && (lastRead ? relativeTime(lastRead) : 'never')],
     ['Consumer', ownerLink({ session: consumer })],
+    ['Busy consumers', subscription.busy_consumers?.join(', ')],
   ]);
 }
 

@@ -113,7 +113,8 @@ impl Block {
             })
         });
 
-        let block = block.ok_or_else(|| failure.unwrap_or_else(|| damaged("a block cannot be decoded", offset)))?;
+        let block =
+            block.ok_or_else(|| failure.unwrap_or_else(|| damaged("a block cannot be decoded", offset)))?;
         Ok((block, next))
     }
 

@@ -13,8 +13,8 @@ use super::{Generator, NAME, ROLES};
 use crate::driver::message;
 
 const GATHER: &str = "gather";
-const TOPIC: &str = "orders.paid";
-const SUBJECTS: [&str; 2] = [TOPIC, "orders.>"];
+pub(super) const TOPIC: &str = "orders.paid";
+pub(super) const SUBJECTS: [&str; 2] = [TOPIC, "orders.>"];
 
 impl Generator {
     /// Continues the run with the commands of one feature.
@@ -106,6 +106,7 @@ impl Generator {
                     visibility,
                     acks: Vec::new(),
                     ack: false,
+                    owner: None,
                 }))
             }
             6 => {
@@ -117,7 +118,7 @@ impl Generator {
         }
     }
 
-    fn publish(&mut self) -> Action {
+    pub(super) fn publish(&mut self) -> Action {
         let message = topic::NewTopicMessage {
             key: Some(self.pick(&["eu", "us"]).into()),
             ttl: self.chance(20).then_some(Millis(1_000)),
@@ -170,7 +171,7 @@ impl Generator {
     }
 }
 
-fn send(queue: &str, message: queue::Message) -> queue::Send {
+pub(super) fn send(queue: &str, message: queue::Message) -> queue::Send {
     queue::Send {
         queue: queue.into(),
         messages: vec![message],
@@ -180,7 +181,7 @@ fn send(queue: &str, message: queue::Message) -> queue::Send {
     }
 }
 
-fn receive(queue: &str) -> Action {
+pub(super) fn receive(queue: &str) -> Action {
     let visibility = Some(Millis(1_000));
     let terms =
         queue::QueueReceiveOptions { max: 2, visibility, bound: false, at_most_once: false, node: None };

@@ -273,6 +273,7 @@ impl Generator {
                 visibility: VISIBILITY,
                 acks: Vec::new(),
                 ack: false,
+                owner: None,
             }),
         })
     }

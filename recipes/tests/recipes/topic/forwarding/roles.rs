@@ -94,15 +94,8 @@ fn a_byte_limit_applies_whoever_set_up_the_forwarding() {
             declare(driver, "a.t", SettingsChange { resets: true, ..Default::default() });
         });
     };
-    let without_authentication: fn(&mut Driver) = |driver| {
-        driver.action(Action::Auth(vec![AuthChange::SetEnabled { is_enabled: false }])).unwrap();
-        driver.principal = Driver::at(FeatureLevel::NEWEST).principal;
-        forward(driver, "a.t", "a.q");
-        driver.principal = Principal::token("admin");
-        driver.action(Action::Auth(vec![AuthChange::SetEnabled { is_enabled: true }])).unwrap();
-    };
 
-    for (case, set_up) in [replace_role, widen_filter, without_authentication].into_iter().enumerate() {
+    for (case, set_up) in [replace_role, widen_filter].into_iter().enumerate() {
         let mut driver =
             cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
         set_up(&mut driver);
@@ -111,6 +104,44 @@ fn a_byte_limit_applies_whoever_set_up_the_forwarding() {
         driver.wait(20);
         assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit), "{case}");
         assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>(), "{case}");
+    }
+}
+
+#[test]
+fn a_byte_limit_applies_after_the_role_of_one_author_is_replaced() {
+    let limits = || RoleLimits { bytes: Some(140_000), ..RoleLimits::default() };
+    let widen_filter: fn(&mut Driver) = |driver| {
+        declare(driver, "a.t", SettingsChange { resets: true, ..Default::default() });
+    };
+    let seek: fn(&mut Driver) = |driver| {
+        driver.run(&Operation::Seek(name("a.t"), Start::First).into()).unwrap();
+    };
+
+    for (case, (filter, change)) in [(Some("rare"), widen_filter), (None, seek)].into_iter().enumerate() {
+        let mut driver = cluster(FeatureLevel::NEWEST, limits());
+        publish_backlog(&mut driver);
+        let filter = filter.map(Into::into);
+        declare(
+            &mut driver,
+            "a.t",
+            SettingsChange { filter, forward_to: Some("a.q".into()), ..Default::default() },
+        );
+        as_team(&mut driver, change);
+        publish_backlog(&mut driver);
+
+        delete_team_token(&mut driver);
+        let changes = vec![
+            AuthChange::Remove(AuthKeyKind::Role, "team".into()),
+            AuthChange::Role {
+                name: "next".into(),
+                role: team_role(limits()),
+                precondition: Precondition::None,
+            },
+        ];
+        driver.action(Action::Auth(changes)).unwrap();
+
+        driver.wait(20);
+        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit), "{case}");
     }
 }
 
@@ -140,6 +171,49 @@ fn retention_waits_for_a_write_rate_for_a_limited_time() {
         assert_eq!(arrived == 50, is_in_time);
         assert_eq!(arrived + waiting + lost(&driver, "a.t"), 50);
     }
+}
+
+#[test]
+fn an_old_message_does_not_end_the_wait_for_recent_ones() {
+    let limits = RoleLimits { write_rate: Some(2_000), ..RoleLimits::default() };
+    let mut driver = cluster(FeatureLevel::NEWEST, limits);
+    let publish_large = |driver: &mut Driver, numbers: std::ops::Range<u32>| {
+        let large =
+            |number| NewTopicMessage { body: format!("{number:2000}").into_bytes().into(), ..draft(0) };
+        numbers.for_each(|number| drop(try_publish(driver, "a.t", vec![large(number)]).unwrap()));
+    };
+    retain(&mut driver, "a.t", Retention { max_messages: Some(5), ..Retention::default() });
+    publish_large(&mut driver, 0..5);
+    driver.wait(31_000);
+
+    as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
+    driver.run(&Operation::Seek(name("a.t"), Start::First).into()).unwrap();
+    driver.wait(20);
+    publish_large(&mut driver, 5..15);
+    for _ in 0..60 {
+        driver.wait(500);
+    }
+
+    assert!(drain(&mut driver, "a.q").ends_with(&(5..15).collect::<Vec<_>>()));
+}
+
+#[test]
+fn no_other_role_limits_a_forwarding_whose_token_was_deleted_before_the_upgrade() {
+    let mut driver =
+        cluster(FeatureLevel::FORWARDING, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
+    let token = AccessToken::new([9; 32].into(), None, vec!["admin".into()]);
+    let add = AuthChange::Token { name: "setup".into(), token, ttl: None, precondition: Precondition::None };
+    driver.action(Action::Auth(vec![add])).unwrap();
+
+    let admin = std::mem::replace(&mut driver.principal, Principal::token("setup"));
+    forward(&mut driver, "a.t", "a.q");
+    driver.principal = admin;
+    driver.action(Action::Auth(vec![AuthChange::Remove(AuthKeyKind::Token, "setup".into())])).unwrap();
+    driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
+
+    publish_backlog(&mut driver);
+    driver.wait(20);
+    assert_eq!(subscription(&driver, "a.t").acked, 50);
 }
 
 #[test]
@@ -209,7 +283,7 @@ fn a_write_rate_paces_the_forwarding_that_a_team_sets_up_or_replays() {
 }
 
 #[test]
-fn a_backlog_of_forwarding_delays_only_the_publishes_of_its_team() {
+fn a_backlog_of_forwarding_delays_only_the_forwarded_publishes_of_its_team() {
     let mut driver =
         cluster(FeatureLevel::NEWEST, RoleLimits { write_rate: Some(10_000), ..RoleLimits::default() });
     as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
@@ -221,6 +295,7 @@ fn a_backlog_of_forwarding_delays_only_the_publishes_of_its_team() {
         assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
         as_team(&mut driver, |driver| {
             assert!(try_publish(driver, "a.t", vec![draft(50)]).is_err());
+            try_publish(driver, "a.unrelated", vec![draft(0)]).unwrap();
             driver.action(crate::driver::put("a.key", 100)).unwrap();
         });
     }
@@ -296,5 +371,13 @@ fn stopping_the_forwarding_puts_no_unchecked_dead_letter_topic_into_effect() {
         forward_as(&mut driver, &name, "");
         let settings = topic::subscription(driver.store.view(), &name).unwrap().settings;
         assert_eq!(settings.dead_letter_topic(&name), expected);
+
+        for forward_to in ["", "a.q", "a.q", ""] {
+            let change =
+                SettingsChange { forward_to: Some(forward_to.into()), resets: true, ..Default::default() };
+            driver.run(&Operation::Declare { name: name.clone(), change, start: Start::New }.into()).unwrap();
+        }
+        let settings = topic::subscription(driver.store.view(), &name).unwrap().settings;
+        assert!(settings.dead_letter_topic(&name).starts_with("a."), "{settings:?}");
     }
 }

@@ -6,8 +6,15 @@ use super::*;
 
 fn receive_all(driver: &mut Driver, subject: &str) -> Vec<topic::Receipt> {
     let from = name(subject);
-    let receive =
-        Receive { from, attach: Attach::None, max: 100, visibility: None, acks: Vec::new(), ack: false };
+    let receive = Receive {
+        from,
+        attach: Attach::None,
+        max: 100,
+        visibility: None,
+        acks: Vec::new(),
+        ack: false,
+        owner: None,
+    };
     let outcome = driver.run(&Operation::Receive(receive).into()).unwrap();
     let Outcome::Topic(topic::Outcome::Received(received)) = outcome else { panic!("{outcome:?}") };
     received.deliveries.iter().map(|delivery| delivery.receipt).collect()

@@ -234,15 +234,15 @@ pub async fn expedite(
     app.require_rule(FeatureLevel::expedites_messages, caller.deadline).await?;
     app.read_barrier(caller.deadline).await?;
 
-    let mut first = id.unwrap_or(MessageId { revision: Revision(0), number: 0 });
+    let mut first = MessageId { revision: Revision(0), number: 0 };
     let last = id.unwrap_or(MessageId { revision: app.revision(), number: u32::MAX });
     let mut total = 0;
     let mut replayed = false;
     let mut part = 0;
 
     loop {
-        let done =
-            app.run_part(&caller, part, Operation::Expedite { queue: name.into(), first, last }).await?;
+        let operation = Operation::Expedite { queue: name.into(), first, last, is_single: id.is_some() };
+        let done = app.run_part(&caller, part, operation).await?;
         let Outcome::Expedited { count, next } = done.outcome else {
             return Err(ApiError::unexpected_outcome(&done.outcome));
         };

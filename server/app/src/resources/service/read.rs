@@ -39,6 +39,7 @@ pub struct MatchingInstances {
 struct InstanceMatch {
     row: StoredInstance,
     class: Option<Rotation>,
+    weight: u16,
     is_permanent: bool,
 }
 
@@ -54,13 +55,18 @@ impl MatchingInstances {
         let admitted = |row: StoredInstance| {
             let (_, it) = row.read();
             let is_permanent = it.session().is_none();
-            any.admits(&it).then_some(InstanceMatch { row, class: Rotation::of(&it), is_permanent })
+            any.admits(&it).then_some(InstanceMatch {
+                row,
+                class: Rotation::of(&it),
+                weight: it.weight(),
+                is_permanent,
+            })
         };
         let mut matches: Vec<_> = taken.rows.into_iter().filter_map(admitted).collect();
 
         let mut counts = RotationCounts::default();
         for instance in &matches {
-            counts.add(instance.class);
+            counts.add(instance.class, instance.weight);
         }
 
         let settings = taken.settings;

@@ -219,7 +219,12 @@ impl SubscriptionReceiver {
             store.session(session).is_some() && subscription.is_none_or(|it| it.settings.mode == Mode::Shared)
         });
         if can_detach && self.app.is_authorized(&self.caller, &attached) {
-            return Operation::Receive(Receive { attach: Attach::None, ..self.receive.clone() }).into();
+            let owner = self.app.node.read(|store| {
+                let name = &store.session(session)?.name;
+                (store.level().follows_messages() && !name.is_empty()).then(|| name.clone())
+            });
+            return Operation::Receive(Receive { attach: Attach::None, owner, ..self.receive.clone() })
+                .into();
         }
         attached
     }

@@ -27,6 +27,8 @@ pub struct ListedSubscription {
 pub struct SubscriptionStatus {
     /// The consumer of an exclusive subscription.
     pub consumer: Option<SessionId>,
+    /// See [`topic::busy_consumers`].
+    pub busy_consumers: Vec<String>,
     /// Why the queue of a forwarding subscription does not take its next message.
     pub held_back: Option<HeldBack>,
     /// Whether a forwarding subscription has lost messages that its count of gaps does not include yet.
@@ -68,6 +70,7 @@ impl ListedSubscription {
         let PendingLag { name, subscription: stored, .. } = &subscription;
         let status = SubscriptionStatus {
             consumer: topic::consumer(view, name).map(|(session, ..)| session),
+            busy_consumers: topic::busy_consumers(view, name),
             held_back: topic::held_back(view, name),
             has_uncounted_gap: stored.settings.forward_to.is_some() && stored.has_unreported_gap(view, name),
             lost: topic::lost_messages(view, name, stored).map_or(0, |lost| lost.count),

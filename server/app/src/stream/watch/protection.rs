@@ -98,7 +98,7 @@ impl ServiceProtection {
         let may_degrade = ejected > 0 || settings.as_ref().is_some_and(|settings| settings.protect > 0);
         let mut counts = may_degrade.then(RotationCounts::default);
         if let Some(counts) = &mut counts {
-            self.scan(app, at, |_, instance| counts.add(Rotation::of(instance))).await?;
+            self.scan(app, at, |_, instance| counts.add(Rotation::of(instance), instance.weight())).await?;
         }
 
         *self.lock() = ProtectionState { at: Some(at), settings, counts, flipped_from: None };
@@ -209,11 +209,15 @@ impl ServiceProtection {
             }
 
             let Some((_, was, is)) = service::instance_change(event) else { continue };
-            let class = |it: Option<Instance>| Rotation::of(&it.filter(|it| self.filter.admits(it))?);
-            let class_now = class(is);
+            let counted = |it: Option<Instance>| {
+                let admitted = it.filter(|it| self.filter.admits(it));
+                admitted.map_or((None, 0), |it| (Rotation::of(&it), it.weight()))
+            };
+            let (class_now, weight_now) = counted(is);
+            let (class_before, weight_before) = counted(was);
             if let Some(counts) = &mut state.counts {
-                counts.add(class_now);
-                counts.remove(class(was));
+                counts.add(class_now, weight_now);
+                counts.remove(class_before, weight_before);
             } else if class_now == Some(Rotation::Up) {
                 return None;
             }

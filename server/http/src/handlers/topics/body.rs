@@ -136,6 +136,7 @@ pub fn subscription(read: &app::SubscriptionSnapshot) -> api::SubscriptionInfo {
     body.dead = it.dead;
     body.gaps = it.gaps + u64::from(status.has_uncounted_gap);
     body.lost = Some(status.lost).filter(|count| *count > 0);
+    body.busy_consumers = Some(status.busy_consumers.clone()).filter(|names| !names.is_empty());
     body.consumer = status.consumer.map(wire::session);
     body.created = instant(it.created);
     body.last_read = it.last_read.map(instant);

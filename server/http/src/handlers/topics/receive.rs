@@ -74,7 +74,8 @@ async fn receive(
     }
 
     let prepared = holds::prepare_deliveries(&call, lifetime.hold, raw, !acks.is_empty())?;
-    let receive = Receive { from, attach: lifetime.attach, max, visibility, acks: receipts, ack };
+    let receive =
+        Receive { from, attach: lifetime.attach, max, visibility, acks: receipts, ack, owner: None };
     if let Some(PreparedHold { hold, client, slot }) = prepared {
         let done = app::hold(&call.state, caller, hold, slot, receive, wait).await?;
         let session = done.outcome.session();

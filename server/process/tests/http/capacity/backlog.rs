@@ -59,12 +59,12 @@ async fn a_backlog_stops_only_itself_and_its_rejection_names_it() {
 }
 
 #[tokio::test]
-async fn a_rejected_publish_or_transaction_names_the_large_queue() {
+async fn the_rejection_of_another_producer_names_the_large_queue() {
     let (server, _) = start_full("/v1/queues/jobs/messages").await;
-    server.expect(201, "PUT", "/v1/topics/events/subscriptions/s", r#"{"forward_to":"jobs"}"#).await;
-
-    let rejection = server.expect(507, "POST", "/v1/topics/events/messages", vec![b'x'; 60_000]).await.text();
-    assert!(rejection.contains("queue=jobs queue_bytes="), "{rejection}");
+    for path in ["/v1/topics/events/messages", "/v1/queues/empty/messages"] {
+        let rejection = server.expect(507, "POST", path, vec![b'x'; 600_000]).await.text();
+        assert!(rejection.contains("queue=jobs queue_bytes="), "{rejection}");
+    }
 
     let sends = ["jobs", "other"].map(|queue| json!({ "op": "send", "queue": queue, "value": "a" }));
     let rejection = server.expect(507, "POST", "/v1/txn", json!({ "then": sends }).to_string()).await.text();

@@ -251,6 +251,23 @@ async fn a_detached_delivery_keeps_the_name_of_its_session() {
 }
 
 #[tokio::test]
+async fn a_subscription_names_its_busy_consumers_with_the_oldest_delivery_first() {
+    const SUBSCRIPTION: &str = "/v1/topics/news/subscriptions/s";
+    let server = start_with_queue().await;
+    server.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+
+    for (name, is_detached) in [("hung", true), ("attached", false), ("hung", true)] {
+        let session = server.expect(201, "POST", &format!("/v1/sessions?name={name}"), "").await.json();
+        let query = format!("session={}&detach={is_detached}", session["id"].as_str().unwrap());
+        server.expect(201, "POST", "/v1/topics/news/messages", "a").await;
+        server.expect(200, "POST", &format!("{SUBSCRIPTION}/receive?visibility=1h&{query}"), "").await;
+    }
+
+    let subscription = server.expect(200, "GET", SUBSCRIPTION, "").await.json();
+    assert_eq!(subscription["busy_consumers"], json!(["hung", "attached"]));
+}
+
+#[tokio::test]
 async fn a_detached_wait_gets_an_attached_delivery_once_the_queue_is_single_active() {
     let server = start_with_queue().await;
     let session = server.session().await;

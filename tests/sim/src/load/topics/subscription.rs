@@ -55,6 +55,7 @@ impl Subscription {
             visibility: worker_request.visibility,
             acks: Vec::from_iter(worker_request.ack),
             ack: worker_request.at_most_once,
+            owner: None,
         }
     }
 }

@@ -38,7 +38,8 @@ pub async fn receive(
     let ack = scene.subject.acks_on_delivery;
     let from = subscription.full_name();
     let receipts = acks.iter().filter_map(|job| job.receipt?.of_topic()).collect();
-    let receive = Receive { from, attach: Attach::None, max: 100, visibility: None, acks: receipts, ack };
+    let receive =
+        Receive { from, attach: Attach::None, max: 100, visibility: None, acks: receipts, ack, owner: None };
     let request = async move |app, caller| {
         let received = awaited(app::receive(&app, caller, receive.clone(), wait.into()).await?).await?;
         let job = |delivery: &Delivery| Job {

@@ -335,6 +335,7 @@ async fn print_subscription(connection: &Connection, subscription: SubscriptionI
     fields.extend(it.held_back.map(|reason| ("held back", json_name(reason))));
     fields.extend(it.filter.as_ref().map(|filter| ("filter", readable(filter.as_bytes()))));
     fields.extend(it.consumer.map(|session| ("consumer", session.to_string())));
+    fields.extend(it.busy_consumers.iter().flatten().map(|name| ("busy", readable(name.as_bytes()))));
     fields.extend(it.last_read.map(|time| ("last read", time.to_string())));
 
     connection.output().item(&report, &fields)

@@ -24,6 +24,21 @@ async fn a_message_in_backoff_runs_before_the_rest_of_its_group() {
 }
 
 #[tokio::test]
+async fn a_message_takes_along_those_of_its_group_that_it_would_overtake() {
+    let server = start(|_| {}).await;
+    let first = send(&server, "group=g&delay=1h", "first").await;
+    for query in ["group=g&delay=2h", "group=other&delay=1h", "delay=1h"] {
+        send(&server, query, "stays").await;
+    }
+    let wanted = send(&server, "group=g&delay=1h", "wanted").await;
+    send(&server, "group=g&delay=1h", "stays").await;
+
+    assert_eq!(post(&server, &format!("q/expedite?id={wanted}")).await["count"], 2);
+    assert_eq!(column(&post(&server, "q/receive?max=10&ack=true").await, "id")[0], first);
+    assert_eq!(get(&server, "q").await["delayed"], 4);
+}
+
+#[tokio::test]
 async fn all_messages_are_expedited_in_several_entries() {
     let server = start(|_| {}).await;
     let messages: Vec<_> =
@@ -45,5 +60,5 @@ async fn all_messages_are_expedited_in_several_entries() {
 async fn a_low_feature_level_rejects_expediting_and_a_ttl() {
     let server = start(|config| config.hold_level = true).await;
     server.expect(501, "POST", "/v1/queues/q/expedite", "").await;
-    server.expect(501, "PUT", "/v1/queues/q", r#"{"ttl":"1h"}"#).await;
+    server.expect(501, "PUT", "/v1/queues/q", r#"{"kind":"barrier","ttl":"1h"}"#).await;
 }

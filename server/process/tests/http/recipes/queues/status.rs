@@ -139,7 +139,27 @@ async fn a_resend_to_an_expired_barrier_queue_names_the_cause() {
     let is_gone = async || read(&server, "queues").await["items"][0].is_null();
     wait::until("the queue expires", is_gone).await;
 
-    let problem = call(&server, 409, "POST", "q/messages?id=a&generation=1", "").await;
-    assert_eq!(problem["code"], "queue_kind_mismatch");
-    assert!(text(&problem["detail"]).contains("it has expired"), "{problem}");
+    for path in ["q/messages?id=a&generation=1", "q/open?signal=go"] {
+        let problem = call(&server, 409, "POST", path, "").await;
+        assert_eq!(problem["code"], "queue_kind_mismatch");
+        assert!(text(&problem["detail"]).contains("it has expired"), "{problem}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_barrier_queue_can_have_a_ttl() {
+    let server = start(|_| {}).await;
+    assert_eq!(call(&server, 409, "PUT", "q", r#"{"ttl":"1h"}"#).await["code"], "queue_kind_mismatch");
+}
+
+#[tokio::test]
+async fn a_batch_has_the_trace_of_the_send_that_completes_it() {
+    const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    let server = start(|_| {}).await;
+    call(&server, 201, "PUT", "q", r#"{"kind":"barrier","barrier":{"size":1,"delivery":"batch"}}"#).await;
+
+    let mut client = Client::connect(server.address).await;
+    client.call("POST", "/v1/queues/q/messages", &[("traceparent", TRACE)], b"part").await;
+
+    assert_eq!(post(&server, "q/receive").await["items"][0]["traceparent"], TRACE);
 }
