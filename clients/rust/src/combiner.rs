@@ -11,13 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coracle_api::{Effect, MAX_COMBINED_SENDS};
-use futures::FutureExt;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::call::ApiCall;
-use crate::transport::{AttemptError, SharedAttempt};
+use crate::transport::{AttemptError, SharedAttempt, SharedFuture};
 use crate::{Coracle, Error};
 
 const MAX_IN_FLIGHT: usize = 4;
@@ -65,7 +64,7 @@ impl Coracle {
 
         let call = self.traced(call);
         let call = self.transport.with_valid_key(&call);
-        let share = |call: ApiCall, end| self.attempt_shared(call, end).boxed();
+        let share = |call, end| -> SharedFuture<'_> { Box::pin(self.attempt_shared(call, end)) };
         tokio::select! {
             biased;
             result = self.transport.send_with(&call, self.deadline(), Some(&share)) => result?.json(),

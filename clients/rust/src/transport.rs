@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::affinity::ClusterAffinity;
 use self::attempt_deadline::AttemptDeadline;
-pub(crate) use self::combined::{Combining, ShareFn, SharedAttempt};
+pub(crate) use self::combined::{Combining, ShareFn, SharedAttempt, SharedFuture};
 pub(crate) use self::credentials::{CredentialSource, Credentials};
 pub(crate) use self::failure::AttemptError;
 use self::failure::{classify_send_error, interrupted, is_foreign_page, is_unsent, timed_out, tls_failure};
@@ -167,7 +167,9 @@ impl Transport {
             let attempt = match share {
                 Some(attempt_shared) => {
                     let shared = match attempt_shared(ApiCall::clone(&call), end).await {
-                        Err(Error::Closed { .. }) if unknown => Err(Error::Closed { effect: Effect::Unknown }),
+                        Err(Error::Closed { .. }) if unknown => {
+                            Err(Error::Closed { effect: Effect::Unknown })
+                        }
                         other => other,
                     }?;
                     share.take_if(|_| shared.needs_own_request);

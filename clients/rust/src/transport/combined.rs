@@ -1,12 +1,12 @@
 //! Makes the attempts of several sends in one request, and gives each the outcome that it would have had alone.
 
+use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use coracle_api::{CombinedResult, CombinedResults, CombinedSend, CombinedSends, Effect, ErrorCode, Problem};
-use futures::future::BoxFuture;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
@@ -21,8 +21,9 @@ const MAX_VALUE_BYTES: usize = 32 << 10;
 const UNSUPPORTED_PAUSE: Duration = Duration::from_mins(10);
 
 /// Makes an attempt that may share its request, for a call that ends at the given time.
-pub(crate) type ShareFn<'a> =
-    dyn Fn(ApiCall, Instant) -> BoxFuture<'a, Result<SharedAttempt, Error>> + Sync + 'a;
+pub(crate) type ShareFn<'a> = dyn Fn(ApiCall, Instant) -> SharedFuture<'a> + Sync + 'a;
+pub(crate) type SharedFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<SharedAttempt, Error>> + Send + Sync + 'a>>;
 
 #[derive(Debug)]
 pub(crate) struct SharedAttempt {
