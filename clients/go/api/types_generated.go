@@ -2554,8 +2554,8 @@ type QueueConfig struct {
 	Order QueueOrder `json:"order,omitzero"`
 	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
 	Rate string `json:"rate,omitzero"`
-	// The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
-	// dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+	// A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
+	// waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
 	TTL Duration `json:"ttl,omitzero"`
 }
 
@@ -2601,8 +2601,8 @@ type QueueConfigRequest struct {
 	Order QueueOrder `json:"order,omitzero"`
 	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
 	Rate string `json:"rate,omitzero"`
-	// The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
-	// dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+	// A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
+	// waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
 	TTL *Duration `json:"ttl,omitzero"`
 }
 
@@ -3902,6 +3902,8 @@ type Subscription struct {
 	LastRead time.Time `json:"last_read,omitzero"`
 	// When the oldest undelivered message was published. Absent if there is none.
 	Oldest time.Time `json:"oldest,omitzero"`
+	// The session names of the consumers that have the 50 oldest messages in flight, the oldest first.
+	BusyConsumers *[]string `json:"busy_consumers,omitzero"`
 	// The queue into which the subscription forwards its messages, if any. They count as delivered and acknowledged.
 	ForwardTo string `json:"forward_to,omitzero"`
 	// Why that queue does not take the next message. Absent while forwarding works.

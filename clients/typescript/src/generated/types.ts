@@ -2126,8 +2126,8 @@ export interface QueueConfig {
   /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
   rate?: string;
   /**
-   * The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
-   * dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+   * A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
+   * waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
    */
   ttl?: string;
 }
@@ -2181,8 +2181,8 @@ export interface QueueConfigRequest {
   /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
   rate?: string | undefined;
   /**
-   * The queue is deleted after this long without a write, unless it is paused or has messages, waiting receivers,
-   * dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+   * A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
+   * waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
    */
   ttl?: Duration | undefined;
 }
@@ -3462,6 +3462,8 @@ export interface Subscription {
   last_read?: string;
   /** When the oldest undelivered message was published. Absent if there is none. */
   oldest?: string;
+  /** The session names of the consumers that have the 50 oldest messages in flight, the oldest first. */
+  busy_consumers?: string[];
   /** The queue into which the subscription forwards its messages, if any. They count as delivered and acknowledged. */
   forward_to?: string;
   /** Why that queue does not take the next message. Absent while forwarding works. */

@@ -1613,6 +1613,7 @@ class Subscription(Model):
     lag_is_more: bool | None
     last_read: datetime | None
     oldest: datetime | None
+    busy_consumers: list[str] | None
     forward_to: str | None
     held_back: str | None
     lost: int | None

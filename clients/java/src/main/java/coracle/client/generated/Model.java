@@ -3283,8 +3283,9 @@ public final class Model {
         private static final AddedField<@Nullable Duration> TTL = new AddedField<>(null);
 
         /**
-         * The queue is deleted after this long without a write, unless it is paused or has messages, waiting
-         * receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+         * A barrier queue is deleted after this long without a write, unless it is paused or has messages,
+         * signals, waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level
+         * 12.
          * It is not a component of this record.
          */
         public @Nullable Duration ttl() { return TTL.get(this); }
@@ -5107,11 +5108,20 @@ public final class Model {
                     in.required("visibility", Fields.DURATION), in.optional("consumer", Fields.STRING),
                     in.optional("filter", Fields.STRING), in.flag("lag_is_more"),
                     in.optional("last_read", Fields.INSTANT), in.optional("oldest", Fields.INSTANT));
+            BUSY_CONSUMERS.set(decoded, in.list("busy_consumers", Fields.STRING));
             FORWARD_TO.set(decoded, in.optional("forward_to", Fields.STRING));
             HELD_BACK.set(decoded, in.optional("held_back", Fields.STRING));
             LOST.set(decoded, in.optional("lost", Fields.LONG));
             return decoded;
         }
+
+        private static final AddedField<List<String>> BUSY_CONSUMERS = new AddedField<>(List.of());
+
+        /**
+         * The session names of the consumers that have the 50 oldest messages in flight, the oldest first.
+         * It is not a component of this record.
+         */
+        public List<String> busyConsumers() { return BUSY_CONSUMERS.get(this); }
 
         private static final AddedField<@Nullable String> FORWARD_TO = new AddedField<>(null);
 
@@ -5146,7 +5156,8 @@ public final class Model {
                     "in_flight", inFlight(), "lag", lag(), "max_deliveries", maxDeliveries(), "mode", mode(),
                     "name", name(), "returned", returned(), "topic", topic(), "visibility", visibility(),
                     "consumer", consumer(), "filter", filter(), "lag_is_more", lagIsMore(),
-                    "last_read", lastRead(), "oldest", oldest(), "forward_to", forwardTo(),
+                    "last_read", lastRead(), "oldest", oldest(),
+                    "busy_consumers", Trees.unlessEmpty(busyConsumers()), "forward_to", forwardTo(),
                     "held_back", heldBack(), "lost", lost());
         }
 
@@ -5157,8 +5168,8 @@ public final class Model {
                     "maxDeliveries=" + maxDeliveries(), "mode=" + mode(), "name=" + name(),
                     "returned=" + returned(), "topic=" + topic(), "visibility=" + visibility(),
                     "consumer=" + consumer(), "filter=" + filter(), "lagIsMore=" + lagIsMore(),
-                    "lastRead=" + lastRead(), "oldest=" + oldest(), "forwardTo=" + forwardTo(),
-                    "heldBack=" + heldBack(), "lost=" + lost()) + "]";
+                    "lastRead=" + lastRead(), "oldest=" + oldest(), "busyConsumers=" + busyConsumers(),
+                    "forwardTo=" + forwardTo(), "heldBack=" + heldBack(), "lost=" + lost()) + "]";
         }
     }
 

@@ -454,8 +454,9 @@ public final class Requests {
          */
         public QueueConfig rate(@Nullable String rate) { set("rate", rate); return this; }
         /**
-         * The queue is deleted after this long without a write, unless it is paused or has messages, waiting
-         * receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+         * A barrier queue is deleted after this long without a write, unless it is paused or has messages,
+         * signals, waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level
+         * 12.
          */
         public QueueConfig ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
     }
