@@ -85,7 +85,7 @@ impl Coracle {
         };
         let early = tokio::select! {
             biased;
-            received = timeout_at(end, &mut receiver) => received.ok(),
+            outcome = timeout_at(end, &mut receiver) => outcome.ok(),
             () = self.lifecycle.closing() => None,
         };
         if early.is_none() && self.combiner.withdraw(&target, &call) {
@@ -93,8 +93,8 @@ impl Coracle {
             return interrupted("earlier sends have got no response in time", Effect::None);
         }
 
-        let received = if let Some(received) = early { received } else { receiver.await };
-        received.unwrap_or_else(|_| {
+        let outcome = if let Some(outcome) = early { outcome } else { receiver.await };
+        outcome.unwrap_or_else(|_| {
             interrupted("the runtime that sent the request has shut down", Effect::Unknown)
         })
     }

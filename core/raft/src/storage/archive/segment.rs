@@ -35,10 +35,10 @@ struct LargeRecords(BTreeMap<Key, (Weak<Record>, u64)>);
 
 impl LargeRecords {
     fn update(&mut self, event: &Event, block: u64) {
-        let is_large = |record: &&Arc<Record>| record.value.len() >= LARGE_VALUE_BYTES;
-        if let Some(record) = event.record.as_ref().filter(is_large) {
+        let is_large = |record: &Arc<Record>| record.value.len() >= LARGE_VALUE_BYTES;
+        if let Some(record) = event.record.as_ref().filter(|record| is_large(record)) {
             self.0.insert(event.key.clone(), (Arc::downgrade(record), block));
-        } else if event.previous.as_ref().filter(is_large).is_some() {
+        } else if event.previous.as_ref().is_some_and(is_large) {
             self.0.remove(&event.key);
         }
     }
