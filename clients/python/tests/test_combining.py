@@ -140,6 +140,14 @@ def test_each_publish_gets_its_own_seq(coracle, network):
     assert [texts[it.seq] for it in results] == numbers()
 
 
+@pytest.mark.parametrize("headers", [{"color": "red"}, {"color": "grün"}])
+def test_a_publish_with_headers_has_a_first_seq(coracle, headers):
+    published = coracle.topic("t").publish("1", headers=headers)
+
+    assert published.first_seq == published.seq
+    assert published.raw["first_seq"] == published.seq
+
+
 @pytest.mark.parametrize(
     "content_type", ['Image/PNG; a="b"', " text/html ", "", "application/x-www-form-urlencoded"]
 )

@@ -182,7 +182,10 @@ class AsyncTopic(AsyncResource[models.Topic]):
 
         request = single_request(self._path, {**query, **fields}, value, headers)
         response = await self._core.engine.combiner.send(self._path, fenced(request, fence))
-        return response.decode(models.Published)
+        published = response.decode(models.Published)
+        if headers:  # Callers get the result of a batch, whether or not these headers need one.
+            published.first_seq = published.raw["first_seq"] = published.seq
+        return published
 
     async def publish_many(
         self,
