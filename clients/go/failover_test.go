@@ -3,6 +3,7 @@ package coracle_test
 import (
 	"context"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -88,4 +89,36 @@ func TestAMemberJoinsAgainWithTheLatestValueThatTheServerAccepts(t *testing.T) {
 	equal(t, rejoin(), "second")
 	expect(t, member.SetValue(unsent, tooLarge), context.Canceled)
 	equal(t, rejoin(), "second")
+}
+
+func TestACallTriesTheEndpointThatAnotherCallHasLeft(t *testing.T) {
+	var requests atomic.Int64
+	good := intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if requests.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		forward.ServeHTTP(w, r)
+	})
+	bad := must(net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}))
+	defer bad.Close()
+	bad.SetDeadline(time.Now().Add(patience))
+	accept := func() net.Conn {
+		conn := must(bad.Accept())
+		t.Cleanup(func() { conn.Close() })
+		return conn
+	}
+	rejectHandshake := func(conn net.Conn) { io.WriteString(conn, "not a handshake") }
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{"https://" + bad.Addr().String(), good}})
+
+	slow := make(chan error, 1)
+	go func() { slow <- errorOf(client.Counter(t.Name()).Add(ctx, 1)) }()
+	held := accept()
+	go client.Counter(t.Name()).Add(ctx, 1)
+	rejectHandshake(accept())
+
+	// The other call has failed at both endpoints, and is back at the first.
+	accept()
+	rejectHandshake(held)
+	rejectHandshake(accept())
+	expect(t, <-slow)
 }

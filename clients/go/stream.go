@@ -119,7 +119,7 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 			return failed.final(false)
 		}
 		if !s.hasConnected && (!failed.isRetryable || time.Since(started)+delay > c.transport.timeout ||
-			failed.isMisconfigured && attempt >= c.transport.routes.cycleLength()) {
+			failed.isMisconfigured && c.transport.routes.hasTriedAll(attempt)) {
 			return failed.final(false)
 		}
 

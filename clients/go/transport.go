@@ -119,7 +119,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		}
 		if misconfigured++; !failed.isMisconfigured {
 			misconfigured = 0
-		} else if misconfigured >= t.routes.cycleLength() {
+		} else if t.routes.hasTriedAll(misconfigured) {
 			return nil, failed.final(isUnknown)
 		}
 

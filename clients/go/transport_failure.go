@@ -66,6 +66,7 @@ func connectionFailure(ctx context.Context, route *route, request *wire.Request,
 	if advice := tlsAdvice(err); advice != "" {
 		failed.err = &TLSError{newBase(ErrTLS, err, "TLS with %s failed (%s)", route.base, advice)}
 		failed.isMisconfigured = true
+		route.isMisconfigured.Store(true)
 		return failed
 	}
 

@@ -36,6 +36,9 @@ type route struct {
 	address atomic.Int64
 	// isBroken is set once a connection has broken after the address had responded. That is no reason to leave it.
 	isBroken atomic.Bool
+	// isMisconfigured is set by a TLS failure. misconfiguredBefore counts such routes in a row before this one.
+	isMisconfigured     atomic.Bool
+	misconfiguredBefore int
 }
 
 // routes keeps the client on one endpoint until it fails.
@@ -95,6 +98,9 @@ func (r *routes) current() *route {
 // following returns a new route to the endpoint after that of previous.
 func (r *routes) following(previous *route) *route {
 	next := r.newRoute(previous.number+1, (previous.index+1)%len(r.endpoints))
+	if previous.isMisconfigured.Load() {
+		next.misconfiguredBefore = previous.misconfiguredBefore + 1
+	}
 	if r.isSingleURL() {
 		next.address.Store(previous.address.Load())
 		if !previous.isBroken.Load() {
@@ -104,9 +110,10 @@ func (r *routes) following(previous *route) *route {
 	return next
 }
 
-// cycleLength returns how many failovers it takes to try every known address of every URL.
-func (r *routes) cycleLength() int {
-	return len(r.endpoints) * int(max(r.addresses.most.Load(), 1))
+// hasTriedAll reports whether a call's misconfigured attempts stand for every known address of every URL. Its own count
+// is not enough, because other calls may have moved past a usable address.
+func (r *routes) hasTriedAll(attempts int) bool {
+	return min(attempts, r.active.Load().misconfiguredBefore) >= len(r.endpoints)*int(max(r.addresses.most.Load(), 1))
 }
 
 // failOver leaves a route. Several calls that fail on the same route move the client only once.

@@ -2,10 +2,12 @@
 
 import asyncio
 import http.client
+import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import until
+from conftest import DEADLINE, until
 
 import coracle_client as cc
 from coracle_client.transport.request import read, write
@@ -193,3 +195,31 @@ def test_the_retry_after_of_a_proxy_applies_only_to_its_endpoint(coracle_server,
     with cc.Coracle([first.url, second.url]) as client, pytest.raises(cc.UnreachableError):
         client.kv.get("a")
     assert (len(first.requests), len(second.requests)) == (2, 1)
+
+
+def reject_handshake(connection):
+    connection.recv(1 << 16)
+    connection.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+
+
+def test_a_call_tries_the_endpoint_that_another_call_has_left(scripted):
+    def fail_once(request, connection):
+        if len(good.requests) > 1:
+            connection.sendall(OK + b"Connection: close\r\n" + COMPLETE.removeprefix(OK))
+
+    good = scripted(fail_once)
+    with socket.create_server(("127.0.0.1", 0)) as bad, ThreadPoolExecutor() as pool:
+        bad.settimeout(DEADLINE)
+        with cc.Coracle([f"https://127.0.0.1:{bad.getsockname()[1]}", good.url]) as client:
+            slow = pool.submit(client.counter("a").add, 1)
+            with bad.accept()[0] as held:
+                pool.submit(client.counter("b").add, 1)
+                with bad.accept()[0] as overtaking:
+                    reject_handshake(overtaking)
+
+                # The other call has failed at both endpoints, and is back at the first.
+                with bad.accept()[0]:
+                    reject_handshake(held)
+                    with bad.accept()[0] as retried:
+                        reject_handshake(retried)
+                    slow.result()

@@ -262,7 +262,7 @@ async function* connections<U>(
       // Once a stream has worked, only the cluster can end it. It may still count the old connection to a limit.
       const isRotating = failure.problem?.status === 401 && transport.rejections.mayPass;
       const isPassing = isRotating || (hasConnected && (!failure.problem || failure.problem.code === 'limit_reached'));
-      const isMisconfigured = failure.type === 'tls' && failures >= transport.endpoints.cycleLength;
+      const isMisconfigured = failure.type === 'tls' && transport.endpoints.hasTriedAll(failures);
       isFinal = !isPassing && (failure.action === 'stop' || isMisconfigured);
     }
 

@@ -2,24 +2,26 @@
 
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { once } from 'node:events';
+import dns from 'node:dns';
+import { on, once } from 'node:events';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import tls from 'node:tls';
 import { promisify } from 'node:util';
 import { ProtocolError, TlsError } from 'coracle-client';
-import { connect, proxy, serve, server, until, warnings } from './setup.js';
+import { connect, forward, proxy, serve, server, until, warnings } from './setup.js';
 
 /** Starts a TLS proxy for the node. While it `isBroken`, it responds to handshakes in plain text. */
-async function tlsProxy(t) {
+async function tlsProxy(t, host = '127.0.0.1') {
   const cwd = await mkdtemp(join(tmpdir(), 'coracle-tls-'));
   t.after(() => rm(cwd, { recursive: true }));
   const cert = (...args) => promisify(execFile)(process.env.CORACLE_BIN, ['cert', ...args, '--dir', '.'], { cwd });
   await cert('authority');
-  await cert('node', 'n1', '127.0.0.1');
+  await cert('node', 'n1', host);
   const read = (name) => readFile(join(cwd, name), 'utf8');
   const secure = tls.createServer({ cert: await read('n1.pem'), key: await read('n1.key') }, (socket) => {
     const upstream = net.connect(new URL(server.url).port, '127.0.0.1').on('error', () => socket.destroy());
@@ -149,4 +151,54 @@ test('a registration with the default ID returns after a reload, with its latest
   await second.close({ linger: 0 });
   await until(() => first.state === 'registered');
   assert.equal((await service.pick()).weight, 7);
+});
+
+test('a call tries the endpoint that another call has left', async (t) => {
+  let requests = 0;
+  const good = await serve(t, (request, response) =>
+    ++requests === 1 ? response.destroy() : forward(t, request, response),
+  );
+  const bad = net.createServer((socket) => t.after(() => socket.destroy()));
+  await once(bad.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => bad.close());
+  const connections = on(bad, 'connection');
+  const accept = async () => (await connections.next()).value[0].on('error', () => undefined);
+  const rejectHandshake = (socket) => socket.end('not a handshake');
+  const client = connect(t, { url: `https://127.0.0.1:${bad.address().port},${good}` });
+
+  const slow = client.kv.get('slow');
+  const held = await accept();
+  client.kv.get('overtaking').catch(() => undefined);
+  rejectHandshake(await accept());
+
+  // The other call has failed at both endpoints, and is back at the first.
+  await accept();
+  rejectHandshake(held);
+  rejectHandshake(await accept());
+  await slow;
+});
+
+test('a call returns to an address that was skipped while the event loop was blocked', async (t) => {
+  const good = await tlsProxy(t, 'localhost');
+  const { port } = new URL(good.url);
+  const bad = net.createServer((socket) =>
+    socket
+      .on('error', () => undefined)
+      .resume()
+      .end('not a handshake'),
+  );
+  await once(bad.listen(port, '127.0.0.2'), 'listening');
+  t.after(() => bad.close());
+
+  const records = ['127.0.0.2', '127.0.0.1'].map((address) => ({ address, family: 4 }));
+  let lookups = 0;
+  t.mock.method(dns, 'lookup', async (host, options, callback) => {
+    await setImmediate();
+    callback(null, records);
+    // Node gives up on an address after this time, even if it has connected meanwhile.
+    const limit = net.getDefaultAutoSelectFamilyAttemptTimeout();
+    if (++lookups === 2) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2 * limit);
+  });
+
+  await connect(t, { url: `https://localhost:${port}`, tls: { ca: good.ca } }).kv.get('k');
 });

@@ -165,7 +165,8 @@ class Reader(Generic[U]):
             return True
         if isinstance(error, TlsError):
             self._tls_failures += 1
-            return self._is_established or self._tls_failures < self._transport.routes.cycle_length
+            routes = self._transport.routes
+            return self._is_established or not routes.has_tried_all(self._tls_failures)
         # The node may still count the broken connection toward its limit.
         return self._is_established and has_code(error, codes.LIMIT_REACHED)
 

@@ -49,8 +49,11 @@ export class NodePool implements Pool {
         isConnected = true;
         this.#address.connected = socket.remoteAddress;
       };
-      if (request.reusedSocket) isConnected = true;
-      else socket.once(this.#isSecure ? 'secureConnect' : 'connect', onConnect);
+      isConnected = request.reusedSocket;
+      if (isConnected) return;
+
+      socket.once(this.#isSecure ? 'secureConnect' : 'connect', onConnect);
+      socket.once('connectionAttemptTimeout', () => (this.#address.hasTimedOut = true));
     });
 
     const response = new Promise<HttpResponse>((resolve, reject) => {

@@ -47,6 +47,8 @@ export interface AddressChoice {
   readonly position: number;
   /** The address that last connected, which is tried before the one at `position`. */
   connected?: string | undefined;
+  /** Whether a connection has skipped an address that seemed slow. A blocked event loop is enough for that. */
+  hasTimedOut?: boolean;
 }
 
 /** Opens the connections of one client, with its TLS settings. */

@@ -109,6 +109,8 @@ export class Endpoints implements Alternatives {
   readonly #avoidedUntil = new Map<number, number>();
   #current: Route;
   #next: Route;
+  /** How many routes in a row before the current one were left because of a TLS failure. */
+  #tlsFailovers = 0;
 
   constructor(network: Network) {
     this.#network = network;
@@ -122,9 +124,13 @@ export class Endpoints implements Alternatives {
     return this.#current;
   }
 
-  /** How many failovers it takes to try every known address of every URL. */
-  get cycleLength(): number {
-    return this.#network.urls.length * this.#network.connector.mostAddresses;
+  /**
+   * Returns whether a call's TLS failures stand for every known address of every URL. Its own count is not enough,
+   * because other calls may have moved past a usable address.
+   */
+  hasTriedAll(tlsFailures: number): boolean {
+    const { urls, connector } = this.#network;
+    return Math.min(tlsFailures, this.#tlsFailovers) >= urls.length * connector.mostAddresses;
   }
 
   /** The route that follows a failover. Late renewals try it early. */
@@ -137,9 +143,9 @@ export class Endpoints implements Alternatives {
   }
 
   /** Stops using `route`. Calls that fail together on one route cause only one failover. */
-  failOver(route: Route): void {
+  failOver(route: Route, isTlsFailure = false): void {
     if (route === this.#current && route.isBroken && this.balancer) this.next.preferAddress(route.address);
-    if (route === this.#current) this.#switchTo(this.next);
+    if (route === this.#current) this.#switchTo(this.next, isTlsFailure && !route.address.hasTimedOut);
     else if (route === this.#next) this.#replaceNext(route);
   }
 
@@ -167,7 +173,8 @@ export class Endpoints implements Alternatives {
     return following;
   }
 
-  #switchTo(route: Route): void {
+  #switchTo(route: Route, isTlsFailure = false): void {
+    this.#tlsFailovers = isTlsFailure ? this.#tlsFailovers + 1 : 0;
     this.#current.retire();
     this.#current = route;
     this.#replaceNext(route);

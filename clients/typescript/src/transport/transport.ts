@@ -118,7 +118,7 @@ export class Transport {
         if (effect === 'unknown') call.mayHaveApplied = true;
 
         tlsFailures = outcome.type === 'tls' ? tlsFailures + 1 : 0;
-        const hasTriedAll = tlsFailures >= this.endpoints.cycleLength;
+        const hasTriedAll = this.endpoints.hasTriedAll(tlsFailures);
         const isFinal = call.mayHaveApplied ? kind === 'once' : call.hasFallback;
         // An acknowledgement or release that gave up during a rotation would repeat work, or leave a lock held.
         const awaitsCredentials = call.background && problem?.status === 401 && this.rejections.mayPass;
@@ -195,7 +195,8 @@ export class Transport {
 
   #onFailure(failure: Failure, { route }: Attempt): Failure {
     // A response that is not from Coracle ends this call, but the next call has the other nodes to try.
-    if (failure.action === 'fail_over' || failure.type === 'protocol') this.endpoints.failOver(route);
+    const leavesNode = failure.action === 'fail_over' || failure.type === 'protocol';
+    if (leavesNode) this.endpoints.failOver(route, failure.type === 'tls');
     if (failure.action !== 'fail_over' || failure.problem) return failure;
     // The last attempt of a call may be at another endpoint than the one that is avoided.
     const { conflict = '' } = this.affinity;

@@ -111,6 +111,8 @@ class Route:
     def __init__(self, number: int, endpoint: Endpoint, tls: TlsContexts) -> None:
         self.number, self.endpoint, self.tls = number, endpoint, tls
         self.has_failed = False
+        self.tls_failovers = 0
+        """How many routes in a row before this one were left because of a TLS failure."""
         self.address = 0
         """The position of its address among those of the host name."""
         self.is_broken = False

@@ -171,7 +171,7 @@ class Transport:
                 request.may_have_applied |= effect == "unknown"
                 if any_set(aborts):
                     break
-                has_untried = 0 < tls_failures < self.routes.cycle_length
+                has_untried = not self.routes.has_tried_all(tls_failures)
                 may_pass = has_untried if isinstance(error, TlsError) else is_transient(error)
                 # The last pause is shortened, so that one more attempt fits before the deadline.
                 latest = deadline - now() - min(_LAST_ATTEMPT, self.timeout / 4)
@@ -259,7 +259,7 @@ class Transport:
                 if not wait:
                     self.routes.abandon(route, start)
             elif needs_other_node(error) and not any_set(aborts):
-                self.routes.fail_over(route)
+                self.routes.fail_over(route, is_tls_failure=isinstance(error, TlsError))
                 if isinstance(error, UnreachableError) and error.retry_after:
                     error.retry_after = self.routes.pause(route, error.retry_after)
             raise

@@ -59,10 +59,13 @@ class Routes:
             self.fail_over(route)
         return self._current
 
-    @property
-    def cycle_length(self) -> int:
-        """How many failovers it takes to try every known address of every URL."""
-        return len(self.endpoints) * max(len(it.known_addresses) or 1 for it in self.endpoints)
+    def has_tried_all(self, tls_failures: int) -> bool:
+        """Returns whether a call's TLS failures stand for every known address of every URL.
+
+        Its own count is not enough, because other calls may have moved past a usable address.
+        """
+        addresses = max(len(it.known_addresses) or 1 for it in self.endpoints)
+        return min(tls_failures, self._current.tls_failovers) >= len(self.endpoints) * addresses
 
     def pause(self, route: Route, delay: float) -> float:
         """Records one endpoint's `Retry-After`. Returns how long the current one needs instead."""
@@ -70,14 +73,16 @@ class Routes:
         self._paused_until[route.endpoint] = start + delay
         return max(self._paused_until.get(self._current.endpoint, start) - start, 0.0)
 
-    def fail_over(self, failed: Route) -> None:
+    def fail_over(self, failed: Route, *, is_tls_failure: bool = False) -> None:
         """Leaves `failed`, unless a concurrent call has already done so."""
         with self._mutex:
             if self._current is failed:
                 # While the others elect a leader, their errors must not lead to the frozen one.
                 avoided, others = self._avoided_until, self.alternatives(failed)
                 usable = (it for it in others if avoided.get(it.endpoint, -math.inf) <= now())
-                self._current = next(usable, None) or self._after(failed, len(self.endpoints))
+                following = next(usable, None) or self._after(failed, len(self.endpoints))
+                following.tls_failovers = failed.tls_failovers + 1 if is_tls_failure else 0
+                self._current = following
                 failed.has_failed = True
 
     def alternatives(self, route: Route, width: int = 1) -> list[Route]:

@@ -102,7 +102,7 @@ final class RetryLoop {
         misconfigured = failure.isMisconfiguration() ? misconfigured + 1 : 0;
         if (failure.next() == AttemptFailure.Next.GIVE_UP
                 || (call.failsFast() && !mayHaveApplied)
-                || misconfigured >= transport.cycleLength()) {
+                || transport.hasTriedAll(misconfigured)) {
             throw failure.finalError(mayHaveApplied);
         }
 

@@ -42,6 +42,7 @@ public final class Routes {
 
     private long generation;
     private long address;
+    private int misconfigured;
     private Liveness liveness;
     private long responses;
     /** When the response to the first abandoned request was due, unless there has been any response since. */
@@ -123,10 +124,21 @@ public final class Routes {
     }
 
     /** Leaves {@code failed}, unless that has already happened. */
-    public synchronized void failOver(Route failed) {
+    public void failOver(Route failed) {
+        failOver(failed, false);
+    }
+
+    synchronized void failOver(Route failed, boolean isMisconfigured) {
         if (failed.generation() == generation) {
+            int inARow = isMisconfigured ? misconfigured + 1 : 0;
             advance();
+            misconfigured = inARow;
         }
+    }
+
+    /** Returns how many routes in a row before the current one were left because they are misconfigured. */
+    synchronized int misconfigured() {
+        return misconfigured;
     }
 
     /** Avoids the endpoint of a silent node, and moves to {@code responsive} unless the client has moved already. */
@@ -150,6 +162,7 @@ public final class Routes {
         } while (generation < fullCircle && !isSuitable.test(routeAt(generation).endpoint()));
         // Each visit of a URL takes its next address.
         address = size() > 1 ? generation / size() : address + (liveness.isBroken() ? 0 : 1);
+        misconfigured = 0;
         liveness = newLiveness.get();
         silentSinceNanos = null;
         retireShared(ConnectionPool::hasConnected);

@@ -117,9 +117,12 @@ public final class Transport {
         return new NodeProbe(scheduler, routes, balancer, dispatcher, suspect).run(background);
     }
 
-    /** Returns how many failovers it takes to try every known address of every URL. */
-    int cycleLength() {
-        return routes.size() * addresses.most();
+    /**
+     * Returns whether a call's misconfigured attempts stand for every known address of every URL. Its own count is not
+     * enough, because other calls may have moved past a usable address.
+     */
+    boolean hasTriedAll(int attempts) {
+        return Math.min(attempts, routes.misconfigured()) >= routes.size() * addresses.most();
     }
 
     RenewalSlots usualSlots() {
@@ -280,7 +283,7 @@ public final class Transport {
     /** Prepares the route and the TLS files for the next attempt, and then fails. */
     private CompletableFuture<Response> fail(Routes.Lease lease, AttemptFailure failure) {
         if (failure.leavesEndpoint()) {
-            routes.failOver(lease.route());
+            routes.failOver(lease.route(), failure.isMisconfiguration());
         }
         // In TLS 1.3, a rejected client certificate can look like a connection that was merely closed.
         if (!tls.hasFiles() || !(failure.status() == 0 || Failures.isDenied(failure))) {
