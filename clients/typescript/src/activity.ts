@@ -63,6 +63,7 @@ function selection({ families, prefix, name }: Selection): Query {
   return { family: commas(families, 'families'), prefix, name };
 }
 
+/** It needs no recovery from a restore, because the server reports an earlier position as a gap. */
 class ChangesReader implements FrameReader<ChangesUpdate> {
   #after: number | undefined;
 
@@ -72,11 +73,6 @@ class ChangesReader implements FrameReader<ChangesUpdate> {
 
   resume(): Query {
     return { after: this.#after };
-  }
-
-  /** The server reports a position from before a restore as a gap. */
-  recoverFromRestore(): boolean {
-    return false;
   }
 
   /** From position 0, the new cluster reports all its changes or a gap, so none is lost while the consumer reloads. */
@@ -104,7 +100,6 @@ class ChangesReader implements FrameReader<ChangesUpdate> {
 /** Each summary is complete, so there is no position to resume from. */
 const SUMMARY_READER: FrameReader<SummaryUpdate> = {
   resume: () => ({}),
-  recoverFromRestore: () => false,
   startOver: () => undefined,
   read: ({ type, summary }) => (type === 'summary' ? { type, summary: summary as api.Summary } : undefined),
 };

@@ -38,8 +38,8 @@ export type Frame = Record<string, unknown>;
 export interface FrameReader<U> {
   /** Returns the parameters for a new connection. */
   resume(): Query;
-  /** Returns whether `resume` can recover from a restore of the cluster. */
-  recoverFromRestore(): boolean;
+  /** Returns whether `resume` can recover from a restore of the cluster. By default it cannot. */
+  recoverFromRestore?(): boolean;
   /** Forgets the position, which is from another cluster. Returns the gap to report, if there was a position. */
   startOver(): U | undefined;
   read(frame: Frame): U | undefined;
@@ -267,7 +267,7 @@ async function* connections<U>(
     }
 
     buffering.hasSynced = false;
-    if (failure.problem?.code === 'epoch_changed' && reader.recoverFromRestore()) continue;
+    if (failure.problem?.code === 'epoch_changed' && reader.recoverFromRestore?.()) continue;
     const delay = backoff.next(failure.retryAfter);
     if (isFinal || now() + delay >= deadline) throw toError(failure, 'none');
 

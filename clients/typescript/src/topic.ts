@@ -73,10 +73,6 @@ class TopicReader implements FrameReader<TopicUpdate> {
     return this.#after === undefined ? this.#start : { after: this.#after };
   }
 
-  recoverFromRestore(): boolean {
-    return false;
-  }
-
   startOver(): Gap | undefined {
     const from = this.#after;
     this.#after = undefined;

@@ -10,7 +10,7 @@ from .duration import Duration, milliseconds
 from .generated.models import ChangedNames, History, HistoryEvent, Summary
 from .runtime.blocking import blocking, run
 from .runtime.engine import Core
-from .stream import AsyncStream, Reader, Stream
+from .stream import AsyncStream, FrameHandler, Reader, Stream
 from .transport.request import read, with_query
 from .watch import Gap
 
@@ -52,15 +52,14 @@ def _commas(names: str | Sequence[str] | None) -> str | None:
     return names if isinstance(names, str) else ",".join(names or ()) or None
 
 
-class _ChangedFrames:
+class _ChangedFrames(FrameHandler[Changed | Gap]):
+    """Needs no recovery from a restore, which the server reports as a gap."""
+
     def __init__(self, after: int | None) -> None:
         self._after = after
 
     def resume(self) -> Mapping[str, object]:
         return {"after": self._after}
-
-    def recover_from_restore(self) -> bool:
-        return False  # The server reports a position from before a restore as a gap.
 
     def start_over(self) -> Sequence[Changed | Gap]:
         if self._after is None:
@@ -83,14 +82,11 @@ class _ChangedFrames:
         return ()
 
 
-class _SummaryFrames:
+class _SummaryFrames(FrameHandler[Summary]):
     """Each summary is complete, so there is no position to resume from."""
 
     def resume(self) -> Mapping[str, object]:
         return {}
-
-    def recover_from_restore(self) -> bool:
-        return False
 
     def start_over(self) -> Sequence[Summary]:
         return ()

@@ -5,12 +5,13 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Generic, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
 from .call_timeout import current_timeout
 from .clock import now
 from .errors import ClosedError, CoracleError, UnreachableError
 from .runtime.background import log
+from .runtime.blocking import blocking
 from .runtime.engine import Core, Engine
 from .runtime.signal import Signal, any_set, wait_blocking
 from .runtime.threads import Mutex
@@ -158,3 +159,28 @@ class LocalCopy(ABC, Generic[T]):
                 log.warning("%s is no longer updated: %s", self._description, error)
         finally:
             following.ended.set()
+
+
+class AsyncCopyOwner:
+    """Closes the copy of a mirror or resolver."""
+
+    _copy: Any
+
+    async def close(self) -> None:
+        self._copy.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        self._copy.close()
+
+
+class CopyOwner:
+    """The blocking form of `AsyncCopyOwner`."""
+
+    close = blocking(AsyncCopyOwner.close)
+    __exit__ = blocking(AsyncCopyOwner.__aexit__)
+
+    def __enter__(self) -> Self:
+        return self

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
-from typing import Self
 
 from .duration import Duration, wait_seconds
 from .errors import CoracleError
 from .generated.models import Entry
-from .local_copy import LocalCopy
+from .local_copy import AsyncCopyOwner, CopyOwner, LocalCopy
 from .runtime.blocking import blocking
 from .runtime.engine import Core, Engine
 from .runtime.signal import Signal
@@ -143,7 +142,7 @@ class BaseMirror(Mapping[str, Value]):
             return len(keys.values)
 
 
-class AsyncMirror(BaseMirror):
+class AsyncMirror(BaseMirror, AsyncCopyOwner):
     """Maps full keys to their values. Reads send no request, and keep working during an outage.
 
     If the watch ends with an error, such as `permission_denied`, every read raises that error.
@@ -153,25 +152,10 @@ class AsyncMirror(BaseMirror):
         """Returns the next change, to `wait()` for. Call it before reading, to miss no change."""
         return AsyncNextChange(self._copy)
 
-    async def close(self) -> None:
-        self._copy.close()
 
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *exc_info: object) -> None:
-        self._copy.close()
-
-
-class Mirror(BaseMirror):
+class Mirror(BaseMirror, CopyOwner):
     """The blocking form of `AsyncMirror`."""
-
-    close = blocking(AsyncMirror.close)
-    __exit__ = blocking(AsyncMirror.__aexit__)
 
     def next_change(self) -> NextChange:
         """Returns the next change, to `wait()` for. Call it before reading, to miss no change."""
         return NextChange(self._copy)
-
-    def __enter__(self) -> Self:
-        return self

@@ -45,6 +45,7 @@ class FrameHandler(Protocol[U_co]):
 
     def recover_from_restore(self) -> bool:
         """Prepares to resume from a position before a restore, if that is possible."""
+        return False
 
     def start_over(self) -> Sequence[U_co]:
         """Forgets a position in another cluster, and returns the gap to report."""

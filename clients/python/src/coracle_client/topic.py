@@ -15,7 +15,7 @@ from .queue.consumer import AsyncConsumer, Consumer
 from .queue.source import Source
 from .resource import AsyncResource, Named, Resource
 from .runtime.blocking import blocking
-from .stream import AsyncStream, Reader, Stream
+from .stream import AsyncStream, FrameHandler, Reader, Stream
 from .transport.request import read, segment, timestamp, write
 from .value import ValueLike, as_value, batch_items
 from .watch import Gap
@@ -31,7 +31,7 @@ def _start(start: Start | None) -> str | None:
     return None if start is None else str(start)
 
 
-class TopicFrames:
+class TopicFrames(FrameHandler[TopicUpdate]):
     def __init__(self, start: str | None, after: int | None) -> None:
         if start is not None and after is not None:
             raise InvalidError("pass either start or after")
@@ -39,9 +39,6 @@ class TopicFrames:
 
     def resume(self) -> Mapping[str, object]:
         return {"from": self._start} if self._after is None else {"after": self._after}
-
-    def recover_from_restore(self) -> bool:
-        return False
 
     def start_over(self) -> Sequence[TopicUpdate]:
         last, self._after = self._after, None
@@ -184,7 +181,7 @@ class AsyncTopic(AsyncResource[models.Topic]):
         response = await self._core.engine.combiner.send(self._path, fenced(request, fence))
         published = response.decode(models.Published)
         if headers:  # Callers get the result of a batch, whether or not these headers need one.
-            published.first_seq = published.raw["first_seq"] = published.seq
+            return models.Published.decode({**published.raw, "first_seq": published.seq})
         return published
 
     async def publish_many(

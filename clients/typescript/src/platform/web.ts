@@ -1,5 +1,6 @@
 /** The platform for browsers and other runtimes with `fetch`. The runtime manages connections and TLS. */
 
+import { concat, totalLength } from '../bytes.js';
 import { InvalidError } from '../errors.js';
 import type { Exchange, HttpRequest, HttpResponse, Platform, Pool } from './platform.js';
 
@@ -37,17 +38,7 @@ async function receive(
   }
 
   for (let part = await reader?.read(); part?.value; part = await reader?.read()) parts.push(part.value);
-  const whole = new Uint8Array(totalLength(parts));
-  let offset = 0;
-  for (const part of parts) {
-    whole.set(part, offset);
-    offset += part.length;
-  }
-  return { ...head, body: whole };
-}
-
-function totalLength(parts: Uint8Array[]): number {
-  return parts.reduce((sum, part) => sum + part.length, 0);
+  return { ...head, body: concat(parts) };
 }
 
 function createPool(endpoint: string): Pool {

@@ -32,7 +32,7 @@ function settle(ack: Ack, isAccepted: boolean): void {
 export class Acks {
   readonly #target: string;
   readonly #request: (call: Call) => Promise<Reply>;
-  readonly #onFree: (count: number) => void;
+  readonly #onFree: ((count: number) => void) | undefined;
   readonly #waiting: Ack[] = [];
   #isSending = false;
   #isHeld = false;
@@ -41,7 +41,7 @@ export class Acks {
    * `request` sends the calls to `target`, which settles receipts. `onFree` is called with the number of handlers whose
    * acknowledgements have ended, or 0 if one is held.
    */
-  constructor(target: string, request: (call: Call) => Promise<Reply>, onFree: (count: number) => void) {
+  constructor(target: string, request: (call: Call) => Promise<Reply>, onFree?: (count: number) => void) {
     this.#target = target;
     this.#request = request;
     this.#onFree = onFree;
@@ -51,7 +51,7 @@ export class Acks {
   send(receipt: string): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#waiting.push({ receipt, mayHaveApplied: false, resolve, reject });
-      if (this.#isHeld) this.#onFree(0);
+      if (this.#isHeld) this.#onFree?.(0);
       else this.release();
     });
   }
@@ -84,7 +84,7 @@ export class Acks {
       carried.delete(receipt);
       if (ack) settle(ack, ok);
     }
-    this.#onFree(before - carried.size);
+    this.#onFree?.(before - carried.size);
   }
 
   resend(carried: Map<string, Ack>, { mayHaveApplied }: Pick<Ack, 'mayHaveApplied'>): void {
@@ -108,7 +108,7 @@ export class Acks {
       this.#isSending = this.#waiting.length > 0 && !this.#isHeld;
       // If more acks have finished, the handlers wait for that one request, so that one receive serves both batches.
       if (this.#isSending && !hasWaited) continue;
-      this.#onFree(settled);
+      this.#onFree?.(settled);
       settled = 0;
     }
   }

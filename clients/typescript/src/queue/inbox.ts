@@ -126,11 +126,7 @@ export class Inbox<M extends Message> {
     this.core = core;
     this.path = path;
     this.origin = origin;
-    this.requeues = new Acks(
-      `${path}/nack?count=false&delay=0s`,
-      (call) => core.cleanUp(call),
-      () => undefined,
-    );
+    this.requeues = new Acks(`${path}/nack?count=false&delay=0s`, (call) => core.cleanUp(call));
   }
 
   /** Returns the settings of the queue or subscription, or the defaults if it has none that may be read. */

@@ -36,7 +36,6 @@ export function holdKey(family: string, name: string, token: number | undefined)
 
 export class Lease implements WatchedSession {
   readonly id: string;
-  readonly ttl: number;
   /** Called after each renewal, and when the session ends. */
   readonly observers = new Set<() => void>();
   /** The blocks that are running under the session's claims. Closing waits for them. */
@@ -78,7 +77,6 @@ export class Lease implements WatchedSession {
     }
 
     this.id = id;
-    this.ttl = ttl;
     this.#core = core;
     this.#path = `/v1/sessions/${segment(id)}`;
     this.#lossesRevision = revision;

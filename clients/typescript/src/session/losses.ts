@@ -74,10 +74,6 @@ class LossReader implements FrameReader<'changed'> {
     return { after: this.position };
   }
 
-  recoverFromRestore(): boolean {
-    return false;
-  }
-
   startOver(): undefined {
     this.position = undefined;
   }

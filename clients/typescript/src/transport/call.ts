@@ -25,8 +25,6 @@ export interface Call {
   mayHaveApplied?: boolean | undefined;
   /** Whether the caller prefers an error to a retry, as long as no attempt may have been applied. */
   readonly hasFallback?: boolean | undefined;
-  /** Whether a successful response has a body other than JSON. */
-  readonly raw?: boolean | undefined;
   readonly stream?: boolean | undefined;
   /** Whether the process may exit while the call is in progress. */
   readonly background?: boolean | undefined;
@@ -41,7 +39,7 @@ export interface Reply<T = unknown> {
   readonly ok: true;
   readonly status: number;
   readonly headers: HttpResponse['headers'];
-  /** The parsed body. It is the bytes for a `raw` call, and `undefined` for status 204 and 304. */
+  /** The parsed body. It is `undefined` for status 204 and 304. */
   readonly data: T;
   /** When the attempt was sent, on the client's clock. */
   readonly sent: number;

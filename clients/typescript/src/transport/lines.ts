@@ -1,6 +1,7 @@
 /** Reads the lines of one connection of a stream, and ends it if it is dead or a proxy buffers it. */
 
 import { platform } from '#platform';
+import { concat } from '../bytes.js';
 import { MAX_DELAY } from '../clock.js';
 import { messageOf } from '../errors.js';
 import type { OpenStream } from './attempt.js';
@@ -25,16 +26,6 @@ export function suspectBuffering({ liveness }: Route, onBuffered: () => void): (
     isOver = true;
     clearTimeout(timer);
   };
-}
-
-function concat(parts: readonly Uint8Array[]): Uint8Array {
-  const whole = new Uint8Array(parts.reduce((length, part) => length + part.length, 0));
-  let offset = 0;
-  for (const part of parts) {
-    whole.set(part, offset);
-    offset += part.length;
-  }
-  return whole;
 }
 
 export class Lines {

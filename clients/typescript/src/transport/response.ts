@@ -26,10 +26,10 @@ export function classify(response: HttpResponse, call: Call, endpoint: string, s
   if (status >= 200 && status < 300) {
     const isStream = header(response, 'content-type')?.includes('ndjson');
     if (call.stream && !isStream) return foreignResponse(response, endpoint);
-    const data = call.stream ? response.chunks : call.raw ? response.body : parseObject(response.body);
+    const data = call.stream ? response.chunks : parseObject(response.body);
     if (data === undefined) return foreignResponse(response, endpoint);
     try {
-      if (!call.stream && !call.raw) decodeValues(data, 'none');
+      if (!call.stream) decodeValues(data, 'none');
     } catch (error) {
       return { ok: false, type: 'protocol', detail: messageOf(error), effect: 'unknown', action: 'stop' };
     }

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Literal, Self, get_args
+from typing import Literal, get_args
 
 from ..errors import CoracleError, InvalidError, ProblemError
 from ..generated import codes
 from ..generated.models import Instance
+from ..local_copy import AsyncCopyOwner, CopyOwner
 from ..runtime.background import log
-from ..runtime.blocking import blocking
 from .instance_copy import InstanceCopy
 
 LocalStrategy = Literal["round_robin", "random", "weighted"]
@@ -80,24 +80,9 @@ class BaseResolver:
         return instance
 
 
-class AsyncResolver(BaseResolver):
+class AsyncResolver(BaseResolver, AsyncCopyOwner):
     """A copy of a service's healthy instances that stays current until it is closed."""
 
-    async def close(self) -> None:
-        self._copy.close()
 
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *exc_info: object) -> None:
-        self._copy.close()
-
-
-class Resolver(BaseResolver):
+class Resolver(BaseResolver, CopyOwner):
     """The blocking form of `AsyncResolver`."""
-
-    close = blocking(AsyncResolver.close)
-    __exit__ = blocking(AsyncResolver.__aexit__)
-
-    def __enter__(self) -> Self:
-        return self

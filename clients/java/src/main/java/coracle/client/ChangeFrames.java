@@ -14,7 +14,7 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /** Interprets the frames of a watch. A snapshot is passed on only when all its parts have arrived. */
-final class ChangeFrames<I> implements ResumableStream.Frames<Update<I>> {
+sealed class ChangeFrames<I> implements ResumableStream.Frames<Update<I>> permits ServiceFrames {
     private final Supplier<Call> request;
     private final Function<Map<?, ?>, I> decoder;
     private final List<I> partialSnapshot = new ArrayList<>();

@@ -64,11 +64,9 @@ public final class Config {
         } else if (variable.apply("USER").isPresent()) {
             Path password = file.apply("PASSWORD_FILE")
                     .orElseThrow(() -> new InvalidException("CORACLE_USER is set, so set CORACLE_PASSWORD_FILE too"));
-            config.credentials = new Credentials.Login(
-                    Text.checked("the user", variable.apply("USER").get()), new SecretFile("password", password));
+            config.login(variable.apply("USER").get(), password);
         } else if (variable.apply("TOKEN_FILE").isPresent()) {
-            config.credentials = new Credentials.TokenFile(
-                    new SecretFile("token", file.apply("TOKEN_FILE").get()));
+            config.tokenFile(file.apply("TOKEN_FILE").get());
         }
 
         file.apply("CACERT").ifPresent(config::caFile);

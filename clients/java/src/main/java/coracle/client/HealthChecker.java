@@ -20,7 +20,6 @@ final class HealthChecker {
     private static final Duration LAST_STARTUP_PAUSE = Duration.ofSeconds(1);
 
     private final HealthCheck check;
-    private final Duration interval;
     private final Scheduler scheduler;
     private final Cancellation stop;
     private final AtomicBoolean isProbing = new AtomicBoolean();
@@ -37,7 +36,6 @@ final class HealthChecker {
         this.check = check;
         this.scheduler = scheduler;
         this.stop = stop;
-        interval = Durations.min(check.interval, Moment.FOREVER);
     }
 
     synchronized Health health() {
@@ -51,7 +49,7 @@ final class HealthChecker {
     /** Probes until the registration ends. */
     void start(Runnable onChange) {
         // The quick probes at startup must not make a slow start critical sooner than normal ones would.
-        Moment earlyUntil = scheduler.now().plus(interval.multipliedBy(FAILURES_TO_CHANGE));
+        Moment earlyUntil = scheduler.now().plus(check.interval.multipliedBy(FAILURES_TO_CHANGE));
         var probes = new Recurring(scheduler, stop, () -> probe().thenApply(result -> {
             if (record(result, !earlyUntil.hasPassed())) {
                 onChange.run();
@@ -108,7 +106,8 @@ final class HealthChecker {
     }
 
     private synchronized Duration nextPause() {
-        Duration pause = health.status.equals("starting") ? Durations.min(startupPause, interval) : interval;
+        Duration pause =
+                health.status.equals("starting") ? Durations.min(startupPause, check.interval) : check.interval;
         startupPause = Durations.min(startupPause.multipliedBy(2), LAST_STARTUP_PAUSE);
         return pause.multipliedBy(ThreadLocalRandom.current().nextInt(900, 1100))
                 .dividedBy(1000);

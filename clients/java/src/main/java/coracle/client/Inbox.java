@@ -5,6 +5,7 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Interruption;
 import java.time.Duration;
@@ -42,7 +43,7 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
 
     /** Sets how long a crashed receiver's messages stay hidden. The default is the queue's or subscription's setting. */
     public S visibility(Duration timeout) {
-        return with(source.withVisibility(timeout));
+        return with(source.withVisibility(Durations.positive("the visibility timeout", timeout)));
     }
 
     /**
@@ -51,12 +52,12 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
      * times out. By default there is no limit.
      */
     public S timeLimit(Duration limit) {
-        return with(source.withTimeLimit(limit));
+        return with(source.withTimeLimit(Durations.positive("the time limit", limit)));
     }
 
     /** Receives as this session, which a {@code single_active} queue and an exclusive subscription require. */
     public S session(Session session) {
-        return with(source.withSession(session));
+        return with(source.withSession(Arguments.required("the session", session)));
     }
 
     /**

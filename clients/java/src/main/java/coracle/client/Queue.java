@@ -40,7 +40,7 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
 
     /** Names this receiver or worker on its messages in flight. */
     public Queue owner(String name) {
-        return with(source.withOwner(name));
+        return with(source.withOwner(Arguments.required("the owner", name)));
     }
 
     /** Stores a message exactly once, however often the call is retried. The queue is created if necessary. */

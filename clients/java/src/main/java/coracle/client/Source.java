@@ -4,11 +4,9 @@ import coracle.client.errors.InvalidException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
-import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Cancellation;
-import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.transport.Call;
 import java.lang.System.Logger.Level;
@@ -59,68 +57,23 @@ record Source<M>(
     }
 
     Source<M> withVisibility(Duration timeout) {
-        return new Source<>(
-                context,
-                path,
-                decoder,
-                ack,
-                Durations.positive("the visibility timeout", timeout),
-                session,
-                owner,
-                onGap,
-                timeLimit);
+        return new Source<>(context, path, decoder, ack, timeout, session, owner, onGap, timeLimit);
     }
 
     Source<M> withSession(Session consumer) {
-        return new Source<>(
-                context,
-                path,
-                decoder,
-                ack,
-                visibility,
-                Arguments.required("the session", consumer),
-                owner,
-                onGap,
-                timeLimit);
+        return new Source<>(context, path, decoder, ack, visibility, consumer, owner, onGap, timeLimit);
     }
 
     Source<M> withOwner(String name) {
-        return new Source<>(
-                context,
-                path,
-                decoder,
-                ack,
-                visibility,
-                session,
-                Arguments.required("the owner", name),
-                onGap,
-                timeLimit);
+        return new Source<>(context, path, decoder, ack, visibility, session, name, onGap, timeLimit);
     }
 
     Source<M> withOnGap(Consumer<Model.Gap> listener) {
-        return new Source<>(
-                context,
-                path,
-                decoder,
-                ack,
-                visibility,
-                session,
-                owner,
-                Arguments.required("the listener", listener),
-                timeLimit);
+        return new Source<>(context, path, decoder, ack, visibility, session, owner, listener, timeLimit);
     }
 
     Source<M> withTimeLimit(Duration limit) {
-        return new Source<>(
-                context,
-                path,
-                decoder,
-                ack,
-                visibility,
-                session,
-                owner,
-                onGap,
-                Durations.positive("the time limit", limit));
+        return new Source<>(context, path, decoder, ack, visibility, session, owner, onGap, limit);
     }
 
     /** Reads the settings. A queue that does not exist yet, or that we may only receive from, has the defaults. */

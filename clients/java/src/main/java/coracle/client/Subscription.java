@@ -5,6 +5,7 @@ import static coracle.client.internal.concurrent.Blocking.await;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
+import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
@@ -28,7 +29,7 @@ public final class Subscription extends Inbox<Model.TopicDelivery, Subscription>
 
     /** Reports messages that retention removed before they were delivered. By default, a warning is logged. */
     public Subscription onGap(Consumer<Model.Gap> listener) {
-        return with(source.withOnGap(listener));
+        return with(source.withOnGap(Arguments.required("the listener", listener)));
     }
 
     /**

@@ -195,12 +195,7 @@ final class WorkerWait<M> {
         }
 
         return Futures.recover(
-                Session.openForWorker(
-                                context,
-                                new Requests.SessionCreate()
-                                        .ttl(Session.DEFAULT_TTL)
-                                        .name(SessionNames.DEFAULT),
-                                stopping)
+                Session.openForWorker(context, new Requests.SessionCreate().ttl(Session.DEFAULT_TTL), stopping)
                         .thenAccept(opened -> {
                             ownSession = opened;
                         }),

@@ -7,6 +7,7 @@ import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -21,6 +22,9 @@ import java.util.function.Function;
 final class HedgedRenewal<T> {
     private static final int MAX_ATTEMPTS = 4;
     private static final Duration MIN_DELAY = Duration.ofMillis(250);
+
+    /** Stops the attempts that lost. It is shared, because every round ends with it. */
+    private static final CancellationException ROUND_ENDED = new CancellationException("the renewal has ended");
 
     private final Transport transport;
     private final Scheduler scheduler;
@@ -56,7 +60,7 @@ final class HedgedRenewal<T> {
     }
 
     CompletableFuture<T> run(Cancellation cancellation) {
-        var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(RoundEnded.INSTANCE));
+        var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(ROUND_ENDED));
         // Renewals that are due together share connections, but a claim matters more than a connection.
         transport.usualSlots().acquire(deadline, losers, this::startFirst);
         if (!hasStarted.get()) {
@@ -125,16 +129,6 @@ final class HedgedRenewal<T> {
         boolean isLast = running.decrementAndGet() == 0;
         if (isLast || !(isGarbled || Failures.isOutage(error))) {
             result.completeExceptionally(error);
-        }
-    }
-
-    /** Stops the attempts that lost. It is shared and has no stack trace, because every round ends with it. */
-    private static final class RoundEnded extends RuntimeException {
-        private static final long serialVersionUID = 1;
-        private static final RoundEnded INSTANCE = new RoundEnded();
-
-        RoundEnded() {
-            super("the renewal has ended", null, false, false);
         }
     }
 }
