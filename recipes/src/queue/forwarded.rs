@@ -3,7 +3,7 @@
 //! They run in an entry that cannot be rejected, so they never ask the quota for space. They check before each
 //! message that it is not full, and so exceed it by one message at most.
 
-use coracle_store::{Key, Principal, Rejection as StoreRejection, Txn, View};
+use coracle_store::{Principal, Rejection as StoreRejection, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::keys::QueueKeys;
@@ -109,11 +109,6 @@ pub(crate) fn check_forward_target(view: View<'_>, queue: &str) -> Result<(), St
         return Err(Rejection::WrongKind(Kind::Barrier, "forward_to".into()).into());
     }
     Ok(())
-}
-
-/// Returns a key that counts towards the same roles as the queue's messages.
-pub(crate) fn head_key(queue: &str) -> Key {
-    QueueKeys::new(queue).head()
 }
 
 /// Returns why a queue would not take the first message of a batch.

@@ -235,14 +235,6 @@ impl Policy {
         self.write_rates.get(role).copied().filter(|_| self.is_auth_enabled)
     }
 
-    pub(super) fn has_role(&self, role: &str) -> bool {
-        self.roles.contains_key(role)
-    }
-
-    pub(super) fn roles_counting(&self, key: &Key) -> Vec<Box<str>> {
-        self.usage.roles_counting(key)
-    }
-
     pub(super) fn is_role_full(&self, role: &str) -> bool {
         let max = self.roles.get(role).and_then(|role| role.limits.bytes);
         self.is_auth_enabled && max.is_some_and(|max| self.usage.used_bytes(role).unwrap_or(0) >= max)

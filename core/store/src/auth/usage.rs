@@ -35,15 +35,6 @@ impl UsageByRole {
         self.by_role.get(role).map(|usage| self.bytes[usage.slot])
     }
 
-    /// Returns the roles towards which a key counts.
-    pub fn roles_counting(&self, key: &Key) -> Vec<Box<str>> {
-        let Some((_, slots)) = self.slots_by_range.range::<Key, _>(..=key).next_back() else {
-            return Vec::new();
-        };
-        let counting = self.by_role.iter().filter(|(_, usage)| slots.contains(&usage.slot));
-        counting.map(|(role, _)| role.clone()).collect()
-    }
-
     /// Updates the usage after a role was changed or removed. Touches only the ranges of that role.
     pub fn set(&mut self, name: &str, role: Option<&Role>, keys: &KeyMap) {
         let spans = role.filter(|role| role.limits.bytes.is_some()).map(|role| {

@@ -16,7 +16,7 @@ use minicbor::{Decode, Encode};
 use super::Denial;
 use crate::command::{Action, Operation, Principal};
 use crate::etcd::EtcdCommand;
-use crate::ids::{Key, Millis, Timestamp};
+use crate::ids::{Millis, Timestamp};
 use crate::program::Program;
 use crate::store::State;
 use crate::txn::Txn;
@@ -173,18 +173,6 @@ impl View<'_> {
     #[must_use]
     pub fn role_names(self, principal: &Principal) -> Vec<Box<str>> {
         self.state.policy.roles_of(principal).map(|(name, _)| name.into()).collect()
-    }
-
-    /// Returns the roles whose limits apply to what the cluster writes to a key for `authors`. Those whose byte limits
-    /// count the key stand in for an author that has been deleted.
-    #[must_use]
-    pub fn accountable_roles(self, authors: &[Box<str>], key: impl FnOnce() -> Key) -> Vec<Box<str>> {
-        let policy = &self.state.policy;
-        let mut roles = authors.to_vec();
-        if policy.is_auth_enabled() && !authors.iter().all(|role| policy.has_role(role)) {
-            roles.extend(policy.roles_counting(&key()).into_iter().filter(|role| !authors.contains(role)));
-        }
-        roles
     }
 
     /// Returns when the cluster may next write on behalf of a role, or `None` while the role is at its byte limit.

@@ -1,12 +1,12 @@
 //! Drains the released generations of a barrier queue one after another, each followed by its finalizer.
 
-use coracle_store::{ContentType, Value};
+use coracle_store::{ContentType, Trace, Value};
 
 use super::generation::UNORDERED_SLOT;
 use super::{DeliveryMode, Finalizer, Generation, GenerationStage, counts};
 use crate::queue::decoded;
-use crate::queue::keys::QueueKeys;
-use crate::queue::state::{BarrierMessageRole, DeliveryHistory, ItemArrival};
+use crate::queue::keys::{QueueKeys, ReadyPosition};
+use crate::queue::state::{BarrierMessageRole, DeliveryHistory, ItemArrival, MessageBody};
 use crate::queue::txn::{NewMessage, QueueTxn};
 
 /// Maximum number of empty generations that one entry skips.
@@ -90,12 +90,20 @@ impl QueueTxn<'_, '_> {
             _ => (Value::from(json.as_bytes()), ContentType::Json),
         };
 
-        // Its handler continues the trace of the call that has completed the generation.
-        let trace = self.txn.message_trace();
+        // A finalizer follows no item any more, but the call that has settled the last one.
+        let trace = self
+            .first_item_trace(of)
+            .or_else(|| self.txn.message_trace().filter(|_| role != BarrierMessageRole::Batch));
         let draft = NewMessage { trace, ..NewMessage::plain(&value, content_type, headers.to_vec()) };
         let arrival = ItemArrival { slot, number: of, id: None, role, is_portable: None };
         let (id, body) = self.write_body(draft, Some(arrival));
         self.make_ready(id, &body, &DeliveryHistory::default());
+    }
+
+    fn first_item_trace(&self, slot: u64) -> Option<Trace> {
+        let (key, _) = self.txn.view().forward_from_prefix(self.keys.slot(slot)).next()?;
+        let record = self.record(ReadyPosition::from_key(key)?.id)?;
+        decoded::<MessageBody<'_>>(&record.value).trace
     }
 
     /// Finalizes or finishes a generation whose items are all settled.

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use coracle_store::{Cause, Revision, Txn, View};
 
 use super::behind::Behind;
-use crate::queue;
 use crate::topic::log::{MessageIdentity, TopicHandle};
 use crate::topic::position::MessagePosition;
 use crate::topic::read::{self, LocatedMessage, ScanLimits};
@@ -24,10 +23,6 @@ pub(super) struct Source {
     subscription: Subscription,
     stored: Subscription,
     behind: Behind,
-    /// The roles whose limits apply to all its messages.
-    roles: Vec<Box<str>>,
-    /// Those whose limits also apply to the messages that a seek has asked for.
-    replay_roles: Vec<Box<str>>,
     /// The next messages. If the subscription has requeued ones, this is the first of those.
     ahead: VecDeque<LocatedMessage>,
     /// What opening it has added to the history. Charging that at once could use up the rate before any message moves.
@@ -49,11 +44,7 @@ impl Source {
             subscription.cursor = subscription.cursor.max(behind.passed);
         }
 
-        let authors = subscription.forwarder_roles.as_deref().unwrap_or_default();
-        let accountable = |authors| txn.view().accountable_roles(authors, || queue::head_key(&behind.queue));
         Self {
-            roles: accountable(authors),
-            replay_roles: behind.replay.as_ref().map(|replay| accountable(&replay.roles)).unwrap_or_default(),
             name,
             subscription,
             stored,
@@ -76,7 +67,8 @@ impl Source {
     /// The roles whose limits apply to the next message.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
         let replay = self.behind.replay.iter().filter(|replay| self.passed().revision <= replay.upto);
-        self.roles.iter().chain(replay.flat_map(|_| &self.replay_roles)).map(|role| &**role)
+        let authors = self.subscription.forwarder_roles.iter().flatten();
+        authors.chain(replay.flat_map(|replay| &replay.roles)).map(|role| &**role)
     }
 
     /// Looks for the next messages, and may only get closer to them. Returns how many messages it has scanned.

@@ -39,7 +39,7 @@ fn problem(
     }
     if is_complete && !instances().any(|it| it.is_healthy() && it.weight() > 0) {
         let text = format!(
-            "cannot be picked, because its healthy instances all have weight 0. Find one with {}, and raise its weight.",
+            "has no healthy instance with a weight above 0. Find one with {}, and raise its weight.",
             show()
         );
         return Some(subject.problem(Kind::NoHealthyInstance, None, &text));

@@ -76,7 +76,6 @@ impl Encoding {
             Self::Legacy => line.to_vec(),
             // Lines of UTF-8 would decode too, as one line of unrelated characters.
             Self::Utf16Little if starts_with_utf8_line(line) => return None,
-            Self::Utf16Big if line.len() >= 8 && line.ends_with(b"\n") && is_utf8_text(line) => return None,
             Self::Utf16Little => from_utf16(b"\xff\xfe")?,
             Self::Utf16Big => from_utf16(b"\xfe\xff")?,
         };
@@ -87,9 +86,16 @@ impl Encoding {
 /// In little-endian UTF-16, a newline of UTF-8 would be an Indic character. No real text has one directly after several
 /// characters whose bytes all look like text.
 fn starts_with_utf8_line(line: &[u8]) -> bool {
-    let Some(unit) = line.chunks_exact(2).position(|unit| unit[1] == b'\n') else { return false };
-    let text = &line[..=2 * unit];
-    (unit >= 2 || text.ends_with(b"\r")) && is_utf8_text(text)
+    let is_indic = |unit: usize| line[2 * unit + 1] == b'\n';
+    let follows_text =
+        |unit: usize| (unit >= 2 || line[2 * unit] == b'\r') && !is_indic(0) && !is_indic(unit - 1);
+    let end = (1..line.len() / 2).find(|unit| is_indic(*unit) && follows_text(*unit));
+    end.is_some_and(|unit| is_utf8_text(&line[..=2 * unit]))
+}
+
+/// Whether what follows the last newline of UTF-16 ends with a newline of UTF-8.
+fn is_appended_utf8(rest: &[u8]) -> bool {
+    rest.ends_with(b"\n") && rest.get(1) != Some(&b'\n') && is_utf8_text(rest)
 }
 
 fn is_utf8_text(bytes: &[u8]) -> bool {
@@ -138,6 +144,9 @@ impl LineSplitter {
         self.pending.drain(..start);
         self.scanned -= start;
 
+        if chunk.is_empty() && is_appended_utf8(&self.pending) {
+            return Err(NOT_TEXT.into());
+        }
         if chunk.is_empty() {
             lines.extend(encoding.line(self.completed_lines + 1, &self.pending)?);
         }
@@ -203,6 +212,9 @@ mod tests {
             b"\xef\xbb\xbfa\ncaf\xe9\n",
             b"\xff\xfea\0\n\0bc\r\n",
             b"\xff\xfea\0\n\0bc\n",
+            b"\xff\xfea\0\n\0abc\n",
+            b"\xff\xfea\0\n\0two\nthree\n",
+            b"\xff\xfea\0\n\x00101\n102\nt\0\n\0",
             b"\xff\xfea\0\n\0order\nt\0w\0o\0\n\0",
             b"\xfe\xff\0a\0\nbcd\nefg\n",
         ] {
@@ -212,12 +224,13 @@ mod tests {
 
     #[test]
     fn utf_16_with_the_byte_of_a_newline_is_text() {
-        for text in ["ਅਆ", "ਮੈਂ", "…ਮ", "中上", "ગુજરાતી"] {
-            let saved = format!("\u{feff}{text}\n{text}");
+        for text in ["ਅਆ", "ਮੈਂ", "…ਮ", "…ਮੈਂ", "在桌子上", "ગુજરાતી"]
+        {
+            let saved = format!("\u{feff}{text}\nਅਆ");
             let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for input in [little, big] {
-                assert_eq!(split(&input, 1).unwrap(), [format!("1:{text}"), format!("2:{text}")]);
+                assert_eq!(split(&input, 1).unwrap(), [format!("1:{text}"), "2:ਅਆ".into()]);
             }
         }
     }

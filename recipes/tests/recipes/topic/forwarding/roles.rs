@@ -72,77 +72,23 @@ fn a_byte_limit_outlasts_the_token_that_set_up_the_forwarding() {
 }
 
 #[test]
-fn a_byte_limit_applies_whoever_set_up_the_forwarding() {
-    let replace_role: fn(&mut Driver) = |driver| {
-        as_team(driver, |driver| forward(driver, "a.t", "a.q"));
-        delete_team_token(driver);
-        let role = team_role(RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
-        let changes = vec![
-            AuthChange::Remove(AuthKeyKind::Role, "team".into()),
-            AuthChange::Role { name: "successor".into(), role, precondition: Precondition::None },
-        ];
-        driver.action(Action::Auth(changes)).unwrap();
-    };
-    let widen_filter: fn(&mut Driver) = |driver| {
-        let forward_to = Some("a.q".into());
-        declare(
-            driver,
-            "a.t",
-            SettingsChange { filter: Some("rare".into()), forward_to, ..Default::default() },
-        );
-        as_team(driver, |driver| {
-            declare(driver, "a.t", SettingsChange { resets: true, ..Default::default() });
-        });
-    };
-
-    for (case, set_up) in [replace_role, widen_filter].into_iter().enumerate() {
-        let mut driver =
-            cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
-        set_up(&mut driver);
-
-        publish_backlog(&mut driver);
-        driver.wait(20);
-        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit), "{case}");
-        assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>(), "{case}");
-    }
-}
-
-#[test]
-fn a_byte_limit_applies_after_the_role_of_one_author_is_replaced() {
-    let limits = || RoleLimits { bytes: Some(140_000), ..RoleLimits::default() };
-    let widen_filter: fn(&mut Driver) = |driver| {
+fn a_byte_limit_applies_to_whoever_widens_the_filter() {
+    let mut driver =
+        cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
+    let forward_to = Some("a.q".into());
+    declare(
+        &mut driver,
+        "a.t",
+        SettingsChange { filter: Some("rare".into()), forward_to, ..Default::default() },
+    );
+    as_team(&mut driver, |driver| {
         declare(driver, "a.t", SettingsChange { resets: true, ..Default::default() });
-    };
-    let seek: fn(&mut Driver) = |driver| {
-        driver.run(&Operation::Seek(name("a.t"), Start::First).into()).unwrap();
-    };
+    });
 
-    for (case, (filter, change)) in [(Some("rare"), widen_filter), (None, seek)].into_iter().enumerate() {
-        let mut driver = cluster(FeatureLevel::NEWEST, limits());
-        publish_backlog(&mut driver);
-        let filter = filter.map(Into::into);
-        declare(
-            &mut driver,
-            "a.t",
-            SettingsChange { filter, forward_to: Some("a.q".into()), ..Default::default() },
-        );
-        as_team(&mut driver, change);
-        publish_backlog(&mut driver);
-
-        delete_team_token(&mut driver);
-        let changes = vec![
-            AuthChange::Remove(AuthKeyKind::Role, "team".into()),
-            AuthChange::Role {
-                name: "next".into(),
-                role: team_role(limits()),
-                precondition: Precondition::None,
-            },
-        ];
-        driver.action(Action::Auth(changes)).unwrap();
-
-        driver.wait(20);
-        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit), "{case}");
-    }
+    publish_backlog(&mut driver);
+    driver.wait(20);
+    assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
+    assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>());
 }
 
 #[test]
@@ -198,22 +144,30 @@ fn an_old_message_does_not_end_the_wait_for_recent_ones() {
 }
 
 #[test]
-fn no_other_role_limits_a_forwarding_whose_token_was_deleted_before_the_upgrade() {
-    let mut driver =
-        cluster(FeatureLevel::FORWARDING, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
-    let token = AccessToken::new([9; 32].into(), None, vec!["admin".into()]);
-    let add = AuthChange::Token { name: "setup".into(), token, ttl: None, precondition: Precondition::None };
-    driver.action(Action::Auth(vec![add])).unwrap();
+fn no_other_role_limits_a_forwarding_whose_token_and_role_are_deleted() {
+    for level in [FeatureLevel::FORWARDING, FeatureLevel::NEWEST] {
+        let mut driver = cluster(level, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
+        let role = team_role(RoleLimits::default());
+        let token = AccessToken::new([9; 32].into(), None, vec!["setup".into()]);
+        let additions = vec![
+            AuthChange::Role { name: "setup".into(), role, precondition: Precondition::None },
+            AuthChange::Token { name: "setup".into(), token, ttl: None, precondition: Precondition::None },
+        ];
+        driver.action(Action::Auth(additions)).unwrap();
 
-    let admin = std::mem::replace(&mut driver.principal, Principal::token("setup"));
-    forward(&mut driver, "a.t", "a.q");
-    driver.principal = admin;
-    driver.action(Action::Auth(vec![AuthChange::Remove(AuthKeyKind::Token, "setup".into())])).unwrap();
-    driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
+        let admin = std::mem::replace(&mut driver.principal, Principal::token("setup"));
+        forward(&mut driver, "a.t", "a.q");
+        driver.principal = admin;
 
-    publish_backlog(&mut driver);
-    driver.wait(20);
-    assert_eq!(subscription(&driver, "a.t").acked, 50);
+        let removals =
+            [AuthKeyKind::Token, AuthKeyKind::Role].map(|kind| AuthChange::Remove(kind, "setup".into()));
+        driver.action(Action::Auth(removals.into())).unwrap();
+        driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
+
+        publish_backlog(&mut driver);
+        driver.wait(20);
+        assert_eq!(subscription(&driver, "a.t").acked, 50);
+    }
 }
 
 #[test]

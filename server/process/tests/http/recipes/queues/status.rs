@@ -153,13 +153,15 @@ async fn only_a_barrier_queue_can_have_a_ttl() {
 }
 
 #[tokio::test]
-async fn a_batch_has_the_trace_of_the_send_that_completes_it() {
+async fn a_batch_has_the_trace_of_its_first_item() {
     const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     let server = start(|_| {}).await;
     call(&server, 201, "PUT", "q", r#"{"kind":"barrier","barrier":{"size":1,"delivery":"batch"}}"#).await;
 
     let mut client = Client::connect(server.address).await;
+    send(&server, "", "earlier").await;
     client.call("POST", "/v1/queues/q/messages", &[("traceparent", TRACE)], b"part").await;
+    settle_next(&server, "ack").await;
 
     assert_eq!(post(&server, "q/receive").await["items"][0]["traceparent"], TRACE);
 }
