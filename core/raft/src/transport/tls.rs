@@ -11,6 +11,7 @@ use std::sync::Arc;
 pub use coracle_tls::TlsError;
 use coracle_tls::{Identity, Refusal, Role, Secret, Trust, provider};
 use rustls::ServerConfig;
+use rustls::crypto::SupportedKxGroup;
 use rustls::server::NoServerSessionStorage;
 use rustls::version::{TLS12, TLS13};
 
@@ -70,8 +71,10 @@ fn server(
     own: &Identity,
     clients: Option<(&Trust, bool)>,
     allows_tls12: impl Fn(&str) -> bool,
+    key_exchanges: &[&'static dyn SupportedKxGroup],
 ) -> Result<ServerConfig, TlsError> {
     let mut provider = Arc::unwrap_or_clone(provider());
+    provider.kx_groups = key_exchanges.to_vec();
     let suites = &mut provider.cipher_suites;
     suites.retain(|suite| suite.version() == &TLS13 || suite.suite().as_str().is_some_and(&allows_tls12));
     let has_tls12 = suites.iter().any(|suite| suite.version() == &TLS12);
@@ -106,13 +109,20 @@ impl ClientPortTls {
 
         let own = Identity::read(&self.certificate, &self.key, Role::Server)?;
         let clients = trust.as_ref().map(|trust| (trust, self.client_auth == ClientAuth::Required));
-        let mut config = server(&own, clients, |suite| {
+        let allows_tls12 = |suite: &str| {
             self.tls12_ciphers.as_ref().is_none_or(|allowed| allowed.iter().any(|it| it == suite))
-        })?;
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        };
+
+        // Given a choice, rustls asks for the strongest key exchange. That costs a round trip if the client has begun another.
+        let mut servers = Vec::new();
+        for key_exchange in &provider().kx_groups {
+            let mut config = server(&own, clients, allows_tls12, &[*key_exchange])?;
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            servers.push(Arc::new(config));
+        }
 
         Ok(TlsCredentials {
-            servers: vec![Arc::new(config)],
+            servers,
             connectors: Vec::new(),
             allows_plain: false,
             checks_address: false,
@@ -152,7 +162,7 @@ impl TlsCredentials {
         if let Some(tls) = tls {
             let own = tls.own(Role::Server)?;
             let trust = tls.trust(Role::Client)?;
-            let mut config = server(&own, Some((&trust, true)), |_| false)?;
+            let mut config = server(&own, Some((&trust, true)), |_| false, &provider().kx_groups)?;
             // Peers request no ALPN protocol. Setting one tells an HTTP client that its port is wrong, not its
             // certificate.
             config.alpn_protocols = vec![b"coracle-peer".to_vec()];

@@ -18,7 +18,8 @@ use crate::transport::stream::Stream;
 
 /// The methods by which the two sides of a connection may authenticate. The default has none, and uses plain TCP.
 pub struct TlsCredentials {
-    /// The first configuration that matches an ALPN protocol of the client is used, or else the first of all.
+    /// Of the configurations with the client's preferred key exchange, the first that matches one of its ALPN protocols is
+    /// used, or else the first.
     pub(crate) servers: Vec<Arc<ServerConfig>>,
     /// Tried in this order.
     pub(crate) connectors: Vec<Connector>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_tls::{Refusal, Secret};
-use rustls::{AlertDescription as Alert, ClientConfig, ServerConfig};
+use rustls::{AlertDescription as Alert, ClientConfig, NamedGroup, ServerConfig};
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -144,8 +144,8 @@ impl Acceptor {
     }
 }
 
-/// Runs the TLS handshake with the configuration that matches the client's ALPN protocols. If the client is rejected,
-/// returns the socket and the reason.
+/// Runs the TLS handshake with the configuration that matches the client's offer. If the client is rejected, returns the
+/// socket and the reason.
 async fn accept_tls(
     servers: &[Arc<ServerConfig>],
     is_http1_only: bool,
@@ -165,6 +165,8 @@ async fn accept_tls(
         Err(error) => return refused(error, begun.take_io(), None),
     };
 
+    let servers =
+        with_preferred_key_exchange(servers, start.client_hello().named_groups().unwrap_or_default());
     let offered: Vec<_> = start.client_hello().alpn().into_iter().flatten().map(<[u8]>::to_vec).collect();
     let is_of_secret =
         |protocols: &[Vec<u8>]| protocols.iter().any(|it| it.starts_with(Secret::PROTOCOL.as_bytes()));
@@ -187,6 +189,18 @@ async fn accept_tls(
         Ok(stream) => Ok(Ok(Stream::Tls(Box::new(stream.into())))),
         Err((error, tcp)) => refused(error, Some(tcp), reason),
     }
+}
+
+/// Returns the configurations that have the first supported one of a client's key exchanges, or all if there is none.
+fn with_preferred_key_exchange(
+    servers: &[Arc<ServerConfig>],
+    offered: &[NamedGroup],
+) -> Vec<Arc<ServerConfig>> {
+    let supports = |server: &ServerConfig, name: NamedGroup| {
+        server.crypto_provider().kx_groups.iter().any(|it| it.name() == name)
+    };
+    let preferred = offered.iter().find(|name| servers.iter().any(|server| supports(server, **name)));
+    servers.iter().filter(|server| preferred.is_none_or(|name| supports(server, *name))).cloned().collect()
 }
 
 /// Describes a connection error for operators.

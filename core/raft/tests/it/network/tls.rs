@@ -222,6 +222,41 @@ async fn client_port_verifies_certificates_according_to_its_mode() {
 }
 
 #[tokio::test]
+async fn client_port_continues_the_key_exchange_that_the_client_has_begun() {
+    let ca = Authority::new();
+    let PeerTls { certificate, key, .. } = ca.certify("server", "127.0.0.1");
+    let client_auth = ClientAuth::None;
+    let tls = ClientPortTls {
+        certificate,
+        key,
+        client_ca: None,
+        client_crl: None,
+        client_auth,
+        tls12_ciphers: None,
+    };
+    let acceptor = Acceptor::new(Keyring::new(tls.read().unwrap()));
+    let listener = listen().await;
+
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(ca.path("ca.pem")).unwrap()).unwrap();
+
+    for first in 0..coracle_tls::provider().kx_groups.len() {
+        let mut provider = Arc::unwrap_or_clone(coracle_tls::provider());
+        provider.kx_groups.rotate_left(first);
+        let builder = rustls::ClientConfig::builder_with_provider(provider.into());
+        let config =
+            builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots.clone());
+        let connector = Connector::tls(Arc::new(config.with_no_client_auth()));
+
+        let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let accept = acceptor.accept(listener.accept().await.unwrap().0);
+        let (accepted, _connected) = tokio::join!(accept, connector.connect("127.0.0.1:1", tcp));
+        let Ok(Stream::Tls(stream)) = accepted else { panic!("the handshake has failed") };
+        assert_eq!(stream.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full), "{first}");
+    }
+}
+
+#[tokio::test]
 async fn a_plain_acceptor_gives_the_same_stream() {
     let listener = listen().await;
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
