@@ -377,8 +377,8 @@ impl Transport {
 
         self.contact.record_attempt(result.as_ref().err());
         self.note_outcome(call, started, result.as_ref().err());
-        if result.as_ref().is_err_and(|failure| failure.retry().1) {
-            self.routes.fail_over(route);
+        if let Some(failure) = result.as_ref().err().filter(|failure| failure.retry().1) {
+            self.routes.leave(route, matches!(failure, AttemptError::Misconfigured { .. }));
         }
         result
     }

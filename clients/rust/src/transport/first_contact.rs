@@ -98,7 +98,7 @@ impl ConnectFailures {
         let is_unfit = |failure: &AttemptError| matches!(failure, AttemptError::Misconfigured { .. });
         let most_useful = self.last.iter().find(|failure| is_unfit(failure)).unwrap_or(failure);
         self.misconfigured = if is_unfit(failure) { self.misconfigured + 1 } else { 0 };
-        if self.misconfigured >= transport.routes.cycle_length() {
+        if transport.routes.has_tried_all(self.misconfigured) {
             return Err(most_useful.clone());
         }
         if contact.is_made() {

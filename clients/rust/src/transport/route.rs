@@ -71,6 +71,8 @@ struct CurrentRoute {
     /// The position of the address with which its connections begin, among those of the host name.
     address: Arc<AtomicUsize>,
     has_responded: bool,
+    /// How many routes in a row before this one have failed for wrong settings.
+    misconfigured_before: usize,
     liveness: Option<Arc<Liveness>>,
     last_finished: Option<Instant>,
     /// The start of the first attempt that was abandoned after `last_finished`.
@@ -139,9 +141,11 @@ impl Routes {
         self.endpoints.len() == 1
     }
 
-    /// Returns how many failovers it takes to try every known address of every URL.
-    pub(super) fn cycle_length(&self) -> usize {
-        self.endpoints.len() * self.resolver.most_addresses()
+    /// Returns whether a call's misconfigured attempts stand for every known address of every URL. Its own count is not
+    /// enough, because other calls may have moved past a usable address.
+    pub(super) fn has_tried_all(&self, attempts: usize) -> bool {
+        attempts.min(self.current().misconfigured_before)
+            >= self.endpoints.len() * self.resolver.most_addresses()
     }
 
     /// Returns the position of the route's address among those of its host name. Each visit of a URL takes the next one.
@@ -202,6 +206,11 @@ impl Routes {
     /// Switches to the next endpoint with new connections, unless another call has already failed over from `route`.
     /// Calls in progress continue.
     pub(crate) fn fail_over(&self, route: Route) {
+        self.leave(route, false);
+    }
+
+    /// Like [`Self::fail_over`], and counts the routes that are left for wrong settings.
+    pub(super) fn leave(&self, route: Route, is_misconfigured: bool) {
         let avoided =
             self.last_silent().filter(|(_, at)| at.elapsed() < AVOID_SILENT).map(|(index, _)| index);
         let mut current = self.current();
@@ -210,7 +219,8 @@ impl Routes {
             let route = if is_avoided { route.next().next() } else { route.next() };
             let following = current.address.load(Relaxed) + 1;
             let address = if self.is_single_url() { following } else { route.0 / self.endpoints.len() };
-            *current = CurrentRoute::new(route, address);
+            let misconfigured_before = if is_misconfigured { current.misconfigured_before + 1 } else { 0 };
+            *current = CurrentRoute { misconfigured_before, ..CurrentRoute::new(route, address) };
         }
     }
 
@@ -326,5 +336,27 @@ impl Routes {
 impl std::fmt::Debug for Routes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Routes").field("endpoints", &self.endpoints).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::TlsOptions;
+
+    #[test]
+    fn a_call_tries_the_endpoint_that_another_call_has_left() {
+        let tls = ReloadableTls::load(TlsOptions::default(), false).unwrap();
+        let routes = Routes::new(vec!["http://bad".into(), "http://good".into()], tls, Duration::MAX);
+
+        // One call fails twice at the first endpoint. Between those attempts, another one leaves the second.
+        routes.leave(routes.in_use(), true);
+        routes.fail_over(routes.in_use());
+        routes.leave(routes.in_use(), true);
+        assert!(!routes.has_tried_all(2));
+
+        routes.leave(routes.in_use(), true);
+        assert!(routes.has_tried_all(3));
+        assert!(!routes.has_tried_all(1));
     }
 }
