@@ -104,7 +104,9 @@ fn ready(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
     let head = head(view, keys).unwrap_or_default();
     let Some(barrier) = read::config(view, keys, queue).barrier else {
         let without_turn = (0..=9).map(|order| KeyStretch::by_id(view, keys.order(0, order)));
-        let with_turn = head.turns.map(|_| KeyStretch::within(&keys.all_ready(), keys.slot(1)));
+        let slots = head.turns.into_iter().flat_map(|turns| (0..=9).map(move |order| turns.slots(order)));
+        let with_turn =
+            slots.map(|it| KeyStretch { from: keys.slot(it.start), end: Some(keys.slot(it.end)) });
         return without_turn.chain(with_turn).collect();
     };
 

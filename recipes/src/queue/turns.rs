@@ -4,6 +4,7 @@
 //! the message's ready key, so the first key is the next in turn. Messages without a group stay in slot 0, and those of
 //! one priority share one turn.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use coracle_store::{InjectedBug, Key, Record};
@@ -29,6 +30,13 @@ pub(super) struct Turns {
 /// Returns the slot of a turn within one priority, given as the `order` of a position.
 pub(super) fn slot(order: u8, turn: u64) -> u64 {
     (u64::from(order) + 1) << TURN_BITS | turn
+}
+
+impl Turns {
+    /// Returns the slots of the turns that have been drawn, within one priority.
+    pub(super) fn slots(self, order: u8) -> Range<u64> {
+        slot(order, 0)..slot(order, self.last + 1)
+    }
 }
 
 impl ReadyPosition {
