@@ -120,6 +120,7 @@ fn a_queue_and_its_forwarding_subscriptions_show_each_other() {
     // The queue is empty and not configured, so only its dead letters exist.
     let row = "c topic subscription ls 'o.*' -o table | tail -n 1 | xargs";
     assert_eq!(shell.run(row), "bill shared 0 0 0 1 q 0\n");
+    shell.assert_prints("! c queue show q 2>&1", &["has a source: o.* bill, only eu.>", "queue_not_found"]);
 
     shell.run("c queue send q 2; c queue send q 3");
     let state = r#""queue":{"queued":2,"in_flight":0,"dead":1}"#;

@@ -110,8 +110,19 @@ pub async fn subscription<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[
     let is_forwarding = before.as_ref().is_some_and(|it| it.forward_to.is_some());
     wanted.forward_to = after.forward_to.clone().or(is_forwarding.then(String::new));
 
-    let mut step =
-        Step::new(before, after, async move { subscription.set_config(&wanted).await.map(|_| true) })?;
+    let planned = after.dead_letter.clone();
+    let write = async move {
+        let stored = subscription.set_config(&wanted).await?.dead_letter;
+        if planned.is_some_and(|planned| planned != stored) {
+            let warning = format!(
+                "dead_letter: is {stored:?}, because whoever set up the forwarding may not write the default; declare one"
+            );
+            report!("coracle: warning: {}", entry.locate(&warning));
+        }
+        Ok(true)
+    };
+
+    let mut step = Step::new(before, after, write)?;
     step.warning = warning;
     Ok(step)
 }

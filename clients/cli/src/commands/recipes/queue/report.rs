@@ -33,7 +33,14 @@ struct BusyConsumer {
 
 impl QueueReport {
     pub async fn read(handle: &Queue) -> Result<Self, Error> {
-        let queue = handle.info().await?;
+        let queue = match handle.info().await {
+            Err(error) if error.error_code() == Some(ErrorCode::QueueNotFound) => {
+                report_sources(handle).await;
+                return Err(error);
+            }
+            queue => queue?,
+        };
+
         let search = handle.search().state(MessageState::InFlight).preview(0).limit(MAX_EXAMINED);
         let messages = if queue.in_flight > 0 { if_supported(search.await)? } else { None };
         let sources = if_supported(handle.sources().await)?;
@@ -52,16 +59,26 @@ impl QueueReport {
         fields.extend(idle.map(|owner| ("idle", readable(owner.as_bytes()))));
 
         let Some(sources) = &self.sources else { return fields };
-        for source in &sources.items {
-            let filter = source.filter.as_ref().map(|it| format!(", only {it}")).unwrap_or_default();
-            let text = format!("{} {}{filter}", source.topic, source.name);
-            fields.push(("source", readable(text.as_bytes())));
-        }
-
-        let unlisted = sources.total.saturating_sub(sources.items.len() as u64);
-        fields.extend((unlisted > 0).then(|| ("source", format!("{unlisted} not listed"))));
+        fields.extend(describe(sources).map(|source| ("source", source)));
         fields
     }
+}
+
+/// Names the sources of a queue that does not exist at the moment, because it is empty and not configured.
+async fn report_sources(handle: &Queue) {
+    for source in handle.sources().await.iter().flat_map(describe) {
+        report!("coracle: the queue is empty and not configured, but has a source: {source}");
+    }
+}
+
+fn describe(sources: &Sources) -> impl Iterator<Item = String> {
+    let listed = sources.items.iter().map(|source| {
+        let filter = source.filter.as_ref().map(|it| format!(", only {it}")).unwrap_or_default();
+        readable(format!("{} {}{filter}", source.topic, source.name).as_bytes())
+    });
+
+    let unlisted = sources.total.saturating_sub(sources.items.len() as u64);
+    listed.chain((unlisted > 0).then(|| format!("{unlisted} not listed")))
 }
 
 /// Groups messages in flight by their consumers, the one with the oldest delivery first.
