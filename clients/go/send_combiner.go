@@ -161,10 +161,17 @@ func (c *combiner) depart(target object, box *outbox) {
 
 	target.client.tasks.start(func() {
 		target.sendShared(sends)
-		c.leave(target)
 		for _, send := range sends {
 			close(send.done)
 		}
+
+		// Callers that send again at once then meet in the next request.
+		yieldWhileGrowing(maxBatch, func() int {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return len(box.waiting)
+		})
+		c.leave(target)
 	})
 }
 
