@@ -5,6 +5,9 @@ use std::convert::Infallible;
 use minicbor::Encode;
 use minicbor::encode::Write;
 
+/// The space for the fields after a long value. Without it, they would double the buffer and copy the value again.
+const TRAILING_BYTES: usize = 192;
+
 /// Appends to a vector. minicbor's own implementation is not inlined, so it calls `memcpy` even for single bytes.
 pub(crate) struct Appender<'a>(pub &'a mut Vec<u8>);
 
@@ -13,6 +16,9 @@ impl Write for Appender<'_> {
 
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+        if bytes.len() > TRAILING_BYTES {
+            self.0.reserve(bytes.len() + TRAILING_BYTES);
+        }
         self.0.extend_from_slice(bytes);
         Ok(())
     }

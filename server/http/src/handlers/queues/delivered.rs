@@ -19,6 +19,8 @@ use crate::response::reply::Reply;
 
 /// A chunk of a response ends with the item that brings it to this size.
 const CHUNK_BYTES: usize = 32 * 1024;
+/// The usual size of a delivered message's JSON without its value.
+const MESSAGE_BYTES: usize = 320;
 /// How a serialized [`ReceivedBatch`] without messages starts.
 const NO_ITEMS: &[u8] = br#"{"items":[]"#;
 
@@ -47,7 +49,9 @@ impl DeferredJson {
     pub fn deliveries(mut received: QueueReceived, is_once: bool) -> Self {
         let mut batches = std::mem::take(&mut received.batches);
         let mut list = Self::new();
-        let mut text = b"[".to_vec();
+        let values = received.delivered.messages.iter().map(|it| it.value.len() * 4 / 3 + MESSAGE_BYTES);
+        let mut text = Vec::with_capacity(values.sum());
+        text.push(b'[');
 
         for (index, (id, mut message)) in body::deliveries(&received).enumerate() {
             if index > 0 {
@@ -103,7 +107,9 @@ impl DeferredJson {
             return Reply::hand_chunked(revision, self);
         }
 
-        let mut whole = Packer::with_capacity(256);
+        let texts =
+            self.pieces.iter().map(|piece| if let Piece::Text(text) = piece { text.len() } else { 0 });
+        let mut whole = Packer::with_capacity(texts.sum());
         for piece in self.pieces {
             piece.write(whole.buffer());
         }
