@@ -3,6 +3,7 @@
 //! The steps are: advance log time, authorize the command, look up its idempotency key, check its guards, run its
 //! action, record the reply, and evict old changes from memory. A rejected action is rolled back completely.
 
+mod combined;
 mod cost;
 mod operations;
 
@@ -252,6 +253,9 @@ fn run(
             restore::begin_pending(state, program, epoch);
             Ok(Outcome::None)
         }
+        Action::Combined(calls) if state.level.combines_calls() => {
+            combined::apply(state, program, principal, &calls)
+        }
         action => apply_atomically(state, program, principal, None, |entry| entry.apply_action(action)),
     }
 }
@@ -367,6 +371,7 @@ impl EntryContext<'_> {
             | Action::SetIncarnation(_)
             | Action::CorrectClocks(_)
             | Action::CountDown(_)
+            | Action::Combined(_)
             | Action::BeginEpoch(_)
             | Action::Cleanup(_)
             | Action::Versions(_)

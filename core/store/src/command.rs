@@ -144,6 +144,19 @@ pub enum Action {
     /// level 10.
     #[n(19)]
     CountDown(#[n(0)] crate::Countdown),
+    /// Runs the operations of several calls atomically, and stores a reply for each. It is rejected if one of their keys
+    /// has been used. Requires feature level 12.
+    #[n(20)]
+    Combined(#[n(0)] Vec<KeyedOperation>),
+}
+
+/// A recipe's operation, with the idempotency key of its call.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct KeyedOperation {
+    #[n(0)]
+    pub idempotency: IdempotencyKey,
+    #[n(1)]
+    pub operation: ByteVec,
 }
 
 impl Action {
@@ -439,9 +452,7 @@ impl Command {
     /// Encodes the command for the log.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        // Otherwise the fields after a large value would double the buffer, and copy the value again.
-        let value = if let Action::One(Operation::Put(put)) = &self.action { put.value.len() } else { 0 };
-        let mut out = Vec::with_capacity(256 + value);
+        let mut out = Vec::with_capacity(256);
         out.push(FORMAT);
         cbor::append(self, &mut out);
         out

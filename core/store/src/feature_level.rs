@@ -408,5 +408,7 @@ rules! {
         keeps_overrides,
         /// The history archive refers to a large previous value that its segment already has. Below, it repeats it.
         archives_values_once,
+        /// The sends of several calls can share an entry. Below, it is rejected as malformed.
+        combines_calls,
     }
 }

@@ -3,6 +3,7 @@
 mod allowance;
 mod bulk_operations;
 mod claim_races;
+mod combined_calls;
 mod crashing_jobs;
 mod delivery_races;
 mod edge_cases;

@@ -175,6 +175,9 @@ impl Authorizer<'_> {
                     .chain(&transaction.otherwise)
                     .try_for_each(|it| self.check_operation(it))
             }
+            Action::Combined(calls) => {
+                calls.iter().try_for_each(|call| self.program.authorize(self, &call.operation))
+            }
             Action::Claim(claim_command) => {
                 let mut sessions =
                     claim_command.resources.iter().filter_map(crate::ClaimedResource::session_id);

@@ -29,6 +29,7 @@ impl Action {
             | Self::Auth(_) => true,
             Self::MarkSuspect(..)
             | Self::CountDown(_)
+            | Self::Combined(_)
             | Self::Configure(_)
             | Self::RaiseLevel(_)
             | Self::SetIncarnation(_)

@@ -112,6 +112,7 @@ impl Model {
             Action::Claim(_)
             | Action::CorrectClocks(_)
             | Action::CountDown(_)
+            | Action::Combined(_)
             | Action::Etcd(_)
             | Action::Auth(_)
             | Action::Cleanup(_)

@@ -53,7 +53,8 @@ const LEVEL_11_COMMANDS: [&str; 13] = [
     "Maintenance(Some",
     "Weight(Some",
 ];
-const LEVEL_12_COMMANDS: [&str; 5] = [
+const LEVEL_12_COMMANDS: [&str; 6] = [
+    "Combined(",
     "is_single: true",
     "is_single: false",
     "ttl: Some(Millis(1500))",

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::auth::dry_run::DryRunRequest;
 use crate::request::grant_validity::PiggybackedRenewal;
+use crate::request::shared_entry::SharedEntry;
 
 /// The principal, guards, idempotency key and deadline of a request.
 #[derive(Debug, Clone)]
@@ -33,6 +34,8 @@ pub struct Caller {
     pub claim: ClaimId,
     /// The renewal that its writes carry. See [`Self::renewing`].
     pub renewal: Option<PiggybackedRenewal>,
+    /// The entry that its write tries to share with other calls.
+    pub shared_entry: Option<SharedEntry>,
     /// When the request arrived. The TTL of a session that it opens can safely be counted from this time.
     pub received: Instant,
     pub deadline: Instant,
@@ -55,6 +58,7 @@ impl Caller {
             legacy_fingerprint: None,
             claim,
             renewal: None,
+            shared_entry: None,
             received,
             deadline,
         }

@@ -3,12 +3,13 @@
 use coracle_api::ErrorCode;
 use coracle_raft::node::Unavailable;
 use coracle_recipes::{self as recipes, RecipeOperation};
-use coracle_store::{Action, Operation, Outcome, Rejection, Reply, Revision};
+use coracle_store::{Action, Command, Operation, Outcome, Rejection, Reply, Revision};
 use tokio::time::Instant;
 
 use crate::auth::Redactor;
 use crate::error::rejection::rejection_to_error;
 use crate::request::backoff::Backoff;
+use crate::request::grant_validity::PiggybackedRenewal;
 use crate::{ApiError, App, Caller};
 
 /// The outcome of an operation, with its revision.
@@ -99,6 +100,7 @@ impl App {
         let write_only_rights = caller.write_only_rights.take();
         let dry_run = caller.dry_run.take();
         let renewal = self.take_renewal(&mut caller);
+        let mut shared_entry = caller.shared_entry.take().filter(|_| renewal.is_none());
         let mut command = caller.command(action);
         if let Some(dry_run) = dry_run {
             dry_run.check_command(self, &command);
@@ -116,15 +118,13 @@ impl App {
                 key.fingerprint = legacy;
             }
 
-            let sent = renewal.as_ref().map(|renewal| (renewal, Instant::now()));
-            let renews = renewal.as_ref().map(|renewal| renewal.session);
-            let decided =
-                self.node.propose_and_renew(&command, renews, deadline).await.map(|(reply, ttl)| {
-                    if let Some(((renewal, sent), ttl)) = sent.zip(ttl) {
-                        renewal.confirm(sent, ttl);
-                    }
-                    reply
-                });
+            let decided = if let Some(entry) = shared_entry.take()
+                && let Some(decided) = entry.join(&command).await
+            {
+                decided
+            } else {
+                self.propose_alone(&command, renewal.as_ref(), deadline).await
+            };
 
             let mut reply = match decided {
                 Err(Unavailable::Overloaded) if Box::pin(backoff.pause(deadline)).await => continue,
@@ -144,6 +144,22 @@ impl App {
                 return Ok(reply);
             }
         }
+    }
+
+    async fn propose_alone(
+        &self,
+        command: &Command,
+        renewal: Option<&PiggybackedRenewal>,
+        deadline: Instant,
+    ) -> Result<Reply, Unavailable> {
+        let sent = renewal.map(|renewal| (renewal, Instant::now()));
+        let renews = renewal.map(|renewal| renewal.session);
+        let (reply, ttl) = self.node.propose_and_renew(command, renews, deadline).await?;
+
+        if let Some(((renewal, sent), ttl)) = sent.zip(ttl) {
+            renewal.confirm(sent, ttl);
+        }
+        Ok(reply)
     }
 
     /// Proposes one store operation and returns its outcome.

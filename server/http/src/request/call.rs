@@ -7,6 +7,7 @@ use axum::extract::Request;
 use coracle_api::ValueEncoding;
 use coracle_app::auth::{AuthContext, ClientIdentity};
 use coracle_app::request::body_budget::BudgetReservation;
+use coracle_app::request::shared_entry::SharedEntry;
 use coracle_app::{AdmissionSlot, Caller};
 use http::{Extensions, HeaderMap, Uri};
 use tokio::time::Instant;
@@ -69,6 +70,8 @@ pub struct Context {
     pub body_reservation: BudgetReservation,
     /// The request's admission slot. It is released when the request starts to wait.
     pub admitted: Option<AdmissionSlot>,
+    /// Set if another request carries this one.
+    pub shared_entry: Option<SharedEntry>,
 }
 
 /// The request extension that holds the context until the handler takes it.
@@ -87,6 +90,7 @@ impl Clone for Context {
             auth: self.auth.clone(),
             body_reservation: BudgetReservation::default(),
             admitted: None,
+            shared_entry: self.shared_entry.clone(),
             ..*self
         }
     }
@@ -111,6 +115,7 @@ impl Context {
             received,
             body_reservation: BudgetReservation::default(),
             admitted: None,
+            shared_entry: None,
         }
     }
 

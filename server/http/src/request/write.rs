@@ -99,7 +99,8 @@ impl Context {
     /// Builds the [`Caller`] of a write, and rejects the parameters that are left.
     pub(super) fn write_caller(&mut self, headers: &HeaderMap, body: &[u8]) -> HandlerResult<Caller> {
         let WriteParams { if_held, idempotency_key } = self.parse(headers)?;
-        let mut caller = Caller { guards: if_held.map(|it| it.0).unwrap_or_default(), ..self.plain_caller() };
+        let guards = if_held.map(|it| it.0).unwrap_or_default();
+        let mut caller = Caller { guards, shared_entry: self.shared_entry.take(), ..self.plain_caller() };
         if let Some(key) = idempotency_key {
             if key.is_empty() || key.len() > limits::IDEMPOTENCY_KEY_BYTES {
                 let detail = format!("must be 1 to {} bytes", limits::IDEMPOTENCY_KEY_BYTES);

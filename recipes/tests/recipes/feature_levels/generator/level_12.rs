@@ -2,7 +2,8 @@
 
 use coracle_recipes::queue::barrier::{BarrierQueueConfig, DeliveryMode};
 use coracle_recipes::{queue, topic};
-use coracle_store::{Action, Attach, Millis, Revision, Settings};
+use coracle_store::command::KeyedOperation;
+use coracle_store::{Action, Attach, IdempotencyKey, Millis, Operation, Revision, Settings};
 
 use super::level_8::one;
 use super::level_11::{SUBJECTS, TOPIC, receive, send};
@@ -14,7 +15,8 @@ const JOB: &str = "job";
 impl Generator {
     /// Continues the run with the commands of one feature. Those of level 11 already reach the kept overrides.
     pub(super) fn issue_level_12(&mut self) {
-        let features = [Self::delays, Self::expiring_queue, Self::shared_queue, Self::short_queues];
+        let features =
+            [Self::delays, Self::expiring_queue, Self::shared_queue, Self::short_queues, Self::combined];
         let feature = self.pick(&features);
 
         self.is_traced = self.chance(50);
@@ -97,6 +99,18 @@ impl Generator {
             9 | 10 => Action::Advance,
             _ => self.publish(),
         }
+    }
+
+    /// Puts several operations into one entry, sometimes with a key that has been used.
+    fn combined(&mut self) -> Action {
+        let mut calls = Vec::new();
+        for _ in 0..3 {
+            let action = self.short_queues();
+            let Action::One(Operation::Program(operation)) = action else { return action };
+            let idempotency = IdempotencyKey { key: self.below(200).to_string().into(), fingerprint: 1 };
+            calls.push(KeyedOperation { idempotency, operation });
+        }
+        Action::Combined(calls)
     }
 
     /// Keeps the quota full, so that sends and forwarded messages need the allowance.

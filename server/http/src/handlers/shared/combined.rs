@@ -8,7 +8,8 @@ use axum::extract::Request;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use coracle_api::{CombinedResults, CombinedSend, CombinedSends, MAX_COMBINED_SENDS};
-use futures::future::join_all;
+use coracle_app::request::shared_entry::SharedEntry;
+use futures::future::{join, join_all};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 
 use crate::handlers::prelude::*;
@@ -25,7 +26,7 @@ use crate::response::problem::bad_header;
 pub fn endpoint(path: &'static str) -> Box<Endpoint> {
     Endpoint::post(path, send_each, Permission::Send)
         .description(
-            "Each send is a request for `POST …/messages`, with its own result, revision and trace. It can be repeated \
+            "Each send is a request for `POST …/messages`, with its own result and trace. It can be repeated \
              alone with its idempotency key.",
         )
         .required_body(r#"{"sends":[{"headers":{"content-type":"text/plain"},"base64":"aGVsbG8="}]}"#)
@@ -34,7 +35,7 @@ pub fn endpoint(path: &'static str) -> Box<Endpoint> {
 
 async fn send_each(
     PathParams(_): PathParams<String>,
-    WithBody(call, JsonPayload(CombinedSends { sends, .. })): WithBody<JsonPayload<CombinedSends>>,
+    WithBody(mut call, JsonPayload(CombinedSends { sends, .. })): WithBody<JsonPayload<CombinedSends>>,
 ) -> ApiResult<CombinedResults> {
     if sends.is_empty() {
         return Err(bad_body("sends: must not be empty"));
@@ -46,11 +47,15 @@ async fn send_each(
     let single = single.expect("a queue or topic has a single send");
     let path = single_path(call.uri.path());
 
+    let entry = SharedEntry::new(&call.state);
+    call.shared_entry = Some(entry.clone());
     let responses = join_all(sends.into_iter().map(|send| {
         let request = single_request(&call, single, &path, send);
         part::respond(&call, request)
     }));
-    let responses = responses.await;
+
+    // The first poll takes each send to its write. One that gets there later has an entry of its own.
+    let (responses, ()) = join(responses, entry.propose(&call.state, call.plain_caller())).await;
     Ok(results(call.state.revision(), responses))
 }
 

@@ -1,5 +1,7 @@
 //! Tests that each of several combined sends behaves like a request of its own.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
@@ -50,6 +52,55 @@ async fn a_rejected_send_spares_the_others() {
     let list = server.expect(200, "GET", "/v1/queues/q/messages", "").await.json();
     let values: Vec<_> = list["items"].as_array().unwrap().iter().map(|it| &it["value"]).collect();
     assert_eq!(values, ["a", "b", "c"]);
+}
+
+#[tokio::test]
+async fn sends_share_a_revision_unless_one_is_rejected_or_repeated() {
+    let server = start(|_| {}).await;
+    let keyed =
+        |query: &str, key: usize| send(query, &[("Idempotency-Key", &key.to_string())], &key.to_string());
+    let revisions = |results: &[Value]| -> BTreeSet<_> {
+        results
+            .iter()
+            .filter_map(|it| it["body"]["revision"].as_u64().filter(|_| it["status"] == 201))
+            .collect()
+    };
+
+    let sends: Vec<_> = (0..100).map(|key| keyed("", key)).collect();
+    let first = combine(&server, "queues/q", &sends).await;
+    assert_eq!(outcomes(&first), ["201"; 100]);
+    assert_eq!(revisions(&first).len(), 1);
+
+    let repeated = combine(&server, "queues/q", &[keyed("", 100), keyed("", 7), keyed("", 100)]).await;
+    assert_eq!(repeated[1], first[7]);
+    assert_eq!(repeated[2], repeated[0]);
+
+    let rejected =
+        combine(&server, "queues/q", &[keyed("", 101), keyed("priority=5", 102), keyed("", 103)]).await;
+    assert_eq!(outcomes(&rejected), ["201", "queue_kind_mismatch", "201"]);
+    assert_eq!(server.expect(200, "GET", "/v1/queues/q", "").await.json()["length"], 103);
+
+    let published = combine(&server, "topics/t", &[keyed("", 104), keyed("key=k", 105)]).await;
+    assert_eq!([&published[0]["body"]["seq"], &published[1]["body"]["seq"]], [1, 2]);
+    assert_eq!(revisions(&published).len(), 1);
+}
+
+#[tokio::test]
+async fn a_send_with_a_key_keeps_its_guard_and_its_trace() {
+    let server = start(|_| {}).await;
+    let trace = format!("00-{}-{}-01", "1".repeat(32), "1".repeat(16));
+    let sends = [
+        send("", &[("Idempotency-Key", "a")], "x"),
+        send("", &[("Idempotency-Key", "b"), ("If-Held", "locks/l; token=1")], "x"),
+        send("", &[("Idempotency-Key", "c"), ("traceparent", &trace)], "traced"),
+        send("", &[("Idempotency-Key", "d")], "x"),
+    ];
+    assert_eq!(outcomes(&combine(&server, "queues/q", &sends).await), ["201", "fence_stale", "201", "201"]);
+
+    let list = server.expect(200, "GET", "/v1/queues/q/messages", "").await.json();
+    for item in list["items"].as_array().unwrap() {
+        assert_eq!(item["traceparent"].as_str(), (item["value"] == "traced").then_some(&*trace), "{list}");
+    }
 }
 
 #[tokio::test]
@@ -139,4 +190,8 @@ async fn sends_have_the_permissions_and_limits_of_their_request() {
     let results = response["results"].as_array().unwrap();
     assert_eq!(outcomes(results), ["permission_denied", "201", "rate_limited"]);
     assert!(results[2]["retry_after"].as_u64() >= Some(1), "{response}");
+
+    let sends = ["a", "b"].map(|key| send("", &[("Idempotency-Key", key)], "x"));
+    let response = team.expect_ok("POST /v1/queues/q/combined", &json!({ "sends": sends }).to_string()).await;
+    assert_eq!(outcomes(response["results"].as_array().unwrap()), ["rate_limited"; 2]);
 }
