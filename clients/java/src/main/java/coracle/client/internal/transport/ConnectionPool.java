@@ -7,7 +7,6 @@ import java.lang.System.Logger.Level;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
-import java.time.Duration;
 import java.util.Arrays;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ForkJoinPool;
@@ -22,7 +21,6 @@ import javax.net.ssl.SSLContext;
  * non-blocking code runs there.
  */
 final class ConnectionPool {
-    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
     private static final Pattern IP_ADDRESS = Pattern.compile("[0-9.]+|\\[.*]");
     private static final String SELECTOR_CLASS = "jdk.internal.net.http.HttpClientImpl$SelectorManager";
     private static final ThreadLocal<Boolean> MAY_BLOCK = ThreadLocal.withInitial(() -> false);
@@ -41,7 +39,8 @@ final class ConnectionPool {
         http = HttpClient.newBuilder()
                 .version(HttpClient.Version.HTTP_1_1)
                 .followRedirects(HttpClient.Redirect.NEVER)
-                .connectTimeout(CONNECT_TIMEOUT)
+                // This includes the TLS handshake.
+                .connectTimeout(Transport.ATTEMPT_TIMEOUT)
                 .sslContext(new NamedTlsContext(tls, addresses::nameOf))
                 .executor(this::execute)
                 .build();

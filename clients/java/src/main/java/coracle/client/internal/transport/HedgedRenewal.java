@@ -32,13 +32,12 @@ final class HedgedRenewal<T> {
     private final Function<Response, T> reader;
     private final boolean isRetry;
     private final Moment deadline;
-    private final Duration patience;
+    private final Duration timeLeft;
     private final Duration delay;
     private final Duration timeout;
     private final CompletableFuture<T> result = new CompletableFuture<>();
     private final Cancellation losers = new Cancellation();
     private final AtomicBoolean mayReauthenticate = new AtomicBoolean(true);
-    private final AtomicBoolean hasStarted = new AtomicBoolean();
     private final AtomicInteger running = new AtomicInteger();
 
     HedgedRenewal(
@@ -54,7 +53,7 @@ final class HedgedRenewal<T> {
         this.reader = reader;
         isRetry = urgency.isRetry();
         deadline = scheduler.now().plus(urgency.timeLeft());
-        patience = Durations.min(ttl, urgency.timeLeft()).dividedBy(12);
+        timeLeft = Durations.min(ttl, urgency.timeLeft());
         delay = Durations.max(ttl.dividedBy(12), MIN_DELAY);
         timeout = Durations.min(Transport.ATTEMPT_TIMEOUT, ttl);
     }
@@ -62,22 +61,27 @@ final class HedgedRenewal<T> {
     CompletableFuture<T> run(Cancellation cancellation) {
         var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(ROUND_ENDED));
         // Renewals that are due together share connections, but a claim matters more than a connection.
-        transport.usualSlots().acquire(deadline, losers, this::startFirst);
-        if (!hasStarted.get()) {
-            Runnable cancelTimer = scheduler.after(patience, this::startFirst);
-            losers.onCancel(reason -> cancelTimer.run());
-        }
+        Duration usualPatience = timeLeft.dividedBy(12);
+        // Slow responses to others must not use up a short TTL, so only a retry waits without a limit.
+        Duration peakPatience = isRetry ? Moment.FOREVER : timeLeft.dividedBy(3);
+
+        inTurn(transport.usualSlots, usualPatience, () -> inTurn(transport.peakSlots, peakPatience, () -> start(1)));
         return ended;
     }
 
-    private void startFirst() {
-        if (hasStarted.getAndSet(true)) {
-            return;
-        }
-        if (isRetry) {
-            transport.retrySlots().acquire(deadline, losers, () -> start(1));
-        } else {
-            start(1);
+    /** Runs {@code task} once the round has a slot, or else after {@code patience}. */
+    private void inTurn(RenewalSlots slots, Duration patience, Runnable task) {
+        var hasRun = new AtomicBoolean();
+        Runnable once = () -> {
+            if (!hasRun.getAndSet(true)) {
+                task.run();
+            }
+        };
+
+        slots.acquire(deadline, losers, once);
+        if (!hasRun.get()) {
+            Runnable cancelTimer = scheduler.after(patience, once);
+            losers.onCancel(reason -> cancelTimer.run());
         }
     }
 
@@ -97,7 +101,7 @@ final class HedgedRenewal<T> {
                         transport.routes().failOver(route);
                     }
                     if (number == 1) {
-                        transport.hedgeSlots().acquire(deadline, losers, () -> start(2));
+                        transport.hedgeSlots.acquire(deadline, losers, () -> start(2));
                     } else {
                         start(number + 1);
                     }

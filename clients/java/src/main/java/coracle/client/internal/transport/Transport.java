@@ -27,8 +27,8 @@ public final class Transport {
     /** How many connections the renewals share while the cluster keeps up. */
     private static final int USUAL_RENEWALS = 8;
 
-    /** Limits renewals that follow a failed one. At a starved node, more would only time out. */
-    private static final int MAX_RETRIES = 256;
+    /** More renewals in flight would spend their time on handshakes, or keep a starved node starved. */
+    private static final int PEAK_RENEWALS = 256;
 
     /** Keeps a client with many sessions from multiplying the load on a slow cluster. */
     private static final int MAX_HEDGED_RENEWALS = 64;
@@ -41,6 +41,9 @@ public final class Transport {
     }
 
     final AtomicLong successfulRenewals = new AtomicLong();
+    final RenewalSlots usualSlots;
+    final RenewalSlots peakSlots;
+    final RenewalSlots hedgeSlots;
 
     private final Scheduler scheduler;
     private final Routes routes;
@@ -48,9 +51,6 @@ public final class Transport {
     private final Balancer balancer;
     private final Dispatcher dispatcher;
     private final Cancellation background;
-    private final RenewalSlots usualSlots;
-    private final RenewalSlots retrySlots;
-    private final RenewalSlots hedgeSlots;
     private final AccessTokens tokens;
     private final IdempotencyKeys keys = new IdempotencyKeys();
     private final TlsLoader tls;
@@ -89,7 +89,7 @@ public final class Transport {
         dispatcher = new Dispatcher(scheduler, routes, balancer, addresses, affinity, background);
 
         usualSlots = new RenewalSlots(scheduler, USUAL_RENEWALS);
-        retrySlots = new RenewalSlots(scheduler, MAX_RETRIES);
+        peakSlots = new RenewalSlots(scheduler, PEAK_RENEWALS);
         hedgeSlots = new RenewalSlots(scheduler, MAX_HEDGED_RENEWALS);
 
         tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, background));
@@ -123,18 +123,6 @@ public final class Transport {
      */
     boolean hasTriedAll(int attempts) {
         return Math.min(attempts, routes.misconfigured()) >= routes.size() * addresses.most();
-    }
-
-    RenewalSlots usualSlots() {
-        return usualSlots;
-    }
-
-    RenewalSlots retrySlots() {
-        return retrySlots;
-    }
-
-    RenewalSlots hedgeSlots() {
-        return hedgeSlots;
     }
 
     /** Whether a 401 or 403 has ended renewals for good. Credentials in a file may still be replaced. */

@@ -9,7 +9,7 @@ public final class UsualSlots {
 
     public static void takeAll(Context context) {
         for (int i = 0; i < 100; i++) {
-            context.transport().usualSlots().acquire(context.scheduler().now(), new Cancellation(), () -> {});
+            context.transport().usualSlots.acquire(context.scheduler().now(), new Cancellation(), () -> {});
         }
     }
 }
