@@ -16,7 +16,7 @@ from coracle_client.generated.models import Instance
 from coracle_client.runtime.signal import Signal, wait_async
 from coracle_client.service.picker import Picker
 from coracle_client.transport import hedge, socket_wire
-from coracle_client.transport.renewal_slots import RenewalSlots
+from coracle_client.transport.renewal_slots import HEDGED_RENEWALS, RenewalSlots
 from coracle_client.transport.routes import Routes
 
 JOBS = 1200
@@ -189,7 +189,8 @@ def test_renewals_take_turns_unless_one_has_waited_too_long():
     asyncio.run(run())
 
 
-def test_the_retry_with_the_least_time_left_goes_first(monkeypatch):
+@pytest.mark.parametrize("is_retry", [False, True])
+def test_the_renewal_with_the_least_time_left_goes_first(monkeypatch, is_retry):
     started = []
 
     async def send(transport, request, *_):
@@ -198,12 +199,12 @@ def test_the_retry_with_the_least_time_left_goes_first(monkeypatch):
 
     async def run():
         monkeypatch.setattr(hedge, "_send", send)
-        transport = SimpleNamespace(usual_renewals=RenewalSlots(8), retries=RenewalSlots(1))
+        transport = SimpleNamespace(usual_renewals=RenewalSlots(8), peak_renewals=RenewalSlots(1))
         await asyncio.gather(
-            hedge.send_hedged(transport, "first", 6000, 4000, (), is_retry=True),
-            hedge.send_hedged(transport, "long", 6000, 4000, (), is_retry=True),
-            hedge.send_hedged(transport, "short", 1500, 1000, (), is_retry=True),
-            hedge.send_hedged(transport, "long but late", 6000, 500, (), is_retry=True),
+            hedge.send_hedged(transport, "first", 6000, 4000, (), is_retry=is_retry),
+            hedge.send_hedged(transport, "long", 6000, 4000, (), is_retry=is_retry),
+            hedge.send_hedged(transport, "short", 1500, 1000, (), is_retry=is_retry),
+            hedge.send_hedged(transport, "long but late", 6000, 500, (), is_retry=is_retry),
         )
         assert started == ["first", "long but late", "short", "long"]
 
@@ -226,7 +227,9 @@ def test_a_slow_renewal_fails_over_only_if_none_succeeds(coracle, monkeypatch, o
                 await wait_async(())
 
     async def run():
-        transport = SimpleNamespace(routes=routes, attempt=attempt, own_delay=lambda: 0)
+        transport = SimpleNamespace(
+            routes=routes, attempt=attempt, own_delay=lambda: 0, hedges=RenewalSlots(1)
+        )
         if others_succeed:
             await hedge._send(transport, "other", 1, DEADLINE, ())
             assert routes.current is not old
@@ -238,7 +241,7 @@ def test_a_slow_renewal_fails_over_only_if_none_succeeds(coracle, monkeypatch, o
 
 
 @pytest.mark.parametrize(("fails_first", "at_once"), [(True, 256), (False, 300)])
-def test_only_retried_renewals_wait_in_the_client(coracle, monkeypatch, fails_first, at_once):
+def test_retries_and_hedges_never_exceed_their_limits(coracle, monkeypatch, fails_first, at_once):
     failed = set()
     exchange, held, renewed, recovered = Routes.exchange, Counter(), set(), Signal()
 
@@ -260,9 +263,11 @@ def test_only_retried_renewals_wait_in_the_client(coracle, monkeypatch, fails_fi
             stack.enter_context(service.register(address="h", port=port, ttl="6s", linger=0))
         monkeypatch.setattr(Routes, "exchange", stall)
         stack.callback(recovered.set)
-        # When this many have been hedged, others have run out of patience too.
-        until(lambda: sum(count > 1 for count in list(held.values())) >= at_once)
+        until(lambda: len(held) >= at_once)
+        # By the last hedge of these, the others have run out of patience.
+        until(lambda: list(held.values()).count(4) >= HEDGED_RENEWALS)
         assert len(held) == at_once
+        assert sum(count > 1 for count in list(held.values())) == HEDGED_RENEWALS
         recovered.set()
         until(lambda: len(renewed) == 300)
 

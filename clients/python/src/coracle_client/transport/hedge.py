@@ -6,11 +6,10 @@ aborting it early would never succeed on a cluster that is slow everywhere.
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import nullcontext
 
 from ..clock import now
 from ..errors import CoracleError, UnreachableError
-from ..runtime.signal import Signal, any_set
+from ..runtime.signal import Signal, any_set, wait_async
 from .endpoints import Route
 from .request import Request
 from .response import Response
@@ -34,15 +33,18 @@ async def send_hedged(
     is_retry: bool = False,
 ) -> Response:
     """Renews something that lasts for `ttl`. Fails when all attempts have, or at `limit`."""
-    end, deadline = now() + limit, now() + min(ttl, limit)
+    left = min(ttl, limit)
+    end = now() + limit
+    deadline = now() + left
     async with (
         # A late renewal does without this slot, because a claim matters more than a socket.
-        transport.usual_renewals.turn(min(ttl / 12, limit / 2), aborts, deadline=deadline),
-        transport.retries.turn(end - now(), aborts, deadline=deadline)
-        if is_retry
-        else nullcontext(True) as may_send,
+        transport.usual_renewals.turn(left / 12, aborts, deadline=deadline),
+        # Slow responses to others must not use up a short TTL, so only a retry waits to the end.
+        transport.peak_renewals.turn(
+            end - now() if is_retry else left / 3, aborts, deadline=deadline
+        ) as has_slot,
     ):
-        if not (may_send or any_set(aborts)):
+        if is_retry and not (has_slot or any_set(aborts)):
             raise UnreachableError("a renewal was not sent, because earlier ones have no response")
         return await _send(transport, request, ttl, min(end - now(), ttl), aborts)
 
@@ -55,7 +57,8 @@ async def _send(
     first: asyncio.Future[Response] = loop.create_future()
     attempts: list[asyncio.Task[None]] = []
     route, running = routes.current, 0
-    timer: asyncio.TimerHandle | None = None
+    settled = Signal()
+    ends = (settled, *aborts)
 
     async def attempt(via: Route, timeout: float) -> None:
         nonlocal running
@@ -66,43 +69,41 @@ async def _send(
             may_pass = running and isinstance(error, CoracleError) and is_transient(error)
             if not (may_pass or first.done()):
                 first.set_exception(error)
+                settled.set()
         else:
             routes.last_renewal = now()
             if not first.done():
                 first.set_result(response)
+                settled.set()
 
     def start() -> None:
-        nonlocal route, running, timer
+        nonlocal route, running
         route, running = routes.current, running + 1
         attempts.append(loop.create_task(attempt(route, end - now())))
-        timer = loop.call_later(delay, hedge_unless_starved)
 
-    def hedge_unless_starved() -> None:
-        nonlocal timer
+    def may_hedge() -> bool:
+        return len(attempts) < _MAX_ATTEMPTS and now() < end and not any_set(ends)
+
+    async def until_late() -> None:
+        await wait_async(ends, delay)
         # A response may be waiting unread, and more connections would starve this thread further.
-        if (own_delay := transport.own_delay()) > delay / 4:
-            timer = loop.call_later(min(4 * own_delay, 1.5 * delay), hedge)
-        else:
-            hedge()
-
-    def hedge(*, may_postpone: bool = True) -> None:
-        nonlocal timer
-        if len(attempts) == _MAX_ATTEMPTS or now() >= end or first.done() or any_set(aborts):
-            return
-        if now() - routes.last_renewal >= delay:
+        if may_hedge() and (own_delay := transport.own_delay()) > delay / 4:
+            await wait_async(ends, min(4 * own_delay, 1.5 * delay))
+        if may_hedge() and now() - routes.last_renewal >= delay:
             routes.fail_over(route)
-        elif may_postpone and route is routes.current:
-            # The node is responding to other renewals, so it or this process is only busy.
-            # More requests and new connections would make that worse.
-            timer = loop.call_later(delay, lambda: hedge(may_postpone=False))
-            return
-        start()
 
     start()
     try:
-        return await first
+        await until_late()
+        if not may_hedge():
+            return await first
+
+        async with transport.hedges.turn(end - now(), ends, deadline=end) as has_slot:
+            while has_slot and may_hedge():
+                start()
+                await until_late()
+            return await first
     finally:
-        if timer:
-            timer.cancel()
+        first.cancel()
         if unfinished := [task for task in attempts if task.cancel()]:
             await asyncio.wait(unfinished)

@@ -11,8 +11,10 @@ from ..runtime.signal import Signal, wait_async
 
 USUAL_RENEWALS = 8
 """How many connections the renewals share while the cluster keeps up."""
-MAX_RETRIES = 256
-"""Limits renewals that follow a failed one. At a starved node, more would only time out."""
+PEAK_RENEWALS = 256
+"""More renewals in flight would spend their time on handshakes, or keep a starved node starved."""
+HEDGED_RENEWALS = 64
+"""Each hedge takes another connection, and the attempt that loses closes its own."""
 
 
 @dataclass(order=True)

@@ -25,7 +25,7 @@ from ..runtime.signal import Signal, any_set
 from .credentials import Credentials
 from .endpoints import Route
 from .idempotency import IdempotencyKeys
-from .renewal_slots import MAX_RETRIES, USUAL_RENEWALS, RenewalSlots
+from .renewal_slots import HEDGED_RENEWALS, PEAK_RENEWALS, USUAL_RENEWALS, RenewalSlots
 from .request import Request, with_query
 from .response import Response
 from .routes import SILENCE_LIMIT, ClusterSwitchedError, Routes
@@ -121,7 +121,8 @@ class Transport:
         self.own_delay: Callable[[], float] = lambda: 0.0
         """Returns how long this process recently kept the transport's thread from running."""
         self.usual_renewals = RenewalSlots(USUAL_RENEWALS)
-        self.retries = RenewalSlots(MAX_RETRIES)
+        self.peak_renewals = RenewalSlots(PEAK_RENEWALS)
+        self.hedges = RenewalSlots(HEDGED_RENEWALS)
         self.traceparent: Callable[[], str | None] | None = None
 
     @property

@@ -16,7 +16,7 @@ from .tls import tls_rejection
 
 ATTEMPT_TIMEOUT = 6.0
 _PROGRESS_BYTES = 1 << 20
-MAX_IDLE_CONNECTIONS = 128
+MAX_IDLE_CONNECTIONS = 256
 """How many unused connections a pool keeps. The number in use has no limit."""
 
 
