@@ -32,7 +32,7 @@ type transport struct {
 	hedges chan struct{}
 	// usualRenewals has one element per renewal in flight, apart from those that could not wait.
 	usualRenewals chan struct{}
-	retries       retrySlots
+	peakSlots     peakSlots
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {

@@ -13,8 +13,8 @@ import (
 )
 
 func TestASlowNodeDoesNotGetEveryRenewalTwice(t *testing.T) {
-	// First attempts are not subject to the limit on retries.
-	const renewals = maxRetries + maxHedges
+	// First attempts wait for a peak slot only for a while.
+	const renewals = peakRenewals + maxHedges
 	var open atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/livez" {

@@ -3,7 +3,6 @@ package coracle
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"coracle.invalid/client/internal/wire"
@@ -32,20 +31,31 @@ func (t *transport) awaitRenewalSlot(ctx context.Context, patience time.Duration
 	return func() {}
 }
 
-// renew renews a session or registration once it has a slot. Attempts that follow a failure also need a retry slot,
-// which goes to the earliest deadline.
+// renew renews a session or registration once it has its slots.
 func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration, deadline time.Time, isRetry bool) (*response, error) {
-	defer t.awaitRenewalSlot(ctx, min(ttl, time.Until(deadline))/12)()
-	releaseRetry := func() {}
-	defer func() { releaseRetry() }()
-	awaitRetrySlot := sync.OnceFunc(func() { releaseRetry = t.retries.take(ctx, deadline) })
-	if isRetry {
-		awaitRetrySlot()
+	left := min(ttl, time.Until(deadline))
+	defer t.awaitRenewalSlot(ctx, left/12)()
+
+	granted, release := t.peakSlots.request(deadline)
+	defer release()
+	awaitSlot := func(late <-chan time.Time) {
+		select {
+		case <-granted:
+		case <-late:
+		case <-ctx.Done():
+		}
 	}
-	return t.sendHedged(ctx, request, ttl, awaitRetrySlot)
+
+	// Slow responses to others must not use up a short TTL, so only a retry waits without a limit.
+	var late <-chan time.Time
+	if !isRetry {
+		late = time.After(left / 3)
+	}
+	awaitSlot(late)
+	return t.sendHedged(ctx, request, ttl, func() { awaitSlot(nil) })
 }
 
-// renewBatch renews deliveries. Batches are few, so they need no retry slot.
+// renewBatch renews deliveries. Batches are few, so they need no peak slot.
 func (t *transport) renewBatch(ctx context.Context, request *wire.Request, ttl, left time.Duration) (*response, error) {
 	defer t.awaitRenewalSlot(ctx, left/12)()
 	return t.sendHedged(ctx, request, ttl, func() {})
@@ -75,7 +85,8 @@ func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl t
 		tried = append(tried, route)
 		running++
 		go func() {
-			response, failed := t.exchange(attempts, route, request, "", min(attemptTimeout, max(ttl/3, time.Second)), time.Time{})
+			// Responses that take longer than half the TTL cannot keep anything alive.
+			response, failed := t.exchange(attempts, route, request, "", min(attemptTimeout, max(ttl/2, time.Second)), time.Time{})
 			results <- result{route, response, failed}
 		}()
 	}

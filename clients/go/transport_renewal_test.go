@@ -65,7 +65,7 @@ func TestABacklogOfRenewalsDoesNotOverwhelmAStarvedCluster(t *testing.T) {
 	}
 }
 
-func TestTheRetryWithTheLeastTimeLeftGoesFirst(t *testing.T) {
+func TestTheRenewalWithTheLeastTimeLeftGoesFirst(t *testing.T) {
 	arrived := make(chan string, 4)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
@@ -79,18 +79,21 @@ func TestTheRetryWithTheLeastTimeLeftGoesFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	slots := &client.transport.retries
+	slots := &client.transport.peakSlots
 	var release func()
-	for range maxRetries {
-		release = slots.take(t.Context(), time.Now())
+	for range peakRenewals {
+		_, release = slots.request(time.Now())
 	}
-	canceled, cancel := context.WithCancel(t.Context())
-	cancel()
-	slots.take(canceled, time.Now())()
+	_, leave := slots.request(time.Now())
+	leave()
 
 	for i, left := range []time.Duration{2 * time.Hour, 3 * time.Hour, time.Hour} {
-		go client.transport.renew(t.Context(), wire.New("POST", "/"+left.String()), 3*time.Hour, time.Now().Add(left), true)
+		isRetry := i == 0
+		go client.transport.renew(t.Context(), wire.New("POST", "/"+left.String()), 3*time.Hour, time.Now().Add(left), isRetry)
 		for isWaiting := false; !isWaiting; time.Sleep(time.Millisecond) {
+			if len(arrived) > 0 {
+				t.Fatalf("the renewal of %s has exceeded the limit", <-arrived)
+			}
 			slots.mu.Lock()
 			isWaiting = len(slots.waiting) == i+2
 			slots.mu.Unlock()
@@ -131,7 +134,7 @@ func TestARenewalCloseToExpiryDoesNotWaitLongForAUsualSlot(t *testing.T) {
 	}
 }
 
-func TestABatchOfDeliveriesFailsOverWithoutARetrySlot(t *testing.T) {
+func TestDeliveriesAndLateRenewalsNeedNoPeakSlot(t *testing.T) {
 	var attempts atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost && attempts.Add(1) == 1 {
@@ -147,10 +150,13 @@ func TestABatchOfDeliveriesFailsOverWithoutARetrySlot(t *testing.T) {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for range maxRetries {
-		client.transport.retries.take(ctx, time.Now())
+	for range peakRenewals {
+		client.transport.peakSlots.request(time.Now())
 	}
 	if _, err := client.transport.renewBatch(ctx, wire.New("POST", "/renew"), time.Hour, time.Hour); err != nil {
-		t.Fatal(err)
+		t.Errorf("for deliveries: %v", err)
+	}
+	if _, err := client.transport.renew(ctx, wire.New("POST", "/renew"), time.Hour, time.Now().Add(time.Second), false); err != nil {
+		t.Errorf("for a session: %v", err)
 	}
 }
