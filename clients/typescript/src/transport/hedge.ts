@@ -82,11 +82,11 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
     };
   });
 
+  const left = Math.max(0, Math.min(ttl, deadline - now()));
   // A late renewal does without this slot, because a claim matters more than a connection.
-  const patience = Math.max(0, Math.min(ttl, deadline - now())) / 12;
-  const leaveUsualSlot = transport.usualRenewals.take({ deadline, patience }, () => {
-    if (isRetry) leaveSlot = transport.retries.take({ deadline, patience: Infinity }, startFirst);
-    else startFirst();
+  const leaveUsualSlot = transport.usualRenewals.take({ deadline, patience: left / 12 }, () => {
+    // Slow responses to others must not use up a short TTL, so only a retry waits without a limit.
+    leaveSlot = transport.peakRenewals.take({ deadline, patience: isRetry ? Infinity : left / 3 }, startFirst);
   });
 
   return {

@@ -4,8 +4,8 @@ import { platform } from '#platform';
 
 /** How many connections the renewals share while the cluster keeps up. */
 export const USUAL_RENEWALS = 8;
-/** Limits renewals that follow a failed one. At a starved node, more would only time out. */
-export const MAX_RETRIES = 256;
+/** More renewals in flight would spend their time on handshakes, or keep a starved node starved. */
+export const PEAK_RENEWALS = 256;
 
 interface Waiter {
   readonly deadline: number;
