@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use coracle_raft::node::Unavailable;
 use coracle_raft::telemetry::request_trace;
 use coracle_store::command::KeyedOperation;
-use coracle_store::{Action, Command, Operation, Outcome, Reply, Store};
+use coracle_store::{Action, Command, Operation, Outcome, Principal, Reply};
 use futures::channel::oneshot;
 
 use crate::{App, Caller};
@@ -19,22 +19,30 @@ pub struct SharedEntry(Arc<Mutex<Option<Vec<JoinedCall>>>>);
 
 #[derive(Debug)]
 struct JoinedCall {
-    operation: KeyedOperation,
+    /// `None` if the call needs its own entry.
+    operation: Option<KeyedOperation>,
     /// Dropping it tells the call to propose its own entry.
     done: oneshot::Sender<Result<Reply, Unavailable>>,
 }
 
 impl SharedEntry {
-    /// Returns an entry that takes calls only if the cluster's feature level can apply it.
+    /// Returns `None` if the principal's calls cannot share an entry. A write rate would admit all of them as one write.
     #[must_use]
-    pub fn new(app: &App) -> Self {
-        let is_supported = app.node.read(Store::level).combines_calls();
-        Self(Arc::new(Mutex::new(is_supported.then(Vec::new))))
+    pub fn new(app: &App, principal: &Principal) -> Option<Self> {
+        let may_share = app.node.read(|store| {
+            let mut roles = store.policy().roles_of(principal);
+            store.level().combines_calls() && roles.all(|(_, role)| role.limits.write_rate.is_none())
+        });
+        may_share.then(|| Self(Arc::new(Mutex::new(Some(Vec::new())))))
     }
 
     /// Returns the result of a command, or `None` if it has had no effect and needs its own entry.
-    pub(crate) async fn join(&self, command: &Command) -> Option<Result<Reply, Unavailable>> {
-        let operation = shareable(command)?;
+    pub(crate) async fn join(
+        &self,
+        command: &Command,
+        has_renewal: bool,
+    ) -> Option<Result<Reply, Unavailable>> {
+        let operation = shareable(command).filter(|_| !has_renewal);
         let (done, result) = oneshot::channel();
         self.calls().as_mut()?.push(JoinedCall { operation, done });
         result.await.ok()
@@ -45,6 +53,9 @@ impl SharedEntry {
         let Some(calls) = self.calls().take().filter(|calls| calls.len() > 1) else { return };
         let (operations, waiting): (Vec<_>, Vec<_>) =
             calls.into_iter().map(|call| (call.operation, call.done)).unzip();
+        // All calls share the entry or none, so that they keep their order.
+        let Some(operations) = operations.into_iter().collect() else { return };
+
         let deadline = caller.deadline;
         let command = caller.command(Action::Combined(operations));
 

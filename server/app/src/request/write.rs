@@ -100,7 +100,7 @@ impl App {
         let write_only_rights = caller.write_only_rights.take();
         let dry_run = caller.dry_run.take();
         let renewal = self.take_renewal(&mut caller);
-        let mut shared_entry = caller.shared_entry.take().filter(|_| renewal.is_none());
+        let mut shared_entry = caller.shared_entry.take();
         let mut command = caller.command(action);
         if let Some(dry_run) = dry_run {
             dry_run.check_command(self, &command);
@@ -119,7 +119,7 @@ impl App {
             }
 
             let decided = if let Some(entry) = shared_entry.take()
-                && let Some(decided) = entry.join(&command).await
+                && let Some(decided) = entry.join(&command, renewal.is_some()).await
             {
                 decided
             } else {

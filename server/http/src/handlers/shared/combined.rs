@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use coracle_api::{CombinedResults, CombinedSend, CombinedSends, MAX_COMBINED_SENDS};
 use coracle_app::request::shared_entry::SharedEntry;
-use futures::future::{join, join_all};
+use futures::future::{OptionFuture, join, join_all};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 
 use crate::handlers::prelude::*;
@@ -47,15 +47,16 @@ async fn send_each(
     let single = single.expect("a queue or topic has a single send");
     let path = single_path(call.uri.path());
 
-    let entry = SharedEntry::new(&call.state);
-    call.shared_entry = Some(entry.clone());
+    let caller = call.plain_caller();
+    call.shared_entry = SharedEntry::new(&call.state, &caller.principal);
     let responses = join_all(sends.into_iter().map(|send| {
         let request = single_request(&call, single, &path, send);
         part::respond(&call, request)
     }));
 
     // The first poll takes each send to its write. One that gets there later has an entry of its own.
-    let (responses, ()) = join(responses, entry.propose(&call.state, call.plain_caller())).await;
+    let proposal = call.shared_entry.as_ref().map(|entry| entry.propose(&call.state, caller));
+    let (responses, _) = join(responses, OptionFuture::from(proposal)).await;
     Ok(results(call.state.revision(), responses))
 }
 

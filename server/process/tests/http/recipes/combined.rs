@@ -86,21 +86,22 @@ async fn sends_share_a_revision_unless_one_is_rejected_or_repeated() {
 }
 
 #[tokio::test]
-async fn a_send_with_a_key_keeps_its_guard_and_its_trace() {
+async fn a_send_with_a_key_keeps_its_guard_its_trace_and_its_position() {
     let server = start(|_| {}).await;
     let trace = format!("00-{}-{}-01", "1".repeat(32), "1".repeat(16));
     let sends = [
-        send("", &[("Idempotency-Key", "a")], "x"),
+        send("", &[("Idempotency-Key", "a")], "first"),
         send("", &[("Idempotency-Key", "b"), ("If-Held", "locks/l; token=1")], "x"),
         send("", &[("Idempotency-Key", "c"), ("traceparent", &trace)], "traced"),
-        send("", &[("Idempotency-Key", "d")], "x"),
+        send("", &[("Idempotency-Key", "d")], "last"),
     ];
     assert_eq!(outcomes(&combine(&server, "queues/q", &sends).await), ["201", "fence_stale", "201", "201"]);
 
     let list = server.expect(200, "GET", "/v1/queues/q/messages", "").await.json();
-    for item in list["items"].as_array().unwrap() {
-        assert_eq!(item["traceparent"].as_str(), (item["value"] == "traced").then_some(&*trace), "{list}");
-    }
+    let items = list["items"].as_array().unwrap().iter();
+    let stored: Vec<_> =
+        items.map(|it| (it["value"].as_str().unwrap(), it["traceparent"].as_str())).collect();
+    assert_eq!(stored, [("first", None), ("traced", Some(&*trace)), ("last", None)]);
 }
 
 #[tokio::test]
@@ -182,16 +183,14 @@ async fn sends_have_the_permissions_and_limits_of_their_request() {
     let team = admin.token("team", json!({ "roles": ["team"] })).await;
 
     let fenced = send("", &[("If-Held", "locks/other; token=1")], "x");
-    let large = send("", &[], &"x".repeat(4096));
-    let body = json!({ "sends": [fenced, large, large] }).to_string();
+    let body = json!({ "sends": [fenced] }).to_string();
     team.expect_error("permission_denied", "POST /v1/queues/other/combined", &body).await;
-
     let response = team.expect_ok("POST /v1/queues/q/combined", &body).await;
-    let results = response["results"].as_array().unwrap();
-    assert_eq!(outcomes(results), ["permission_denied", "201", "rate_limited"]);
-    assert!(results[2]["retry_after"].as_u64() >= Some(1), "{response}");
+    assert_eq!(outcomes(response["results"].as_array().unwrap()), ["permission_denied"]);
 
-    let sends = ["a", "b"].map(|key| send("", &[("Idempotency-Key", key)], "x"));
+    let sends = ["a", "b"].map(|key| send("", &[("Idempotency-Key", key)], &"x".repeat(16 << 10)));
     let response = team.expect_ok("POST /v1/queues/q/combined", &json!({ "sends": sends }).to_string()).await;
-    assert_eq!(outcomes(response["results"].as_array().unwrap()), ["rate_limited"; 2]);
+    let results = response["results"].as_array().unwrap();
+    assert_eq!(outcomes(results), ["201", "rate_limited"]);
+    assert!(results[1]["retry_after"].as_u64() >= Some(1), "{response}");
 }
