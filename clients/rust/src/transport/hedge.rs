@@ -34,6 +34,7 @@ impl Transport {
         let mut next = Instant::now() + hedge_delay;
         let mut attempts = FuturesUnordered::from_iter([self.send_once(call, timeout)]);
         let mut begun = 1;
+        let mut permit = None;
 
         loop {
             let left = timeout.saturating_sub(hedge_delay * begun);
@@ -55,7 +56,11 @@ impl Transport {
                     route = self.routes.in_use();
                     next = Instant::now() + hedge_delay;
                     begun += 1;
-                    attempts.push(self.send_once(call, left));
+
+                    permit = permit.or_else(|| self.renewal_turns.hedges.try_acquire().ok());
+                    if permit.is_some() {
+                        attempts.push(self.send_once(call, left));
+                    }
                 }
             }
         }

@@ -11,29 +11,33 @@ use tokio::time::{Instant, timeout};
 /// The most renewals in flight while the cluster keeps up.
 const USUAL_RENEWALS: usize = 8;
 
-/// The most renewals in flight that follow a failed one. At a starved node, a longer backlog would only time out.
-const MAX_RETRIES: usize = 256;
+/// The most renewals in flight otherwise. More would spend their time on handshakes, or keep a starved node starved.
+const PEAK_RENEWALS: usize = 256;
+
+/// The most renewals that are also sent to a second node.
+const MAX_HEDGES: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct RenewalTurns {
     usual: Semaphore,
-    retries: Mutex<Retries>,
+    peak: Mutex<PeakSlots>,
+    pub(super) hedges: Semaphore,
     /// How many renewals have succeeded, on any route.
     pub(super) successes: AtomicUsize,
 }
 
-/// A retry's deadline, and its number in the order of arrival.
+/// A renewal's deadline, and its number in the order of arrival.
 type Position = (Instant, u64);
 
 #[derive(Debug, Default)]
-struct Retries {
+struct PeakSlots {
     in_flight: usize,
     arrivals: u64,
     waiting: BTreeMap<Position, oneshot::Sender<()>>,
 }
 
-/// Dropping it frees a retry's slot, or ends the wait for one.
-pub(crate) struct RetrySlot<'a> {
+/// Dropping it frees a renewal's slot, or ends the wait for one.
+pub(crate) struct PeakSlot<'a> {
     turns: &'a RenewalTurns,
     position: Position,
 }
@@ -42,48 +46,51 @@ impl Default for RenewalTurns {
     fn default() -> Self {
         Self {
             usual: Semaphore::new(USUAL_RENEWALS),
-            retries: Mutex::default(),
+            peak: Mutex::default(),
+            hedges: Semaphore::new(MAX_HEDGES),
             successes: AtomicUsize::new(0),
         }
     }
 }
 
 impl RenewalTurns {
-    /// Waits for a turn. `ttl` is the remaining time to live. After a twelfth of it, only a retry keeps waiting.
-    /// The retry with the least time left goes first.
+    /// Waits for a turn. `ttl` is the remaining time to live. The renewal with the least of it goes first.
     pub(crate) async fn take(
         &self,
         ttl: Duration,
         is_retry: bool,
-    ) -> (Option<SemaphorePermit<'_>>, Option<RetrySlot<'_>>) {
+    ) -> (Option<SemaphorePermit<'_>>, Option<PeakSlot<'_>>) {
         let deadline = Instant::now() + ttl;
         let usual = timeout(ttl / 12, self.usual.acquire()).await.ok().and_then(Result::ok);
-        let retry = if is_retry { Some(self.retry_slot(deadline).await) } else { None };
-        (usual, retry)
+
+        // Slow responses to others must not use up a short TTL, so only a retry waits without a limit.
+        let slot = self.peak_slot(deadline);
+        let peak = if is_retry { Some(slot.await) } else { timeout(ttl / 3, slot).await.ok() };
+        (usual, peak)
     }
 
-    async fn retry_slot(&self, deadline: Instant) -> RetrySlot<'_> {
+    async fn peak_slot(&self, deadline: Instant) -> PeakSlot<'_> {
         let (grant, granted) = oneshot::channel();
         let slot = {
-            let mut retries = self.retries();
-            retries.arrivals += 1;
-            let position = (deadline, retries.arrivals);
-            retries.waiting.insert(position, grant);
-            retries.admit_next();
-            RetrySlot { turns: self, position }
+            let mut slots = self.slots();
+            slots.arrivals += 1;
+            let position = (deadline, slots.arrivals);
+            slots.waiting.insert(position, grant);
+            slots.admit_next();
+            PeakSlot { turns: self, position }
         };
         granted.await.ok();
         slot
     }
 
-    fn retries(&self) -> MutexGuard<'_, Retries> {
-        self.retries.lock().unwrap_or_else(PoisonError::into_inner)
+    fn slots(&self) -> MutexGuard<'_, PeakSlots> {
+        self.peak.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Retries {
+impl PeakSlots {
     fn admit_next(&mut self) {
-        if self.in_flight == MAX_RETRIES {
+        if self.in_flight == PEAK_RENEWALS {
             return;
         }
         if let Some((_, grant)) = self.waiting.pop_first() {
@@ -93,12 +100,12 @@ impl Retries {
     }
 }
 
-impl Drop for RetrySlot<'_> {
+impl Drop for PeakSlot<'_> {
     fn drop(&mut self) {
-        let mut retries = self.turns.retries();
-        if retries.waiting.remove(&self.position).is_none() {
-            retries.in_flight -= 1;
-            retries.admit_next();
+        let mut slots = self.turns.slots();
+        if slots.waiting.remove(&self.position).is_none() {
+            slots.in_flight -= 1;
+            slots.admit_next();
         }
     }
 }
@@ -114,11 +121,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn late_renewals_wait_only_if_they_are_retries() {
+    async fn only_a_first_attempt_that_is_running_out_of_time_exceeds_the_limit() {
         let turns = RenewalTurns::default();
-        let mut taken = join_all((0..MAX_RETRIES).map(|_| turns.take(Duration::ZERO, true))).await;
+        let mut taken = join_all((0..PEAK_RENEWALS).map(|_| turns.take(Duration::ZERO, true))).await;
         assert!(waits(turns.take(Duration::ZERO, true)).await);
-        assert!(!waits(turns.take(Duration::ZERO, false)).await);
+        assert!(!waits(turns.take(Duration::from_secs(12), false)).await);
+        assert!(waits(turns.take(Duration::from_mins(1), false)).await);
         drop(taken.pop());
         assert!(!waits(turns.take(Duration::ZERO, true)).await);
     }
@@ -126,7 +134,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_freed_slot_goes_to_the_retry_with_the_earliest_deadline() {
         let turns = RenewalTurns::default();
-        let mut taken = join_all((0..MAX_RETRIES).map(|_| turns.take(Duration::ZERO, true))).await;
+        let mut taken = join_all((0..PEAK_RENEWALS).map(|_| turns.take(Duration::ZERO, true))).await;
         let mut long = Box::pin(turns.take(Duration::from_secs(50), true));
         let mut short = Box::pin(turns.take(Duration::from_secs(15), true));
         assert!(waits(&mut long).await);
