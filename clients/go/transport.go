@@ -32,7 +32,8 @@ type transport struct {
 	hedges chan struct{}
 	// usualRenewals has one element per renewal in flight, apart from those that could not wait.
 	usualRenewals chan struct{}
-	peakSlots     peakSlots
+	// peakSlots is indexed by the logarithm of the TTL, so that a short one never waits for renewals that hang for longer.
+	peakSlots [64]peakSlots
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {

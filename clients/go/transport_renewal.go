@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -36,7 +37,7 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 	left := min(ttl, time.Until(deadline))
 	defer t.awaitRenewalSlot(ctx, left/12)()
 
-	granted, release := t.peakSlots.request(deadline)
+	granted, release := t.peakSlots[bits.Len64(uint64(ttl/time.Second))].request(deadline)
 	defer release()
 	awaitSlot := func(late <-chan time.Time) {
 		select {

@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"math/bits"
 	"net/http"
 	"net/http/httptest"
 	"sync"
@@ -79,7 +80,7 @@ func TestTheRenewalWithTheLeastTimeLeftGoesFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	slots := &client.transport.peakSlots
+	slots := &client.transport.peakSlots[bits.Len(3*3600)]
 	var release func()
 	for range peakRenewals {
 		_, release = slots.request(time.Now())
@@ -134,7 +135,7 @@ func TestARenewalCloseToExpiryDoesNotWaitLongForAUsualSlot(t *testing.T) {
 	}
 }
 
-func TestDeliveriesAndLateRenewalsNeedNoPeakSlot(t *testing.T) {
+func TestDeliveriesLateRenewalsAndShorterTTLsNeedNoneOfThePeakSlots(t *testing.T) {
 	var attempts atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost && attempts.Add(1) == 1 {
@@ -151,12 +152,15 @@ func TestDeliveriesAndLateRenewalsNeedNoPeakSlot(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for range peakRenewals {
-		client.transport.peakSlots.request(time.Now())
+		client.transport.peakSlots[bits.Len(3600)].request(time.Now())
 	}
 	if _, err := client.transport.renewBatch(ctx, wire.New("POST", "/renew"), time.Hour, time.Hour); err != nil {
 		t.Errorf("for deliveries: %v", err)
 	}
 	if _, err := client.transport.renew(ctx, wire.New("POST", "/renew"), time.Hour, time.Now().Add(time.Second), false); err != nil {
 		t.Errorf("for a session: %v", err)
+	}
+	if _, err := client.transport.renew(ctx, wire.New("POST", "/renew"), time.Minute, time.Now().Add(time.Minute), true); err != nil {
+		t.Errorf("for the retry of a shorter TTL: %v", err)
 	}
 }

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import random
 import threading
-from collections import Counter
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -199,14 +199,16 @@ def test_the_renewal_with_the_least_time_left_goes_first(monkeypatch, is_retry):
 
     async def run():
         monkeypatch.setattr(hedge, "_send", send)
-        transport = SimpleNamespace(usual_renewals=RenewalSlots(8), peak_renewals=RenewalSlots(1))
+        peak = defaultdict(lambda: RenewalSlots(1))
+        transport = SimpleNamespace(usual_renewals=RenewalSlots(8), peak_renewals=peak)
         await asyncio.gather(
             hedge.send_hedged(transport, "first", 6000, 4000, (), is_retry=is_retry),
             hedge.send_hedged(transport, "long", 6000, 4000, (), is_retry=is_retry),
-            hedge.send_hedged(transport, "short", 1500, 1000, (), is_retry=is_retry),
+            hedge.send_hedged(transport, "short", 5000, 1000, (), is_retry=is_retry),
+            hedge.send_hedged(transport, "much shorter", 1500, 1500, (), is_retry=is_retry),
             hedge.send_hedged(transport, "long but late", 6000, 500, (), is_retry=is_retry),
         )
-        assert started == ["first", "long but late", "short", "long"]
+        assert started == ["first", "much shorter", "long but late", "short", "long"]
 
     asyncio.run(run())
 
@@ -228,7 +230,7 @@ def test_a_slow_renewal_fails_over_only_if_none_succeeds(coracle, monkeypatch, o
 
     async def run():
         transport = SimpleNamespace(
-            routes=routes, attempt=attempt, own_delay=lambda: 0, hedges=RenewalSlots(1)
+            routes=routes, attempt=attempt, own_delay=lambda: 0, hedges={1: RenewalSlots(1)}
         )
         if others_succeed:
             await hedge._send(transport, "other", 1, DEADLINE, ())

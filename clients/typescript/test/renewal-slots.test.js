@@ -27,7 +27,7 @@ test('a freed slot goes to the earliest deadline that still waits', () => {
 for (const isRetry of [false, true]) {
   test(`a ${isRetry ? 'retry' : 'renewal'} close to expiry does not wait long for a usual slot`, async (t) => {
     const attempt = t.mock.fn(async () => ({ ok: true }));
-    const transport = { endpoints: {}, usualRenewals: new RenewalSlots(0), peakRenewals: new RenewalSlots(1), attempt };
+    const transport = { endpoints: {}, usualRenewals: new RenewalSlots(0), peakRenewals: [], attempt };
     sendHedged(transport, {}, { ttl: 3_600_000, deadline: now() + 120, isRetry });
     // Timers fire in order, however busy the machine is.
     await sleep(120);
@@ -38,12 +38,14 @@ for (const isRetry of [false, true]) {
 test('a renewal waits for a peak slot until it is late, and a retry until it has one', async () => {
   const sent = [];
   const attempt = async ({ name }) => sent.push(name) && { ok: true };
-  const transport = { endpoints: {}, usualRenewals: new RenewalSlots(8), peakRenewals: new RenewalSlots(0), attempt };
   const ttl = 3_600_000;
+  const peakRenewals = { [Math.clz32(ttl / 1000)]: new RenewalSlots(0) };
+  const transport = { endpoints: {}, usualRenewals: new RenewalSlots(8), peakRenewals, attempt };
+  sendHedged(transport, { name: 'shorter' }, { ttl: ttl / 2, deadline: now() + 120, isRetry: true });
   sendHedged(transport, { name: 'early' }, { ttl, deadline: now() + ttl, isRetry: false });
   sendHedged(transport, { name: 'late' }, { ttl, deadline: now() + 120, isRetry: false });
   sendHedged(transport, { name: 'retry' }, { ttl, deadline: now() + 120, isRetry: true });
 
   await sleep(120);
-  assert.deepEqual(sent, ['late']);
+  assert.deepEqual(sent, ['shorter', 'late']);
 });

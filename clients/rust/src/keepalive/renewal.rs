@@ -26,8 +26,8 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
         let valid_until = shared.status.borrow().valid_until;
         wait_until_due(shared, due.min(valid_until), tried).await;
 
-        let turn =
-            transport.renewal_turns.take(shared.ttl.min(valid_until.remaining()), backoff.has_failed());
+        let left = shared.ttl.min(valid_until.remaining());
+        let turn = transport.renewal_turns.take(shared.ttl, left, backoff.has_failed());
         let _turn = clock::timeout_at(valid_until, turn).await;
         if valid_until.has_passed() {
             return shared.status.borrow().rejection.unwrap_or(LossReason::OutOfTime);

@@ -34,7 +34,6 @@ impl Transport {
         let mut next = Instant::now() + hedge_delay;
         let mut attempts = FuturesUnordered::from_iter([self.send_once(call, timeout)]);
         let mut begun = 1;
-        let mut permit = None;
 
         loop {
             let left = timeout.saturating_sub(hedge_delay * begun);
@@ -56,11 +55,7 @@ impl Transport {
                     route = self.routes.in_use();
                     next = Instant::now() + hedge_delay;
                     begun += 1;
-
-                    permit = permit.or_else(|| self.renewal_turns.hedges.try_acquire().ok());
-                    if permit.is_some() {
-                        attempts.push(self.send_once(call, left));
-                    }
+                    attempts.push(self.send_once(call, left));
                 }
             }
         }

@@ -14,14 +14,11 @@ const USUAL_RENEWALS: usize = 8;
 /// The most renewals in flight otherwise. More would spend their time on handshakes, or keep a starved node starved.
 const PEAK_RENEWALS: usize = 256;
 
-/// The most renewals that are also sent to a second node.
-const MAX_HEDGES: usize = 64;
-
 #[derive(Debug)]
 pub(crate) struct RenewalTurns {
     usual: Semaphore,
-    peak: Mutex<PeakSlots>,
-    pub(super) hedges: Semaphore,
+    /// By the logarithm of the TTL, so that a short one never waits for renewals that can hang for longer.
+    peak: Mutex<BTreeMap<u32, PeakSlots>>,
     /// How many renewals have succeeded, on any route.
     pub(super) successes: AtomicUsize,
 }
@@ -39,51 +36,49 @@ struct PeakSlots {
 /// Dropping it frees a renewal's slot, or ends the wait for one.
 pub(crate) struct PeakSlot<'a> {
     turns: &'a RenewalTurns,
+    class: u32,
     position: Position,
 }
 
 impl Default for RenewalTurns {
     fn default() -> Self {
-        Self {
-            usual: Semaphore::new(USUAL_RENEWALS),
-            peak: Mutex::default(),
-            hedges: Semaphore::new(MAX_HEDGES),
-            successes: AtomicUsize::new(0),
-        }
+        Self { usual: Semaphore::new(USUAL_RENEWALS), peak: Mutex::default(), successes: AtomicUsize::new(0) }
     }
 }
 
 impl RenewalTurns {
-    /// Waits for a turn. `ttl` is the remaining time to live. The renewal with the least of it goes first.
+    /// Waits for a turn. Among similar TTLs, the renewal with the least time `left` goes first.
     pub(crate) async fn take(
         &self,
         ttl: Duration,
+        left: Duration,
         is_retry: bool,
     ) -> (Option<SemaphorePermit<'_>>, Option<PeakSlot<'_>>) {
-        let deadline = Instant::now() + ttl;
-        let usual = timeout(ttl / 12, self.usual.acquire()).await.ok().and_then(Result::ok);
+        let deadline = Instant::now() + left;
+        let usual = timeout(left / 12, self.usual.acquire()).await.ok().and_then(Result::ok);
 
         // Slow responses to others must not use up a short TTL, so only a retry waits without a limit.
-        let slot = self.peak_slot(deadline);
-        let peak = if is_retry { Some(slot.await) } else { timeout(ttl / 3, slot).await.ok() };
+        let slot = self.peak_slot(ttl.as_secs().leading_zeros(), deadline);
+        let peak = if is_retry { Some(slot.await) } else { timeout(left / 3, slot).await.ok() };
         (usual, peak)
     }
 
-    async fn peak_slot(&self, deadline: Instant) -> PeakSlot<'_> {
+    async fn peak_slot(&self, class: u32, deadline: Instant) -> PeakSlot<'_> {
         let (grant, granted) = oneshot::channel();
         let slot = {
-            let mut slots = self.slots();
+            let mut classes = self.classes();
+            let slots = classes.entry(class).or_default();
             slots.arrivals += 1;
             let position = (deadline, slots.arrivals);
             slots.waiting.insert(position, grant);
             slots.admit_next();
-            PeakSlot { turns: self, position }
+            PeakSlot { turns: self, class, position }
         };
         granted.await.ok();
         slot
     }
 
-    fn slots(&self) -> MutexGuard<'_, PeakSlots> {
+    fn classes(&self) -> MutexGuard<'_, BTreeMap<u32, PeakSlots>> {
         self.peak.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -102,7 +97,8 @@ impl PeakSlots {
 
 impl Drop for PeakSlot<'_> {
     fn drop(&mut self) {
-        let mut slots = self.turns.slots();
+        let mut classes = self.turns.classes();
+        let slots = classes.entry(self.class).or_default();
         if slots.waiting.remove(&self.position).is_none() {
             slots.in_flight -= 1;
             slots.admit_next();
@@ -116,6 +112,8 @@ mod tests {
 
     use super::*;
 
+    const TTL: Duration = Duration::from_mins(1);
+
     async fn waits(turn: impl Future) -> bool {
         timeout(Duration::from_secs(6), turn).await.is_err()
     }
@@ -123,20 +121,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_first_attempt_that_is_running_out_of_time_exceeds_the_limit() {
         let turns = RenewalTurns::default();
-        let mut taken = join_all((0..PEAK_RENEWALS).map(|_| turns.take(Duration::ZERO, true))).await;
-        assert!(waits(turns.take(Duration::ZERO, true)).await);
-        assert!(!waits(turns.take(Duration::from_secs(12), false)).await);
-        assert!(waits(turns.take(Duration::from_mins(1), false)).await);
+        let mut taken = join_all((0..PEAK_RENEWALS).map(|_| turns.take(TTL, Duration::ZERO, true))).await;
+        assert!(waits(turns.take(TTL, Duration::ZERO, true)).await);
+        assert!(!waits(turns.take(TTL, Duration::from_secs(12), false)).await);
+        assert!(waits(turns.take(TTL, Duration::from_mins(1), false)).await);
+        assert!(!waits(turns.take(TTL / 2, Duration::ZERO, true)).await, "a shorter TTL has its own slots");
         drop(taken.pop());
-        assert!(!waits(turns.take(Duration::ZERO, true)).await);
+        assert!(!waits(turns.take(TTL, Duration::ZERO, true)).await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_freed_slot_goes_to_the_retry_with_the_earliest_deadline() {
         let turns = RenewalTurns::default();
-        let mut taken = join_all((0..PEAK_RENEWALS).map(|_| turns.take(Duration::ZERO, true))).await;
-        let mut long = Box::pin(turns.take(Duration::from_secs(50), true));
-        let mut short = Box::pin(turns.take(Duration::from_secs(15), true));
+        let mut taken = join_all((0..PEAK_RENEWALS).map(|_| turns.take(TTL, Duration::ZERO, true))).await;
+        let mut long = Box::pin(turns.take(TTL, Duration::from_secs(50), true));
+        let mut short = Box::pin(turns.take(TTL, Duration::from_secs(15), true));
         assert!(waits(&mut long).await);
         assert!(waits(&mut short).await);
 

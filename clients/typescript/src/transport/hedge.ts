@@ -5,6 +5,7 @@ import { now } from '../clock.js';
 import { ClosedError } from '../errors.js';
 import type { Call, Failure, Reply } from './call.js';
 import type { Route } from './endpoints.js';
+import { PEAK_RENEWALS, RenewalSlots } from './renewal-slots.js';
 import type { Transport } from './transport.js';
 
 const SUPERSEDED = new ClosedError('the renewal is no longer needed');
@@ -83,10 +84,11 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
   });
 
   const left = Math.max(0, Math.min(ttl, deadline - now()));
+  const peak = (transport.peakRenewals[Math.clz32(ttl / 1000)] ??= new RenewalSlots(PEAK_RENEWALS));
   // A late renewal does without this slot, because a claim matters more than a connection.
   const leaveUsualSlot = transport.usualRenewals.take({ deadline, patience: left / 12 }, () => {
     // Slow responses to others must not use up a short TTL, so only a retry waits without a limit.
-    leaveSlot = transport.peakRenewals.take({ deadline, patience: isRetry ? Infinity : left / 3 }, startFirst);
+    leaveSlot = peak.take({ deadline, patience: isRetry ? Infinity : left / 3 }, startFirst);
   });
 
   return {

@@ -21,7 +21,7 @@ import type { Network } from './endpoints.js';
 import { FirstContact } from './first-contact.js';
 import { IdempotencyKeys } from './idempotency.js';
 import { Rejections } from './rejections.js';
-import { PEAK_RENEWALS, RenewalSlots, USUAL_RENEWALS } from './renewal-slots.js';
+import { RenewalSlots, USUAL_RENEWALS } from './renewal-slots.js';
 import { settlesEarlierAttempts } from './response.js';
 import { RetriedWait } from './retried-wait.js';
 
@@ -43,7 +43,8 @@ export class Transport {
   /** How many renewals are being sent to a second node. */
   hedges = 0;
   readonly usualRenewals = new RenewalSlots(USUAL_RENEWALS);
-  readonly peakRenewals = new RenewalSlots(PEAK_RENEWALS);
+  /** Indexed by the logarithm of the TTL, so that a short one never waits for renewals that can hang for longer. */
+  readonly peakRenewals: RenewalSlots[] = [];
   readonly affinity: Affinity;
   readonly files: CredentialFiles;
   readonly rejections: Rejections;

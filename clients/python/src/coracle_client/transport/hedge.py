@@ -40,7 +40,7 @@ async def send_hedged(
         # A late renewal does without this slot, because a claim matters more than a socket.
         transport.usual_renewals.turn(left / 12, aborts, deadline=deadline),
         # Slow responses to others must not use up a short TTL, so only a retry waits to the end.
-        transport.peak_renewals.turn(
+        transport.peak_renewals[int(ttl).bit_length()].turn(
             end - now() if is_retry else left / 3, aborts, deadline=deadline
         ) as has_slot,
     ):
@@ -98,7 +98,8 @@ async def _send(
         if not may_hedge():
             return await first
 
-        async with transport.hedges.turn(end - now(), ends, deadline=end) as has_slot:
+        hedges = transport.hedges[int(ttl).bit_length()]
+        async with hedges.turn(end - now(), ends, deadline=end) as has_slot:
             while has_slot and may_hedge():
                 start()
                 await until_late()

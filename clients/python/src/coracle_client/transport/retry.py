@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import random
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 from ..call_timeout import current_timeout
@@ -121,8 +122,10 @@ class Transport:
         self.own_delay: Callable[[], float] = lambda: 0.0
         """Returns how long this process recently kept the transport's thread from running."""
         self.usual_renewals = RenewalSlots(USUAL_RENEWALS)
-        self.peak_renewals = RenewalSlots(PEAK_RENEWALS)
-        self.hedges = RenewalSlots(HEDGED_RENEWALS)
+        self.peak_renewals = defaultdict[int, RenewalSlots](lambda: RenewalSlots(PEAK_RENEWALS))
+        """By the logarithm of the TTL, so that a short one never waits behind longer ones."""
+        self.hedges = defaultdict[int, RenewalSlots](lambda: RenewalSlots(HEDGED_RENEWALS))
+        """Likewise."""
         self.traceparent: Callable[[], str | None] | None = None
 
     @property

@@ -30,7 +30,7 @@ pub(super) async fn renew_loop(
 
     loop {
         clock::timeout_at(due, shared.updated.notified()).await;
-        let turn = transport.renewal_turns.take(shared.ttl, backoff.has_failed()).await;
+        let turn = transport.renewal_turns.take(shared.ttl, shared.ttl, backoff.has_failed()).await;
         let started = Instant::now();
 
         let pending = lock(&shared.updates).clone();

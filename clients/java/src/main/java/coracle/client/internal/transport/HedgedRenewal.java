@@ -28,6 +28,7 @@ final class HedgedRenewal<T> {
 
     private final Transport transport;
     private final Scheduler scheduler;
+    private final RenewalSlots peakSlots;
     private final Call call;
     private final Function<Response, T> reader;
     private final boolean isRetry;
@@ -51,6 +52,7 @@ final class HedgedRenewal<T> {
         this.scheduler = scheduler;
         this.call = call;
         this.reader = reader;
+        peakSlots = transport.peakSlots(ttl);
         isRetry = urgency.isRetry();
         deadline = scheduler.now().plus(urgency.timeLeft());
         timeLeft = Durations.min(ttl, urgency.timeLeft());
@@ -65,7 +67,7 @@ final class HedgedRenewal<T> {
         // Slow responses to others must not use up a short TTL, so only a retry waits without a limit.
         Duration peakPatience = isRetry ? Moment.FOREVER : timeLeft.dividedBy(3);
 
-        inTurn(transport.usualSlots, usualPatience, () -> inTurn(transport.peakSlots, peakPatience, () -> start(1)));
+        inTurn(transport.usualSlots, usualPatience, () -> inTurn(peakSlots, peakPatience, () -> start(1)));
         return ended;
     }
 

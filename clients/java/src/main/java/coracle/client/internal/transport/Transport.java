@@ -9,8 +9,10 @@ import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
@@ -42,9 +44,9 @@ public final class Transport {
 
     final AtomicLong successfulRenewals = new AtomicLong();
     final RenewalSlots usualSlots;
-    final RenewalSlots peakSlots;
     final RenewalSlots hedgeSlots;
 
+    private final Map<Long, RenewalSlots> peakSlots = new ConcurrentHashMap<>();
     private final Scheduler scheduler;
     private final Routes routes;
     private final Addresses addresses;
@@ -89,7 +91,6 @@ public final class Transport {
         dispatcher = new Dispatcher(scheduler, routes, balancer, addresses, affinity, background);
 
         usualSlots = new RenewalSlots(scheduler, USUAL_RENEWALS);
-        peakSlots = new RenewalSlots(scheduler, PEAK_RENEWALS);
         hedgeSlots = new RenewalSlots(scheduler, MAX_HEDGED_RENEWALS);
 
         tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, background));
@@ -166,6 +167,12 @@ public final class Transport {
     public <T> CompletableFuture<T> renew(
             Call call, Duration ttl, Urgency urgency, Cancellation cancellation, Function<Response, T> reader) {
         return new HedgedRenewal<>(this, scheduler, call.unkeyed(), ttl, urgency, reader).run(cancellation);
+    }
+
+    /** Each power of two has its own slots, so that a short TTL never waits for renewals that can hang for longer. */
+    RenewalSlots peakSlots(Duration ttl) {
+        long similarTtl = Long.highestOneBit(ttl.toSeconds());
+        return peakSlots.computeIfAbsent(similarTtl, key -> new RenewalSlots(scheduler, PEAK_RENEWALS));
     }
 
     /** Makes one attempt. After a 401, it makes a second with a new token if {@code mayReauthenticate} allows it. */

@@ -39,13 +39,13 @@ class HedgedRenewalTest {
     void aRetryCloseToExpiryGetsTheNextSlotWhenAllAreTaken() throws Exception {
         var transport = connect("http");
         var first = new Cancellation();
-        transport.peakSlots.acquire(scheduler.now().plus(TTL), first, () -> {});
+        transport.peakSlots(TTL).acquire(scheduler.now().plus(TTL), first, () -> {});
         takeAll(transport.usualSlots);
-        takeAll(transport.peakSlots);
+        takeAll(transport.peakSlots(TTL));
 
         // The retry waits a second for a usual slot, which must not put it behind a slightly later deadline.
         renew(transport, "/renew", new Urgency(Duration.ofSeconds(12), true));
-        transport.peakSlots.acquire(scheduler.now().plus(Duration.ofMillis(12_100)), all, () -> {});
+        transport.peakSlots(TTL).acquire(scheduler.now().plus(Duration.ofMillis(12_100)), all, () -> {});
         scheduler.after(Duration.ofMillis(1_100), () -> first.cancel(ENDED));
 
         assertFirstRequest("POST /renew");
@@ -54,13 +54,23 @@ class HedgedRenewalTest {
     @Test
     void aRenewalWaitsForAPeakSlotUntilItIsLateAndARetryUntilItHasOne() throws Exception {
         var transport = connect("http");
-        takeAll(transport.peakSlots);
+        takeAll(transport.peakSlots(TTL));
 
         renew(transport, "/early", new Urgency(TTL, false));
         renew(transport, "/retry", new Urgency(Duration.ZERO, true));
         renew(transport, "/late", new Urgency(Duration.ofSeconds(3), false));
 
         assertFirstRequest("POST /late");
+    }
+
+    @Test
+    void aRetryDoesNotWaitForRenewalsOfALongerTtl() throws Exception {
+        var transport = connect("http");
+        takeAll(transport.peakSlots(TTL.multipliedBy(2)));
+
+        renew(transport, "/retry", new Urgency(TTL, true));
+
+        assertFirstRequest("POST /retry");
     }
 
     @Test
