@@ -76,7 +76,9 @@ def limited(node: Limited, request: pytest.FixtureRequest) -> Limited:
     return node
 
 
-def test_a_worker_starts_and_drains_a_backlog(limited: Limited, deployment: Deployment) -> None:
+def test_a_worker_starts_and_drains_a_backlog(
+    limited: Limited, deployment: Deployment, request: pytest.FixtureRequest
+) -> None:
     with deployment.app.connection() as connection:
         # Mingle's `hello` and events are published only if they have had a listener.
         for exchange in ("celery.pidbox", "celeryev"):
@@ -85,7 +87,9 @@ def test_a_worker_starts_and_drains_a_backlog(limited: Limited, deployment: Depl
         until_full(partial(deployment.send, "echo", "x" * size, ignore_result=True))
     until_full(partial(limited.client.queue("celery.filler").send, ""))
     worker = deployment.worker("-E")
-    assert "remote control messages are dropped" in worker.log()
+    # Short topics keep working while another backlog fills the quota.
+    if request.node.callspec.params["limited"] == "role":
+        assert "remote control messages are dropped" in worker.log()
     wait_for(lambda: limited.client.queue("celery.celery").show().length == 0)
     # The worker has made up for the declarations that were rejected.
     wait_for(lambda: limited.client.kv.keys("celery.bindings/media/"))
