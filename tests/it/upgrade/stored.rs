@@ -18,13 +18,14 @@ use crate::storage::formats::{fixtures, missing, query, recorded};
 /// Retains so little log that a new member needs a snapshot.
 const FORGETFUL: [&str; 2] = ["--keep-log-entries=1", "--checkpoint-interval=200ms"];
 /// The scripts that store data, each with the feature level that it needs.
-const SCRIPTS: [(u64, &str); 6] = [
+const SCRIPTS: [(u64, &str); 7] = [
     (1, "every-family.sh"),
     (6, "etcd-and-users.sh"),
     (7, "owners-and-tombstones.sh"),
     (8, "versions-and-flow.sh"),
     (9, "run-attempts.sh"),
     (11, "forwarding-and-losses.sh"),
+    (12, "traces-and-kept-overrides.sh"),
 ];
 
 /// A node's responses for each resource type, by path.
