@@ -25,23 +25,19 @@ pub fn decoded_bytes(json: &[u8]) -> usize {
 fn count_items(json: &[u8]) -> HandlerResult<usize> {
     let mut depth = 0usize;
     let mut items = 0;
-    let mut in_string = false;
-    let mut is_escaped = false;
     let mut in_list = false;
     let mut in_value = false;
-    let mut string = 0;
+    let mut last_string = json;
+    let mut rest = json;
 
-    for (at, byte) in json.iter().enumerate() {
+    while let Some((byte, following)) = rest.split_first() {
+        rest = following;
         match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' if in_string => is_escaped = true,
-            b'"' if in_string => in_string = false,
-            _ if in_string => {}
             b'"' => {
-                in_string = true;
-                string = at;
+                last_string = rest;
+                rest = after_string(rest);
             }
-            b':' if depth == FIELD_DEPTH => in_value = in_list && json[string..].starts_with(b"\"value\""),
+            b':' if depth == FIELD_DEPTH => in_value = in_list && last_string.starts_with(b"value\""),
             b'[' | b'{' if depth == DEPTH => {
                 return Err(bad_body(format!("the JSON is nested too deeply max={DEPTH}")));
             }
@@ -67,6 +63,17 @@ fn count_items(json: &[u8]) -> HandlerResult<usize> {
     if items > ITEMS { Err(too_large("body_items", ITEMS as u64, Some(items as u64))) } else { Ok(items) }
 }
 
+/// Skips the rest of a string, with its closing quote.
+fn after_string(mut rest: &[u8]) -> &[u8] {
+    while let Some(at) = memchr::memchr2(b'"', b'\\', rest) {
+        if rest[at] == b'"' {
+            return &rest[at + 1..];
+        }
+        rest = rest.get(at + 2..).unwrap_or_default();
+    }
+    &[]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -78,6 +85,14 @@ mod tests {
         assert!(check(&nested(DEPTH + 1)).is_err());
         assert!(check(format!("{{\"a\\\"\":\"{}\"}}", "[".repeat(1000)).as_bytes()).is_ok());
         assert!(check("[]".repeat(1000).as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn a_string_ends_at_its_first_unescaped_quote() {
+        for (json, items) in [(r#"["\\",","]"#, 2), (r#"["\",,"]"#, 1), (r#"["\\\","]"#, 1), (r#"["a,\"#, 1)]
+        {
+            assert_eq!(count_items(json.as_bytes()).ok(), Some(items), "{json}");
+        }
     }
 
     #[test]
