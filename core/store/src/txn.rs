@@ -27,7 +27,7 @@ pub struct Txn<'a> {
     pub(crate) principal: &'a Principal,
     /// One event per key, in the order of first modification. One without records is a key created and deleted again.
     events: Vec<Event>,
-    /// Positions of the first `index.len()` events, once there are many.
+    /// Positions of the `index.len()` events after the first [`FEW_EVENTS`].
     index: BTreeMap<Key, usize>,
     /// Positions of the events of the lowest and the highest key that this entry has deleted.
     deleted_range: Option<(usize, usize)>,
@@ -54,7 +54,7 @@ pub struct HistoryMark(usize);
 
 /// This many bytes of values add as much to the cost as one key.
 const BYTES_PER_COST: usize = 8 * 1024;
-/// Up to this many events are searched linearly, without the index.
+/// This many events are searched linearly, without the index.
 const FEW_EVENTS: usize = 16;
 
 impl<'a> Txn<'a> {
@@ -352,11 +352,13 @@ impl<'a> Txn<'a> {
         }
     }
 
+    /// A key that an entry writes again and again, such as a queue's counts, is usually among its first.
     fn position(&mut self, key: &Key) -> Option<usize> {
-        if self.events.len() <= FEW_EVENTS {
-            return self.events.iter().position(|event| event.key == *key);
+        if let Some(position) = self.events.iter().take(FEW_EVENTS).position(|event| event.key == *key) {
+            return Some(position);
         }
-        for (position, event) in self.events.iter().enumerate().skip(self.index.len()) {
+
+        for (position, event) in self.events.iter().enumerate().skip(FEW_EVENTS + self.index.len()) {
             self.index.insert(event.key.clone(), position);
         }
         self.index.get(key).copied()
