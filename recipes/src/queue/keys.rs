@@ -117,7 +117,13 @@ fn split(key: &Key) -> Option<(&[u8], u8, &[u8])> {
 /// Groups the keys that every message of a queue has: its body, its position and its delivery.
 pub(crate) fn key_group(key: &Key) -> Option<&[u8]> {
     let (_, tag, rest) = split(key)?;
-    matches!(tag, BODY | READY | IN_FLIGHT).then(|| &key.as_bytes()[..key.as_bytes().len() - rest.len()])
+    // Each priority has its own group, or the span of later messages would cover the positions of earlier ones.
+    let varying = match (tag, rest) {
+        (BODY | IN_FLIGHT, id) | (READY, [0, 0, 0, 0, 0, 0, 0, 0, _, id @ ..]) => id,
+        (READY, [_, turn_and_id @ ..]) => turn_and_id,
+        _ => return None,
+    };
+    Some(&key.as_bytes()[..key.as_bytes().len() - varying.len()])
 }
 
 impl QueueKeys {

@@ -3,7 +3,7 @@
 use coracle_store::{Key, Revision, View};
 
 use super::barrier::DeliveryMode;
-use super::barrier::rerun::first_unordered_slot;
+use super::barrier::rerun::{FIRST_RERUN_SLOT, first_unordered_slot};
 use super::keys::{MessageId, QueueKeys, ReadyPosition};
 use super::read;
 use super::read::{MessageDetails, MessageHandle, MessageStateKind, head, message_handle};
@@ -123,13 +123,18 @@ fn ready(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
     front.iter().map(|prefix| KeyStretch::within(prefix, prefix.clone())).chain([unordered]).collect()
 }
 
-/// Returns the range of the items of all generations except those being delivered.
+/// Returns the ranges of the items of all generations except those being delivered.
 fn held(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
     let head = head(view, keys).unwrap_or_default();
     let Some(barrier) = read::config(view, keys, queue).barrier else { return Vec::new() };
     let works = barrier.delivery == DeliveryMode::Work && head.front < head.filling;
     let from = if works { keys.slot(head.front + 1) } else { keys.all_ready() };
-    vec![KeyStretch { from, end: Some(keys.slot(first_unordered_slot(barrier.delivery))) }]
+    // Later generations follow the filling one, and a past view must not look at their history.
+    let generations = KeyStretch { from, end: Some(keys.slot(head.filling + 1)) };
+
+    let unordered = keys.slot(first_unordered_slot(barrier.delivery));
+    let reruns = KeyStretch { from: keys.slot(FIRST_RERUN_SLOT), end: Some(unordered) };
+    vec![generations, reruns]
 }
 
 /// Returns the remaining items of a released generation, in order.
@@ -142,7 +147,7 @@ pub(super) fn items_of(
 ) -> Vec<MessageHandle> {
     let part = keys.order(slot, BarrierMessageRole::Item.order());
     let from = after.map_or_else(|| part.clone(), |after| part.extended(&[&after.bytes(), &[0]]));
-    let within = view.seek(&from).take_while(|(key, _)| key.as_bytes().starts_with(part.as_bytes()));
+    let within = view.span(&from, Key::after_prefix(part.as_bytes()).as_ref());
     let ids =
         within.take(limit).filter_map(|(key, _)| ReadyPosition::from_key(key)).map(|position| position.id);
     ids.filter_map(|id| message_handle(view, keys, id, id.bytes().to_vec())).collect()
