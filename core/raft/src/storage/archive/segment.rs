@@ -26,8 +26,8 @@ const LARGE_BLOCK_BYTES: u64 = 64 * 1024;
 const MAX_BATCHES: usize = 1024;
 /// The bytes that are searched at once for the next frame after a damaged one.
 const SEARCH_BYTES: usize = 4096;
-/// A value of this size is written once per segment. A block has few of them, so it refers to few other blocks.
-const LARGE_VALUE_BYTES: usize = 1024;
+/// A value of this size is written once per segment. It fills its block, so following a reference reads nothing else.
+const LARGE_VALUE_BYTES: usize = BLOCK_BYTES;
 
 /// The large records that a segment has and that are not replaced yet, each with the offset of its block.
 #[derive(Default)]

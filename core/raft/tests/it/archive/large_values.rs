@@ -10,12 +10,16 @@ use super::history::{History, delete, put};
 
 const VALUE_BYTES: usize = 5000;
 
-/// Returns a sealed segment in which three values replace each other, and the last is deleted.
 fn replaced_values(level: FeatureLevel) -> Fixture {
+    replaced_values_of(VALUE_BYTES, level)
+}
+
+/// Returns a sealed segment in which three values replace each other, and the last is deleted.
+fn replaced_values_of(bytes: usize, level: FeatureLevel) -> Fixture {
     let mut random = SmallRng::seed_from_u64(1);
     let mut history = History::new(0, 0);
     for _ in 0..3 {
-        let value: Vec<u8> = (0..VALUE_BYTES).map(|_| random.random()).collect();
+        let value: Vec<u8> = (0..bytes).map(|_| random.random()).collect();
         history.push(vec![put("a", value)], 1, false);
     }
     history.push(vec![put("b", "small"), delete("a")], 1, true);
@@ -36,6 +40,14 @@ async fn a_value_is_repeated_only_while_an_older_release_could_read_the_archive(
         assert_eq!(fixture.disk.contents(&path(1, "seg")).unwrap().len() / VALUE_BYTES, copies);
         fixture.assert_complete().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_shares_its_block_is_repeated_so_that_a_read_needs_no_other_block() {
+    let bytes = 2000;
+    let fixture = replaced_values_of(bytes, FeatureLevel::NEWEST);
+
+    assert_eq!(fixture.disk.contents(&path(1, "seg")).unwrap().len() / bytes, 6);
 }
 
 #[tokio::test(start_paused = true)]
