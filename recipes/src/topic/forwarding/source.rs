@@ -12,7 +12,7 @@ use crate::topic::subscription::{Subscription, SubscriptionName};
 use crate::topic::subscription_keys::SubscriptionKeys;
 use crate::topic::{gaps, losses, skip, subject, unconsumed};
 
-/// What is read ahead is wasted if the turn ends first.
+/// What is read ahead is wasted if the turn ends first. So a source begins with one message, and doubles that up to these limits.
 const READ_AHEAD: ScanLimits =
     ScanLimits { messages: 32, bytes: 64 * 1024, scanned: 256, whole_revisions: false };
 /// The position that a subscription has passed if it has nothing more to forward.
@@ -25,6 +25,8 @@ pub(super) struct Source {
     behind: Behind,
     /// The next messages. If the subscription has requeued ones, this is the first of those.
     ahead: VecDeque<LocatedMessage>,
+    /// How many messages the next read looks for.
+    wanted: usize,
     /// What opening it has added to the history. Charging that at once could use up the rate before any message moves.
     opening_bytes: u64,
 }
@@ -50,6 +52,7 @@ impl Source {
             stored,
             behind,
             ahead: VecDeque::new(),
+            wanted: 1,
             opening_bytes: txn.history_bytes(mark),
         }
     }
@@ -79,7 +82,10 @@ impl Source {
         }
 
         let view = txn.view();
-        let scan = skip::matching(view, &self.name, &self.subscription, self.subscription.cursor, READ_AHEAD);
+        let limits = ScanLimits { messages: self.wanted, ..READ_AHEAD };
+        let scan = skip::matching(view, &self.name, &self.subscription, self.subscription.cursor, limits);
+        self.wanted = (self.wanted + scan.found.len()).min(READ_AHEAD.messages);
+
         self.ahead = scan.found.into();
         if let Some(next) = self.ahead.front() {
             self.move_to(next.position.just_before());

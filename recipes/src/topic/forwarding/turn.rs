@@ -9,6 +9,7 @@ use coracle_store::{Revision, Txn, View};
 
 use super::behind::{self, Behind};
 use super::feed::{Feed, Wait};
+use super::round::SCANNED_PER_COST;
 use super::source::Source;
 use super::{resume_retention, spared_for};
 use crate::queue::{self, ForwardWriter};
@@ -16,9 +17,7 @@ use crate::shared::timer::ENTRY_COST_BUDGET;
 use crate::topic::position::MessagePosition;
 use crate::topic::subscription::SubscriptionName;
 
-/// A batch ends once it has scanned this many messages, or has used half of an entry's budget.
-const MAX_SCANNED: usize = 1_024;
-/// It also ends with the message that brings the total size of the bodies to this many bytes.
+/// A batch ends once it has used half of an entry's budget, or with the message that brings its bodies to this many bytes.
 const MAX_BYTES: usize = 1024 * 1024;
 
 /// The place of a source in the merge. At the same position, those that have yet to find their message come first.
@@ -109,8 +108,8 @@ impl<'q> Merge<'q> {
     fn run(&mut self, writer: &mut ForwardWriter<'_, '_>) -> Result<(), Wait> {
         let end = writer.txn().cost() + ENTRY_COST_BUDGET / 2;
         loop {
-            let is_complete =
-                writer.txn().cost() >= end || self.scanned >= MAX_SCANNED || self.bytes >= MAX_BYTES;
+            let cost = writer.txn().cost() + self.scanned / SCANNED_PER_COST;
+            let is_complete = cost >= end || self.bytes >= MAX_BYTES;
             // However many subscriptions match one message, they must all get past it in one turn.
             if is_complete && self.has_progressed {
                 return Ok(());

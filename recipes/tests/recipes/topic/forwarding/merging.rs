@@ -131,6 +131,42 @@ fn long_backlogs_of_several_subscriptions_stay_in_order() {
 }
 
 #[test]
+fn alternating_subscriptions_need_about_as_many_entries_as_one() {
+    let entries_with = |subscriptions: u32, shares_topic: bool| {
+        let mut driver = Driver::new();
+        let topic_of = |number: u32| if shares_topic { "t".to_owned() } else { format!("t{number}") };
+        for number in 0..subscriptions {
+            let name = SubscriptionName { subject: topic_of(number).into(), name: number.to_string().into() };
+            let filter = Some(number.to_string().into());
+            let change = SettingsChange { filter, forward_to: Some("q".into()), ..SettingsChange::default() };
+            driver.run(&Operation::Declare { name, change, start: Start::New }.into()).unwrap();
+        }
+
+        for number in 0..4_000 {
+            let turn = number % subscriptions;
+            let message = NewTopicMessage { key: Some(turn.to_string().into()), ..draft(number) };
+            try_publish(&mut driver, &topic_of(turn), vec![message]).unwrap();
+        }
+
+        let before = driver.store.revision();
+        driver.wait(20);
+        let entries = driver.store.revision().0 - before.0;
+        let queue = queue::read(driver.store.view(), "q").unwrap();
+        assert_eq!(queue.ready + queue.blocked, 4_000);
+        entries
+    };
+
+    let alone = entries_with(1, true);
+    for (subscriptions, shares_topic) in [(8, true), (40, false)] {
+        let entries = entries_with(subscriptions, shares_topic);
+        assert!(
+            entries <= 2 * alone,
+            "{subscriptions} subscriptions took {entries} entries, and one took {alone}"
+        );
+    }
+}
+
+#[test]
 fn more_subscriptions_than_fit_into_one_entry_pass_a_message_together() {
     let mut driver = Driver::new();
     for number in 0..600 {
