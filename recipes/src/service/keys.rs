@@ -155,6 +155,10 @@ impl ServiceKeys {
             .map(|(key, record)| StoredInstance { key: key.clone(), record: record.clone() })
     }
 
+    pub fn count_kept(&self, view: View<'_>) -> usize {
+        view.with_prefix(self.key(KEPT, &[])).count()
+    }
+
     pub fn set_kept(&self, txn: &mut Txn<'_>, id: &str, instance: Option<&Instance>) {
         let key = self.id_key(KEPT, id);
         match instance {

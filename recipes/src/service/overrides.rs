@@ -14,8 +14,10 @@ use super::lifecycle::{check, check_health_details, find, update_up_since};
 use super::{Instance, InstanceDescription, InstanceRef, Outcome, SCALE, Status};
 use crate::check_bounds;
 
-/// The number of kept records of one service. A further one displaces the oldest, a disabled one last.
+/// The number of kept records of one service. A further one displaces the oldest, the disabled ones last.
 pub const MAX_KEPT_OVERRIDES: usize = 1_000;
+/// How many records are displaced at once, because choosing them decodes all of them.
+const DISPLACED_OVERRIDES: usize = 100;
 
 /// An operator's decision to keep an instance out of rotation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -77,11 +79,12 @@ pub(super) fn keep(txn: &mut Txn<'_>, keys: &ServiceKeys, id: &str, was: &Instan
         return;
     }
 
-    let all = || keys.all_kept(txn.view());
-    if all().count() >= MAX_KEPT_OVERRIDES
-        && let Some(oldest) = all().min_by_key(|it| (it.read().1.maintenance.is_some(), it.revision()))
-    {
-        keys.set_kept(txn, &oldest.id(), None);
+    if keys.count_kept(txn.view()) >= MAX_KEPT_OVERRIDES {
+        let mut all: Vec<_> = keys.all_kept(txn.view()).collect();
+        all.sort_by_cached_key(|it| (it.read().1.maintenance.is_some(), it.revision()));
+        for oldest in &all[..DISPLACED_OVERRIDES] {
+            keys.set_kept(txn, &oldest.id(), None);
+        }
     }
 
     let InstanceDescription { address, port, weight, .. } = was.description.clone();

@@ -256,7 +256,8 @@ fn the_oldest_kept_weight_is_displaced() {
     }
 
     let kept = kept_ids(&driver);
-    assert_eq!(kept.len(), service::MAX_KEPT_OVERRIDES);
+    assert_eq!(kept.len(), service::MAX_KEPT_OVERRIDES - 99, "the next expiries need not choose again");
     assert!(kept.contains(&"1".to_owned()));
-    assert!(!kept.contains(&"2".to_owned()));
+    assert!(!kept.contains(&"101".to_owned()));
+    assert!(kept.contains(&"102".to_owned()));
 }
