@@ -111,6 +111,20 @@ fn a_running_job_names_its_worker() {
 }
 
 #[test]
+fn a_list_of_subscriptions_reads_each_queue_once_and_only_to_show_it() {
+    let shell = Shell::start();
+    shell
+        .run("c queue send q 1; for name in a b c; do c topic subscription set t $name --forward-to q; done");
+    let before = shell.requests("/v1/queues/{name}");
+
+    assert_eq!(shell.run("c topic subscription ls t -o raw"), "a\nb\nc\n");
+    assert_eq!(shell.requests("/v1/queues/{name}"), before);
+
+    assert_eq!(shell.run("c topic subscription ls t -o ndjson").matches(r#""queued":1"#).count(), 3);
+    assert_eq!(shell.requests("/v1/queues/{name}"), before + 1);
+}
+
+#[test]
 fn a_queue_and_its_forwarding_subscriptions_show_each_other() {
     let shell = Shell::start();
     shell.run("c topic subscription set 'o.*' bill --forward-to q --filter 'eu.>'");

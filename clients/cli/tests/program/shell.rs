@@ -45,12 +45,23 @@ impl Shell {
 
     /// Returns the `Coracle-Warning` header of a response.
     pub fn warning(&self, target: &str) -> Option<String> {
-        let mut connection = TcpStream::connect(&self.address).unwrap();
-        write!(connection, "GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n", self.address).unwrap();
-
-        let mut head =
-            BufReader::new(connection).lines().map(Result::unwrap).take_while(|line| !line.is_empty());
+        let mut head = self.response_lines(target).take_while(|line| !line.is_empty());
         head.find(|line| line.to_lowercase().starts_with("coracle-warning:"))
+    }
+
+    /// Returns how many requests for a route the server has responded to.
+    pub fn requests(&self, route: &str) -> u64 {
+        let label = format!(r#"route="{route}""#);
+        let is_count =
+            |line: &String| line.starts_with("coracle_http_requests_total") && line.contains(&label);
+        let counts = self.response_lines("/metrics").filter(is_count);
+        counts.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum()
+    }
+
+    fn response_lines(&self, target: &str) -> impl Iterator<Item = String> {
+        let mut connection = TcpStream::connect(&self.address).unwrap();
+        write!(connection, "GET {target} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address).unwrap();
+        BufReader::new(connection).lines().map(Result::unwrap)
     }
 }
 

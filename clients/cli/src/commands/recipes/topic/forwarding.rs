@@ -1,8 +1,14 @@
 //! Reads the queue of a forwarding subscription. Messages wait and fail there, so the subscription's own counts look healthy.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use coracle_client::Coracle;
 use coracle_client::api::{ErrorCode, SubscriptionInfo};
+use futures::stream::{self, StreamExt};
 use serde::Serialize;
+
+/// The number of queues that are read at once.
+const CONCURRENT_READS: usize = 16;
 
 #[derive(Serialize)]
 pub struct SubscriptionReport {
@@ -22,15 +28,9 @@ pub struct QueueCounts {
 }
 
 impl SubscriptionReport {
-    /// Only warns if the queue cannot be read, because the subscription needs no permission on it.
-    pub async fn read(client: &Coracle, subscription: SubscriptionInfo) -> Self {
-        let Some(name) = &subscription.forward_to else { return Self { subscription, queue: None } };
-
-        let counts = queue_counts(client, name).await;
-        if let Err(error) = &counts {
-            report!("coracle: the state of the queue {name:?} is unknown: {error}");
-        }
-        Self { subscription, queue: counts.ok() }
+    pub fn new(subscription: SubscriptionInfo, queues: &BTreeMap<String, QueueCounts>) -> Self {
+        let queue = subscription.forward_to.as_ref().and_then(|name| queues.get(name)).copied();
+        Self { subscription, queue }
     }
 
     /// Formats one of the queue's counts, or `own` for a subscription that does not forward.
@@ -41,6 +41,27 @@ impl SubscriptionReport {
             None => own.to_string(),
         }
     }
+}
+
+/// Only warns about a queue that cannot be read, because a subscription needs no permission on it.
+pub async fn read_queues(
+    client: &Coracle,
+    subscriptions: &[SubscriptionInfo],
+) -> BTreeMap<String, QueueCounts> {
+    let names: BTreeSet<String> = subscriptions.iter().filter_map(|it| it.forward_to.clone()).collect();
+    let reads = stream::iter(names).map(|name| async move { (queue_counts(client, &name).await, name) });
+    let mut reads = reads.buffered(CONCURRENT_READS);
+
+    let mut queues = BTreeMap::new();
+    while let Some((counts, name)) = reads.next().await {
+        match counts {
+            Ok(counts) => {
+                queues.insert(name, counts);
+            }
+            Err(error) => report!("coracle: the state of the queue {name:?} is unknown: {error}"),
+        }
+    }
+    queues
 }
 
 async fn queue_counts(client: &Coracle, name: &str) -> Result<QueueCounts, coracle_client::Error> {

@@ -1,10 +1,13 @@
 //! The `topic subscription` command, which manages durable subscriptions and receives their messages.
 
+use std::collections::BTreeMap;
+use std::slice;
+
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use coracle_client::api::{SessionId, Span, SubscriptionInfo, SubscriptionMode, SubscriptionSpec};
 
-use super::forwarding::SubscriptionReport;
+use super::forwarding::{SubscriptionReport, read_queues};
 use crate::commands::kv::list::truncate_value;
 use crate::commands::recipes::queue::{NackOptionArgs, print_settled};
 use crate::support::bytes_arg::readable;
@@ -189,8 +192,9 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
 async fn list(connection: &Connection, topic: &str, is_exact: bool) -> Result<(), Failure> {
     let client = connection.client()?;
     let mut subscriptions = client.topic(topic).list_subscriptions().await?;
+    let prints_only_names = connection.output().format() == OutputFormat::Raw;
     // Scripts use a bare name together with `topic`, which does not address a pattern's subscription.
-    if !is_exact && connection.output().format() != OutputFormat::Raw {
+    if !is_exact && !prints_only_names {
         subscriptions.extend(super::patterns::subscriptions(&client, topic).await?);
     }
 
@@ -202,10 +206,8 @@ async fn list(connection: &Connection, topic: &str, is_exact: bool) -> Result<()
         header.extend(["FORWARD TO", "HELD BACK", "QUEUED"]);
     }
 
-    let mut reports = Vec::new();
-    for subscription in subscriptions {
-        reports.push(SubscriptionReport::read(&client, subscription).await);
-    }
+    let queues = if prints_only_names { BTreeMap::new() } else { read_queues(&client, &subscriptions).await };
+    let reports: Vec<_> = subscriptions.into_iter().map(|it| SubscriptionReport::new(it, &queues)).collect();
 
     connection.output().list(&reports, &header, |report| {
         let it = &report.subscription;
@@ -300,7 +302,8 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
 }
 
 async fn print_subscription(connection: &Connection, subscription: SubscriptionInfo) -> Result<(), Failure> {
-    let report = SubscriptionReport::read(&connection.client()?, subscription).await;
+    let queues = read_queues(&connection.client()?, slice::from_ref(&subscription)).await;
+    let report = SubscriptionReport::new(subscription, &queues);
     let it = &report.subscription;
 
     let mut fields = vec![
