@@ -143,7 +143,11 @@ fn lag(
 ) -> Option<AttentionItem> {
     let is_consumed = subscription.in_flight > 0 || subscription.last_read > Some(rules.stalled.time);
     let (kind, cutoff, state) = if subscription.settings.forward_to.is_some() {
-        (Kind::Backlog, rules.stalled, "whose queue takes no more messages. Make room in that queue")
+        (
+            Kind::Backlog,
+            rules.stalled,
+            "whose queue takes no more messages. Make room in that queue, or raise the limits of the roles that forward into it",
+        )
     } else if is_consumed {
         (
             Kind::Backlog,
@@ -175,7 +179,7 @@ fn lost_messages(
     let LostMessages { count, since } = topic::lost_messages(view, name, subscription)?;
     let messages = if count > 0 { quantity(count, "message") } else { "messages".to_owned() };
     let remedy = if subscription.settings.forward_to.is_some() {
-        "Make room in its queue"
+        "Make room in its queue, raise the limits of the roles that forward into it"
     } else if subscription.dead > 0 {
         "Check its consumers, read its dead letters sooner"
     } else {
