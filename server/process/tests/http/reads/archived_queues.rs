@@ -79,7 +79,7 @@ async fn the_cost_of_listing_a_priority_queue_does_not_follow_later_jobs() {
 #[ignore = "slow tier: archives many megabytes"]
 async fn the_cost_of_listing_a_fair_queue_does_not_follow_later_turns() {
     let item = |number: usize| {
-        let group = (number % 4 > 0).then(|| number.to_string());
+        let group = (!number.is_multiple_of(4)).then(|| number.to_string());
         json!({ "value": "x".repeat(500), "group": group })
     };
     let queries = [("state=ready", 1), ("limit=10", 1)];
