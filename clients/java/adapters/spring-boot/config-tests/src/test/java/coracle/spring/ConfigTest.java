@@ -8,6 +8,7 @@ import coracle.client.Coracle;
 import coracle.client.errors.UnreachableException;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentSkipListMap;
@@ -28,6 +29,7 @@ import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.cloud.autoconfigure.ConfigurationPropertiesRebinderAutoConfiguration;
 import org.springframework.cloud.autoconfigure.RefreshAutoConfiguration;
 import org.springframework.cloud.context.config.annotation.RefreshScope;
+import org.springframework.cloud.context.environment.EnvironmentChangeEvent;
 import org.springframework.cloud.context.properties.ConfigurationPropertiesBeans;
 import org.springframework.cloud.context.properties.ConfigurationPropertiesRebinder;
 import org.springframework.cloud.context.refresh.ContextRefresher;
@@ -212,6 +214,32 @@ class ConfigTest {
             }
             server.close();
             keepsThem.accept("cannot read it from Coracle");
+        }
+    }
+
+    @Test
+    void triesARejectedValueOncePerWrite(TestServer server, Coracle coracle) {
+        try (var context = start(server, "optional:coracle:all/,optional:coracle:shop/")) {
+            var tried = new CopyOnWriteArrayList<String>();
+            context.addApplicationListener(event -> {
+                String high = context.getEnvironment().getProperty("high");
+                if (event instanceof EnvironmentChangeEvent && high != null) {
+                    tried.add(high);
+                }
+            });
+
+            // Each import's mirror reports the transaction, in some rounds only after the watcher has read it.
+            var written = new ArrayList<String>();
+            for (int round = 0; round < 40; round++) {
+                String high = "text " + round / 2;
+                written.add(high);
+                coracle.txn().put("all/low", "1").put("shop/high", high).commit();
+                eventually(() -> assertThat(tried).hasSizeGreaterThanOrEqualTo(written.size()));
+            }
+
+            coracle.kv().delete("shop/high");
+            eventually(() -> assertThat(context.getBean(Shop.class).ranges).contains("1..0"));
+            assertThat(tried).isEqualTo(written);
         }
     }
 

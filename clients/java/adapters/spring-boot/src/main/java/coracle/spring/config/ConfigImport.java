@@ -2,6 +2,7 @@ package coracle.spring.config;
 
 import coracle.client.Coracle;
 import coracle.client.Value;
+import coracle.client.generated.Model;
 import coracle.client.generated.Query;
 import coracle.spring.ClientConfig;
 import coracle.spring.CoracleProperties;
@@ -22,6 +23,27 @@ import org.springframework.core.env.MapPropertySource;
 record ConfigImport(
         String prefix, boolean isOptional, String application, List<String> profiles, CoracleProperties settings) {
     static final String SCHEME = "coracle:";
+
+    /** All keys of an import at one revision. Any write to one of them makes a later read unequal. */
+    record Keys(ConfigImport origin, List<Model.Entry> entries) {
+        /** Throws {@link IllegalArgumentException} if a key is invalid, or a required prefix is empty. */
+        Source parse(Consumer<String> warn) {
+            String prefix = origin.prefix;
+            if (entries.isEmpty() && !origin.isOptional) {
+                throw new IllegalArgumentException(
+                        "there are no keys under " + prefix + "; add one, or import optional:" + SCHEME + prefix);
+            }
+
+            var values = new TreeMap<String, Value>();
+            for (var entry : entries) {
+                if (entry.key() == null) {
+                    throw new IllegalArgumentException("a key under " + prefix + " is not valid UTF-8");
+                }
+                values.put(entry.key().substring(prefix.length()), entry.value());
+            }
+            return new ConfigParser(origin).parse(values, warn);
+        }
+    }
 
     /** All properties of an import at one revision. */
     static final class Source extends MapPropertySource {
@@ -69,18 +91,13 @@ record ConfigImport(
         return new Coracle(config);
     }
 
-    /**
-     * Reads all imports that have the same URLs at the same revision.
-     *
-     * @throws IllegalArgumentException if a key is invalid, or a required prefix is empty
-     */
-    static List<Source> read(
-            Function<ConfigImport, Coracle> clients, List<ConfigImport> imports, Consumer<String> warn) {
-        var sources = new ArrayList<Source>();
+    /** Returns the keys of each import. Imports that have the same URLs are read at the same revision. */
+    static List<Keys> read(Function<ConfigImport, Coracle> clients, List<ConfigImport> imports) {
+        var keys = new ArrayList<Keys>();
         var revisions = new HashMap<String, Long>();
 
         for (ConfigImport it : imports) {
-            var values = new TreeMap<String, Value>();
+            var entries = new ArrayList<Model.Entry>();
             Long revision = revisions.get(it.settings.url());
             Query position = revision == null ? new Query() : new Query().revision(revision);
             while (position != null) {
@@ -88,22 +105,12 @@ record ConfigImport(
                         .api()
                         .kvList(position.prefix(it.prefix).limit(1000))
                         .orElseThrow();
-                for (var entry : page.items()) {
-                    if (entry.key() == null) {
-                        throw new IllegalArgumentException("a key under " + it.prefix + " is not valid UTF-8");
-                    }
-                    values.put(entry.key().substring(it.prefix.length()), entry.value());
-                }
+                entries.addAll(page.items());
                 revisions.putIfAbsent(it.settings.url(), page.revision());
                 position = page.nextCursor() == null ? null : new Query().cursor(page.nextCursor());
             }
-
-            if (values.isEmpty() && !it.isOptional) {
-                throw new IllegalArgumentException(
-                        "there are no keys under " + it.prefix + "; add one, or import optional:" + SCHEME + it.prefix);
-            }
-            sources.add(new ConfigParser(it).parse(values, warn));
+            keys.add(new Keys(it, entries));
         }
-        return sources;
+        return keys;
     }
 }

@@ -86,8 +86,8 @@ final class ConfigLoader
 
         // Logging has not started yet. The watcher reads again, and reports the same problems.
         try (var coracle = origin.connect()) {
-            return layers(ConfigImport.read(it -> coracle, List.of(origin), warning -> {})
-                    .get(0));
+            var keys = ConfigImport.read(it -> coracle, List.of(origin)).get(0);
+            return layers(keys.parse(warning -> {}));
         } catch (UnreachableException | ProblemException error) {
             if (!origin.isOptional() || error instanceof ProblemException problem && problem.status() < 429) {
                 throw error;

@@ -3,6 +3,7 @@ package coracle.spring.config;
 import coracle.client.Coracle;
 import coracle.client.Mirror;
 import coracle.spring.CoracleProperties;
+import coracle.spring.config.ConfigImport.Keys;
 import coracle.spring.config.ConfigImport.Source;
 import java.util.HashMap;
 import java.util.List;
@@ -35,6 +36,7 @@ final class ConfigWatcher {
     private final ImportedEnvironment environment;
     private final List<ConfigImport> imports;
     private final @Nullable BeanRefresh beans;
+    private List<Keys> lastRead = List.of();
     private boolean isCutOff;
 
     private ConfigWatcher(ConfigurableApplicationContext context, ImportedEnvironment environment) {
@@ -107,11 +109,7 @@ final class ConfigWatcher {
             var changes = mirrors.stream()
                     .map(it -> it.awaitChangeAsync(it.revision()))
                     .toArray(CompletableFuture<?>[]::new);
-            try {
-                apply(ConfigImport.rank(ConfigImport.read(clients, imports, LOG::warn)));
-            } catch (IllegalArgumentException invalid) {
-                LOG.error(KEEPING + invalid.getMessage());
-            }
+            update(ConfigImport.read(clients, imports));
 
             var changed = CompletableFuture.anyOf(changes);
             do {
@@ -137,6 +135,20 @@ final class ConfigWatcher {
             LOG.info("following the configuration in Coracle again");
         }
         isCutOff = reason != null;
+    }
+
+    /** A read can be ahead of a mirror, whose signal must not make the application try a rejected value again. */
+    private void update(List<Keys> keys) {
+        if (keys.equals(lastRead)) {
+            return;
+        }
+
+        try {
+            apply(ConfigImport.rank(keys.stream().map(it -> it.parse(LOG::warn)).toList()));
+        } catch (IllegalArgumentException invalid) {
+            LOG.error(KEEPING + invalid.getMessage());
+        }
+        lastRead = keys;
     }
 
     private void apply(List<Source> sources) {
