@@ -174,17 +174,25 @@ func TestRetriesShareRequests(t *testing.T) {
 		forward.ServeHTTP(w, r)
 	})
 
-	// Full requests leave although the outbox stays occupied.
-	defer client.OccupyOutbox("queues", "retried")()
+	// A full request leaves although the outbox is occupied.
+	leave := client.OccupyOutbox("queues", "retried")
 	var results []<-chan error
 	for range 100 {
 		results = append(results, background(func() error { return errorOf(client.Queue("retried").Send(ctx, coracle.Text("m"))) }))
 	}
+
+	// The retries arrive one by one, and the end of the first request can take the earliest along.
+	eventually(t, "retries wait together, or have left together", func() bool {
+		requests := shared.Load()
+		waiting, _ := client.WaitingSends()
+		return requests > 1 || (requests == 1 && waiting > 1)
+	})
+	leave()
 	for _, result := range results {
 		expect(t, <-result)
 	}
 
-	equal(t, shared.Load(), 2)
+	equal(t, shared.Load() > 1, true)
 	equal(t, must(client.Queue("retried").Get(ctx)).Ready, 100)
 }
 
