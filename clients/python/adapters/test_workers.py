@@ -83,11 +83,11 @@ def test_control_events_and_broadcasts_reach_all_and_leave_nothing(site, coracle
     with site.app.connection() as connection:
         handlers = {"task-succeeded": lambda event: hosts.append(event["hostname"])}
         receiver = site.app.events.Receiver(connection, handlers, routing_key="task.#")
-        receiver.queue(connection).declare()
-        site.send("note", "all", queue="everyone")
-        for _ in receiver.consume(timeout=DEADLINE):
-            if {"w1@test", "w2@test"} <= set(hosts):
-                break
+        # The receiver opens its own connection, which gets only the events from then on.
+        with receiver.consumer_context() as (consuming, _, _):
+            site.send("note", "all", queue="everyone")
+            while not {"w1@test", "w2@test"} <= set(hosts):
+                consuming.drain_events(timeout=DEADLINE)
     assert site.journal() == ["extra", "all", "all"]
 
     first.kill()
