@@ -15,8 +15,21 @@ use crate::shared::names;
 
 /// The number of messages and publishes that are scanned without a match before the next match is looked up.
 const STRIDE: usize = 32;
-/// The number of topics and message keys that one call of [`matching`] may look up.
-const MAX_LOOKUPS: usize = 2_048;
+
+/// The number of topics and message keys that may still be looked up.
+pub(super) struct Lookups(usize);
+
+impl Default for Lookups {
+    fn default() -> Self {
+        Self(2_048)
+    }
+}
+
+impl Lookups {
+    pub fn raise_to(&mut self, minimum: usize) {
+        self.0 = self.0.max(minimum);
+    }
+}
 
 /// The lookups are used up.
 struct TooManyNames;
@@ -31,12 +44,24 @@ pub(super) fn matching(
     after: MessagePosition,
     limits: ScanLimits,
 ) -> TopicScan {
+    matching_within(view, name, subscription, after, limits, &mut Lookups::default())
+}
+
+/// Like [`matching`], for a caller whose reads share the lookups.
+pub(super) fn matching_within(
+    view: View<'_>,
+    name: &SubscriptionName,
+    subscription: &Subscription,
+    after: MessagePosition,
+    limits: ScanLimits,
+    lookups: &mut Lookups,
+) -> TopicScan {
     let hides_dead_letters = subject::hides_dead_letters(view, &name.subject);
     let wanted = |head: &MessageMetadata<'_>| {
         !(hides_dead_letters && head.dead.is_some())
             && subscription.accepts(name, head.key, head.dead.as_ref())
     };
-    let mut search = Search { view, filter: subscription.settings.filter.as_deref(), lookups: MAX_LOOKUPS };
+    let mut search = Search { view, filter: subscription.settings.filter.as_deref(), lookups };
     let mut all = TopicScan { found: Vec::new(), upto: after, scanned: 0, end: false };
     let mut left = limits;
 
@@ -63,7 +88,7 @@ pub(super) fn matching(
 struct Search<'a> {
     view: View<'a>,
     filter: Option<&'a str>,
-    lookups: usize,
+    lookups: &'a mut Lookups,
 }
 
 impl Search<'_> {
@@ -166,7 +191,7 @@ impl Search<'_> {
     }
 
     fn count_lookup(&mut self) -> Result<(), TooManyNames> {
-        self.lookups = self.lookups.checked_sub(1).ok_or(TooManyNames)?;
+        self.lookups.0 = self.lookups.0.checked_sub(1).ok_or(TooManyNames)?;
         Ok(())
     }
 }

@@ -8,9 +8,10 @@ use super::behind::Behind;
 use crate::topic::log::{MessageIdentity, TopicHandle};
 use crate::topic::position::MessagePosition;
 use crate::topic::read::{self, LocatedMessage, ScanLimits};
+use crate::topic::skip::{self, Lookups};
 use crate::topic::subscription::{Subscription, SubscriptionName};
 use crate::topic::subscription_keys::SubscriptionKeys;
-use crate::topic::{gaps, losses, skip, subject, unconsumed};
+use crate::topic::{gaps, losses, subject, unconsumed};
 
 /// What is read ahead is wasted if the turn ends first. So a source begins with one message, and doubles that up to these limits.
 const READ_AHEAD: ScanLimits =
@@ -75,15 +76,19 @@ impl Source {
     }
 
     /// Looks for the next messages, and may only get closer to them. Returns how many messages it has scanned.
-    pub fn read_ahead(&mut self, txn: &mut Txn<'_>) -> usize {
+    pub fn read_ahead(&mut self, txn: &mut Txn<'_>, lookups: &mut Lookups) -> usize {
         if self.subscription.returned > 0 {
             self.read_requeued(txn);
             return 1;
         }
 
+        // A filter that covers too many keys uses up the turn's lookups, which must not make the other sources scan.
+        lookups.raise_to(READ_AHEAD.scanned);
+
         let view = txn.view();
         let limits = ScanLimits { messages: self.wanted, ..READ_AHEAD };
-        let scan = skip::matching(view, &self.name, &self.subscription, self.subscription.cursor, limits);
+        let cursor = self.subscription.cursor;
+        let scan = skip::matching_within(view, &self.name, &self.subscription, cursor, limits, lookups);
         self.wanted = (self.wanted + scan.found.len()).min(READ_AHEAD.messages);
 
         self.ahead = scan.found.into();

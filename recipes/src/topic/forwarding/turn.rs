@@ -15,6 +15,7 @@ use super::{resume_retention, spared_for};
 use crate::queue::{self, ForwardWriter};
 use crate::shared::timer::ENTRY_COST_BUDGET;
 use crate::topic::position::MessagePosition;
+use crate::topic::skip::Lookups;
 use crate::topic::subscription::SubscriptionName;
 
 /// A batch ends once it has used half of an entry's budget, or with the message that brings its bodies to this many bytes.
@@ -44,6 +45,7 @@ struct Merge<'q> {
     refused_size: u64,
     has_progressed: bool,
     scanned: usize,
+    lookups: Lookups,
     bytes: usize,
 }
 
@@ -100,6 +102,7 @@ impl<'q> Merge<'q> {
             refused_size: 0,
             has_progressed: false,
             scanned: 0,
+            lookups: Lookups::default(),
             bytes: 0,
         }
     }
@@ -147,7 +150,7 @@ impl<'q> Merge<'q> {
         }
 
         self.order.remove(&place);
-        self.scanned += source.read_ahead(txn);
+        self.scanned += source.read_ahead(txn, &mut self.lookups);
         self.has_progressed |= source.passed() != place.passed;
         self.place(place.source);
         Ok(())

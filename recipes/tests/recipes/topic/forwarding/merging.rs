@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use coracle_store::FeatureLevel;
+use coracle_store::testing::work_counter;
 use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -164,6 +165,52 @@ fn alternating_subscriptions_need_about_as_many_entries_as_one() {
             "{subscriptions} subscriptions took {entries} entries, and one took {alone}"
         );
     }
+}
+
+/// Returns how many rows are read and written to forward a backlog of 6,000 keys `N.M`, of which 1% have each `M`.
+fn rows_to_forward(filters: &[String]) -> u64 {
+    let mut driver = Driver::new();
+    for first in (0..6_000).step_by(500) {
+        let keyed = |number: u32| {
+            let key = format!("{}.{}", number / 100, number % 100);
+            NewTopicMessage { key: Some(key.into()), ..draft(number) }
+        };
+        try_publish(&mut driver, "t", (first..first + 500).map(keyed).collect()).unwrap();
+    }
+
+    let before = work_counter::taken().rows;
+    for (number, filter) in filters.iter().enumerate() {
+        let name = SubscriptionName { subject: "t".into(), name: number.to_string().into() };
+        let filter = Some(filter.as_str().into());
+        let change = SettingsChange { filter, forward_to: Some("q".into()), ..SettingsChange::default() };
+        driver.run(&Operation::Declare { name, change, start: Start::First }.into()).unwrap();
+    }
+    driver.wait(100);
+    let rows = work_counter::taken().rows - before;
+
+    let wildcards = filters.iter().filter(|filter| filter.starts_with('*')).count();
+    let expected = filters.len() + 59 * wildcards;
+    assert_eq!(queue::read(driver.store.view(), "q").unwrap().ready, expected as u64);
+    rows
+}
+
+#[test]
+fn a_filter_with_too_many_keys_to_look_up_costs_a_few_scans() {
+    for subscriptions in [1, 20] {
+        let filters: Vec<_> = (0..subscriptions).map(|number| format!("*.{number}")).collect();
+        let scans = rows_to_forward(&filters) / (6_000 * subscriptions);
+        assert!(scans <= 10, "each of {subscriptions} subscriptions cost {scans} scans");
+    }
+}
+
+#[test]
+fn a_filter_with_too_many_keys_does_not_make_other_subscriptions_scan() {
+    let mut filters = vec!["*.0".to_owned()];
+    let alone = rows_to_forward(&filters);
+
+    filters.extend((1..=20).map(|number| format!("{number}.1")));
+    let together = rows_to_forward(&filters);
+    assert!(together < 2 * alone, "{together} rows together, and {alone} alone");
 }
 
 #[test]
