@@ -10,6 +10,8 @@ pub const ITEMS: usize = 128 * 1024;
 const ITEM_BYTES: usize = 200;
 /// The depth of the fields of an operation or message: `{"then":[{"value":…}]}`.
 const FIELD_DEPTH: usize = 3;
+/// The bytes that are read one by one at the start of a string and at an escape, because `memchr` pays off only over a distance.
+const SHORT_DISTANCE: usize = 64;
 
 /// Checks both limits.
 pub fn check(json: &[u8]) -> HandlerResult<()> {
@@ -65,13 +67,20 @@ fn count_items(json: &[u8]) -> HandlerResult<usize> {
 
 /// Skips the rest of a string, with its closing quote.
 fn after_string(mut rest: &[u8]) -> &[u8] {
-    while let Some(at) = memchr::memchr2(b'"', b'\\', rest) {
-        if rest[at] == b'"' {
-            return &rest[at + 1..];
+    loop {
+        let mut at = 0;
+        while at < rest.len().min(SHORT_DISTANCE) {
+            match rest[at] {
+                b'"' => return &rest[at + 1..],
+                b'\\' => at += 2,
+                _ => at += 1,
+            }
         }
-        rest = rest.get(at + 2..).unwrap_or_default();
+
+        rest = rest.get(at..).unwrap_or_default();
+        let Some(next) = memchr::memchr2(b'"', b'\\', rest) else { return &[] };
+        rest = &rest[next..];
     }
-    &[]
 }
 
 #[cfg(test)]
@@ -92,6 +101,16 @@ mod tests {
         for (json, items) in [(r#"["\\",","]"#, 2), (r#"["\",,"]"#, 1), (r#"["\\\","]"#, 1), (r#"["a,\"#, 1)]
         {
             assert_eq!(count_items(json.as_bytes()).ok(), Some(items), "{json}");
+        }
+    }
+
+    #[test]
+    fn escapes_are_recognized_at_every_distance_from_each_other() {
+        for distance in 0..=2 * SHORT_DISTANCE {
+            for escape in [r"\\", r#"\""#, r#"\\\""#] {
+                let json = format!(r#"["\n{}{escape}",",,",0]"#, ",".repeat(distance));
+                assert_eq!(count_items(json.as_bytes()).ok(), Some(3), "{json}");
+            }
         }
     }
 
