@@ -9,14 +9,14 @@
 use coracle_store::{Cause, Rejection as StoreRejection, Txn};
 use minicbor::{Decode, Encode};
 
-use super::keys::ServiceKeys;
+use super::keys::{ServiceKeys, StoredInstance};
 use super::lifecycle::{check, check_health_details, find, update_up_since};
 use super::{Instance, InstanceDescription, InstanceRef, Outcome, SCALE, Status};
 use crate::check_bounds;
 
 /// The number of kept records of one service. A further one displaces the oldest, the disabled ones last.
 pub const MAX_KEPT_OVERRIDES: usize = 1_000;
-/// How many records are displaced at once, because choosing them decodes all of them.
+/// The most records that are displaced at once, because choosing them decodes all of them.
 const DISPLACED_OVERRIDES: usize = 100;
 
 /// An operator's decision to keep an instance out of rotation.
@@ -80,9 +80,11 @@ pub(super) fn keep(txn: &mut Txn<'_>, keys: &ServiceKeys, id: &str, was: &Instan
     }
 
     if keys.count_kept(txn.view()) >= MAX_KEPT_OVERRIDES {
-        let mut all: Vec<_> = keys.all_kept(txn.view()).collect();
-        all.sort_by_cached_key(|it| (it.read().1.maintenance.is_some(), it.revision()));
-        for oldest in &all[..DISPLACED_OVERRIDES] {
+        let (disabled, weighted): (Vec<_>, Vec<_>) =
+            keys.all_kept(txn.view()).partition(|it| it.read().1.maintenance.is_some());
+        let mut candidates = if weighted.is_empty() { disabled } else { weighted };
+        candidates.sort_by_key(StoredInstance::revision);
+        for oldest in candidates.iter().take(DISPLACED_OVERRIDES) {
             keys.set_kept(txn, &oldest.id(), None);
         }
     }

@@ -240,22 +240,37 @@ fn a_kept_record_ends_with_its_last_override() {
     assert_eq!(driver.store.live_bytes(), 0);
 }
 
-#[test]
-#[ignore = "slow tier: needs a large state"]
-fn the_oldest_kept_weight_is_displaced() {
+/// Expires one instance more than a service keeps, and returns the kept IDs. The first ones are disabled, and the others have a weight.
+fn kept_beyond_the_limit(disabled: u64) -> Vec<String> {
     let mut driver = Driver::new();
     for number in 1..=service::MAX_KEPT_OVERRIDES as u64 + 1 {
         let id = number.to_string();
         register(&mut driver, &id, number);
-        let change = match number {
-            1 => OverrideChange::Maintenance(Some(service::Maintenance::default())),
-            _ => OverrideChange::Weight(Some(5)),
+        let change = if number <= disabled {
+            OverrideChange::Maintenance(Some(service::Maintenance::default()))
+        } else {
+            OverrideChange::Weight(Some(5))
         };
         run(&mut driver, Operation::Override(named(&id), change));
         driver.close(&[number]);
     }
+    kept_ids(&driver)
+}
 
-    let kept = kept_ids(&driver);
+#[test]
+#[ignore = "slow tier: needs a large state"]
+fn a_disabled_instance_is_displaced_only_if_no_weight_is_kept() {
+    for (disabled, displaced) in [(995, 996..=1_000), (1_000, 1..=100)] {
+        let kept = kept_beyond_the_limit(disabled);
+        let missing = (1..=1_001).filter(|number| !kept.contains(&number.to_string()));
+        assert_eq!(missing.collect::<Vec<_>>(), displaced.collect::<Vec<_>>());
+    }
+}
+
+#[test]
+#[ignore = "slow tier: needs a large state"]
+fn the_oldest_kept_weight_is_displaced() {
+    let kept = kept_beyond_the_limit(1);
     assert_eq!(kept.len(), service::MAX_KEPT_OVERRIDES - 99, "the next expiries need not choose again");
     assert!(kept.contains(&"1".to_owned()));
     assert!(!kept.contains(&"101".to_owned()));
