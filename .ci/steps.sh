@@ -45,8 +45,6 @@ export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
 export PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 # Incremental compilation slows a first build. A working copy keeps it, or the steps would not share its build.
 [ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
-# Keep the current toolchain first, also after Debian's has been installed beside it.
-PATH=$(dirname "$(command -v cargo)"):$PATH
 
 # --- The gate
 
@@ -72,7 +70,6 @@ step_runner() { .ci/test-runner; }
 
 step_lint_scripts() {
 	install_packages shellcheck pyflakes3
-	need_python
 	git grep -lE '^#!.*(bash|/sh)|^# shellcheck shell' -- ':!*.rs' ':!*.md' ':!examples' | xargs shellcheck --external-sources
 	pyflakes3 deploy/checks tests/fixtures/record tests/schemathesis tests/generators tests/tracing
 	with_tool actionlint 1.7.12 actionlint
@@ -82,14 +79,14 @@ step_lint_scripts() {
 	clients/check tools
 }
 
-step_lint_python() { need_python && clients/python/lint; }
+step_lint_python() { clients/python/lint; }
 step_lint_typescript() { clients/typescript/lint; }
 step_lint_console() { clients/console/lint; }
 step_lint_go() { with_quick_go clients/go/lint && with_quick_go tests/bench/jobs/lint; }
-step_lint_java() { need_maven && clients/java/check format lint types; }
+step_lint_java() { clients/java/check format lint types; }
 step_lint_etcd() { with_quick_go tests/etcd/go/lint && tests/etcd/programs/run lint; }
 step_dependencies() { cargo_deny --deny unmatched-skip licenses bans sources; }
-step_client_compatibility() { need_python && need_maven && with_quick_go clients/compatibility; }
+step_client_compatibility() { with_quick_go clients/compatibility; }
 step_openapi_compatibility() { with_quick_go tests/api-compat/openapi; }
 
 step_clippy() {
@@ -101,7 +98,7 @@ step_clippy() {
 
 step_build() { readme_command 'Run the tests' --no-run --locked; }
 step_api_compatibility() { tests/api-compat/run; }
-step_round_trips() { need_maven && with_quick_go clients/round-trips; }
+step_round_trips() { with_quick_go clients/round-trips; }
 step_fast_tests() { some_test_passes with_test_times readme_command 'Run the tests' --no-fail-fast; }
 
 # The fast tier's build has no simulator. Selecting `coracle` too reuses the third-party libraries. `simulation` runs all cells.
@@ -127,8 +124,6 @@ step_simulation() {
 inputs[company]="$program $libraries api/conformance tests/company tests/half_failures docs/operations/reverse-proxy.md"
 step_company() {
 	install_packages libfaketime iproute2 nftables e2fsprogs nginx haproxy
-	need_python
-	need_maven
 	with_release tests/company/run
 }
 
@@ -183,7 +178,7 @@ step_memory_sample() { with_release tests/memory/run large_values locks queues; 
 
 # The gate has run the lints.
 inputs[client_python]="$program $client_tests clients/python examples/work_queue"
-step_client_python() { need_python && with_release clients/check --no-lint python; }
+step_client_python() { with_release clients/check --no-lint python; }
 
 inputs[client_typescript]="$program $client_tests clients/typescript examples/live_config"
 step_client_typescript() { with_release clients/check --no-lint typescript; }
@@ -192,7 +187,7 @@ inputs[client_go]="$program $client_tests clients/go examples/web_service"
 step_client_go() { with_release clients/check --no-lint go; }
 
 inputs[client_java]="$program $client_tests clients/java examples/map_reduce"
-step_client_java() { need_maven && with_release clients/check --no-lint java; }
+step_client_java() { with_release clients/check --no-lint java; }
 
 inputs[client_rust]="$program $client_tests"
 step_client_rust() { with_release clients/check rust; }
@@ -214,31 +209,31 @@ step_server_packages() { install_packages binutils && with_release clients/check
 # --- The on-change steps
 
 inputs[client_applications]='clients/check clients/python clients/typescript clients/java'
-step_client_applications() { need_python && need_maven && with_release clients/check applications; }
+step_client_applications() { with_release clients/check applications; }
 
 inputs[client_adapters]='api/openapi.json api/conformance/runner clients/check clients/with-node clients/python clients/go clients/java docs/adapters'
-step_client_adapters() { need_python && need_maven && with_release clients/check adapters; }
+step_client_adapters() { with_release clients/check adapters; }
 
 inputs[celery_suites]="$celery api/openapi.json"
-step_celery_suites() { need_python && with_release with_tool redis-server 8.8.0 clients/python/adapters/run upstream; }
+step_celery_suites() { with_release with_tool redis-server 8.8.0 clients/python/adapters/run upstream; }
 
 inputs[celery_oldest]=$celery
-step_celery_oldest() { need_python && with_release clients/python/adapters/run oldest; }
+step_celery_oldest() { with_release clients/python/adapters/run oldest; }
 
 inputs[airflow]=$celery
-step_airflow() { need_python && with_release clients/python/adapters/run airflow; }
+step_airflow() { with_release clients/python/adapters/run airflow; }
 
 inputs[tracing]="$libraries clients/with-node docs/operations/tracing.md tests/tracing"
-step_tracing() { need_python && need_maven && with_release tests/tracing/run; }
+step_tracing() { with_release tests/tracing/run; }
 
 inputs[half_failure_sizes]='Cargo.lock core/raft tests/half_failures'
 step_half_failure_sizes() { run_half_failures --nodes 1 && run_half_failures --nodes 5; }
 
 inputs[generators]='api/openapi.json clients/check clients/with-node tests/generators'
-step_generators() { need_python && need_maven && with_release clients/check generators; }
+step_generators() { with_release clients/check generators; }
 
 inputs[compatibility_self_test]='api/codegen clients/compatibility clients/*/compare clients/*/tools/* tests/api-compat'
-step_compatibility_self_test() { need_python && need_maven && clients/compatibility --self-test; }
+step_compatibility_self_test() { clients/compatibility --self-test; }
 
 inputs[injected_bugs]='core recipes server/app tests/sim'
 step_injected_bugs() { cargo sim mutations; }
@@ -255,7 +250,7 @@ step_doc_links() {
 }
 
 inputs[other_systems]="$program .ci/other-systems"
-step_other_systems() { install_packages rustc-web cargo-web rust-web-src && .ci/other-systems; }
+step_other_systems() { .ci/other-systems; }
 
 # `process_tests` runs these against the release build, which has no debug assertions.
 inputs[debug_crashes]='core recipes server tests/it/faults tests/it/cluster tests/it/process tests/src'
@@ -286,13 +281,13 @@ inputs[instructions]="$simulated tests/bench/instructions tests/bench/src"
 step_instructions() { install_packages valgrind && tests/bench/instructions/run; }
 
 inputs[openapi_fuzzing]='api/openapi.json api/src server/http tests/schemathesis'
-step_openapi_fuzzing() { need_python && with_release tests/schemathesis/run; }
+step_openapi_fuzzing() { with_release tests/schemathesis/run; }
 
 inputs[client_console]='api/openapi.json clients/check clients/console clients/typescript server/http server/manual'
 step_client_console() { install_packages chromium fonts-dejavu-core && with_release clients/check console browser; }
 
 inputs[client_mutations]='api/conformance clients/check clients/python/src clients/python/tools'
-step_client_mutations() { need_python && with_release clients/check mutations; }
+step_client_mutations() { with_release clients/check mutations; }
 
 # This only shows that the measurements still work. Their figures depend on the machine.
 inputs[library_benchmarks]='api/conformance/runner clients/go/internal/driver tests/bench/libraries tests/company/application.py'
@@ -318,9 +313,6 @@ step_kubernetes() {
 }
 
 # --- What the steps share
-
-need_maven() { command -v mvn >/dev/null || install_packages maven; }
-need_python() { python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv; }
 
 run_half_failures() { install_packages iproute2 nftables e2fsprogs && with_release tests/half_failures/run "$@"; }
 

@@ -58,8 +58,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
-      # The steps install packages of Debian 12, which also has Python 3.11.
-      image: rust:1.95-bookworm
+      # The steps install packages of Debian 12.
+      image: rust:1.100-bookworm
       # The slow tier mounts file systems and creates namespaces.
       options: --init --privileged
     steps:
@@ -72,17 +72,29 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update -qq
-          apt-get install -qq --no-install-recommends procps python3-venv openjdk-17-jdk-headless
+          apt-get install -qq --no-install-recommends procps
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # The builds of setup-python are for Ubuntu, and Debian's Python is too old.
+      - name: Install Python
+        run: |
+          micromamba create --yes --prefix /opt/python --override-channels --channel conda-forge python=3.15
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - name: Run the checks
         env:
           CORACLE_REQUIRE_ADVISORIES: 1

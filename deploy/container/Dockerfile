@@ -2,7 +2,7 @@
 #   docker build -f deploy/container/Dockerfile --build-arg CORACLE_COMMIT=$(git rev-parse HEAD) -t coracle:0.1.7 .
 
 # Rust on Alpine links statically.
-FROM docker.io/library/rust:1.95-alpine AS build
+FROM docker.io/library/rust:1.100-alpine AS build
 RUN apk add --no-cache musl-dev
 WORKDIR /src
 COPY . .

@@ -65,7 +65,7 @@ pub fn fetch_coredns(cache: &Path, mut go: impl FnMut(&Path, &[&str]) -> Result<
 
 pub fn go(directory: &Path, arguments: &[&str]) -> Result<()> {
     let status = Command::new("go").args(arguments).current_dir(directory).env("GOWORK", "off").status();
-    let status = status.context("run go: etcd and CoreDNS are built with Go 1.26 or newer")?;
+    let status = status.context("run go: etcd and CoreDNS are built with Go 1.27 or newer")?;
     ensure!(status.success(), "go {} exited with {status}", arguments.join(" "));
     Ok(())
 }
