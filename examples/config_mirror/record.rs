@@ -26,7 +26,7 @@ pub struct RecordedEvent {
 
 impl RecordedEvent {
     pub fn new(revision: u64, place: usize, event: &EventInfo) -> Self {
-        let key = event.key.as_ref().map(|key| key.as_bytes().escape_ascii().to_string()).unwrap_or_default();
+        let key = event.key.as_ref().map_or_default(|key| key.as_bytes().escape_ascii().to_string());
         let bytes = event.value.as_ref().map_or(0, |value| value.bytes.len());
         Self { revision, place, op: event.op.clone(), version: event.version, bytes, key }
     }

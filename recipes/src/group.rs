@@ -138,7 +138,7 @@ const VIEW: u8 = b'v';
 /// Returns a group's size and view revision.
 #[must_use]
 pub fn read(view: View<'_>, group: &str) -> GroupSummary {
-    view.get(&view_key(group)).map(|record| decoded(record)).unwrap_or_default()
+    view.get(&view_key(group)).map_or_default(|record| decoded(record))
 }
 
 /// Returns the members with their sessions, sorted by ID.

@@ -137,7 +137,7 @@ impl Node {
     /// Returns the node's output across all of its starts.
     #[must_use]
     pub fn log(&self) -> String {
-        fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+        fs::read(&self.log).map_or_default(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// Returns the node's output since its last start.

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use coracle_test_support::variables;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 thread_local! {
     /// The harness names each test's thread after the test, so a test's sequence does not depend on which others run.

@@ -183,7 +183,7 @@ pub(crate) fn optional_fields(value: Option<&Value>) -> ValueFields {
 
 /// Returns the JSON fields of a value in a response, and the field `exact_base64`.
 pub(crate) fn response_fields(value: Option<&Value>) -> (ValueFields, Option<String>) {
-    let fields = value.map(Value::to_fields).unwrap_or_default();
+    let fields = value.map_or_default(Value::to_fields);
     match value.filter(|_| fields.0.is_none()).and_then(Value::single_line_json) {
         Some(line) => ((Some(line), None, fields.2), fields.1),
         None => (fields, None),

@@ -356,7 +356,6 @@ impl Store {
         Ok(self.state.history.changes_after(after))
     }
     /// Returns the live sessions in ID order.
-    #[must_use]
     pub fn sessions(&self) -> impl ExactSizeIterator<Item = &Arc<Session>> {
         self.state.sessions.iter()
     }

@@ -138,7 +138,6 @@ impl<'a> View<'a> {
         }
     }
     /// Returns the keys of a resource type whose name starts with `prefix`, in order.
-    #[must_use]
     pub fn scan(
         self,
         resource_type: ResourceType,
@@ -147,7 +146,6 @@ impl<'a> View<'a> {
         self.with_prefix(Key::new(resource_type, prefix))
     }
     /// Keys that start with the bytes of `prefix`, in order.
-    #[must_use]
     pub fn with_prefix(
         self,
         prefix: Key,
@@ -167,12 +165,10 @@ impl<'a> View<'a> {
         }
     }
     /// Returns the keys from `start` to the end of its resource type, in order.
-    #[must_use]
     pub fn seek(self, start: &Key) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
         self.span(start, None)
     }
     /// Returns the keys in `start..end`, clipped to the resource type of `start`, in order.
-    #[must_use]
     pub fn span(
         self,
         start: &Key,
@@ -207,7 +203,6 @@ impl<'a> View<'a> {
         }
     }
     /// Returns the live sessions with IDs above `after`, in ID order.
-    #[must_use]
     pub fn sessions(
         self,
         after: Option<SessionId>,
@@ -221,7 +216,6 @@ impl<'a> View<'a> {
         .inspect(|_| step(0))
     }
     /// Returns the keys of all resource types that are attached to a session, in key order.
-    #[must_use]
     pub fn attached(self, id: SessionId) -> impl DoubleEndedIterator<Item = &'a Key> + use<'a> {
         match self.at {
             None => Either::Current(self.state.sessions.attached(id).iter()),
@@ -230,7 +224,6 @@ impl<'a> View<'a> {
         .inspect(|_| step(0))
     }
     /// Returns a session's keys that start with `prefix`, which includes the resource type byte, in key order.
-    #[must_use]
     pub fn attached_under(
         self,
         id: SessionId,

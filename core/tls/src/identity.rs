@@ -28,7 +28,7 @@ impl Identity {
         let signer = provider().key_provider.load_private_key(secret.clone_key()).ok();
         let signer = signer.or_else(|| P521Key::load(&secret)).ok_or_else(|| {
             let found = chain.iter().find_map(|one| Facts::of(one)?.unsupported_key());
-            let found = found.map(|kind| format!(": its certificate is for {kind}")).unwrap_or_default();
+            let found = found.map_or_default(|kind| format!(": its certificate is for {kind}"));
             unusable("the private key", key, format!("{KINDS}{found}"))
         })?;
 

@@ -102,7 +102,7 @@ impl Sample {
     fn encode(self) -> CertificateDer<'static> {
         let extensions = (!self.extensions.is_empty()).then(|| element(0xa3, &sequence(&self.extensions)));
         let fields = [
-            self.version.map(|version| element(0xa0, &element(INTEGER, &[version]))).unwrap_or_default(),
+            self.version.map_or_default(|version| element(0xa0, &element(INTEGER, &[version]))),
             element(INTEGER, &self.serial),
             ed25519(),
             name(UTF8, b"ca"),
@@ -117,7 +117,7 @@ impl Sample {
 
 /// Reads a CRL by `ca` whose last update is followed by `fields`. A version of `None` makes a version 1 CRL.
 fn read_crl(version: Option<u8>, fields: &[Vec<u8>]) -> Result<Revoked, TlsError> {
-    let version = version.map(|version| element(INTEGER, &[version])).unwrap_or_default();
+    let version = version.map_or_default(|version| element(INTEGER, &[version]));
     let key_id = element(OCTET_STRING, b"key");
     let ca = Sample { subject: name(UTF8, b"ca"), ..Sample::with_extension(SUBJECT_KEY_ID, &key_id) };
     let file = tempfile::NamedTempFile::new().unwrap();

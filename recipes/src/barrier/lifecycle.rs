@@ -59,7 +59,7 @@ impl BarrierHandle {
     }
 
     pub fn state(&self, view: View<'_>) -> State {
-        view.get(&self.state_key()).map(|record| decoded(record)).unwrap_or_default()
+        view.get(&self.state_key()).map_or_default(|record| decoded(record))
     }
 
     /// Returns a party's stage, record and session.

@@ -72,8 +72,7 @@ pub struct V2WatchFilter {
 
 impl HistoryHead {
     fn read(view: View<'_>) -> Self {
-        let mut head: Self =
-            view.get(&Key::new(RESOURCE_TYPE, HEAD)).map(|it| decoded(it)).unwrap_or_default();
+        let mut head: Self = view.get(&Key::new(RESOURCE_TYPE, HEAD)).map_or_default(|it| decoded(it));
         // Clients treat index 0 as absent. After a restore, skip ahead so that the indexes of lost changes are not
         // reused.
         let start = view.epoch_start().0;

@@ -107,8 +107,7 @@ impl QueueTxn<'_, '_> {
             let Some((id, key)) = self.message_to_evict() else { return Err(full.into()) };
             let record = self.record(id).expect("a waiting message must have a body");
             let body: MessageBody<'_> = decoded(&record.value);
-            let history: DeliveryHistory =
-                self.txn.get(&key).map(|record| decoded(&record.value)).unwrap_or_default();
+            let history: DeliveryHistory = self.txn.get(&key).map_or_default(|record| decoded(&record.value));
 
             let was_ready = self.remove_state(id, &body, true);
             self.move_to_dead_letters(id, &record, &history, "overflow");

@@ -9,7 +9,7 @@ use crate::invariants::{Checked, Object};
 
 pub(crate) fn check(queue: &Object<'_>) -> Checked {
     let keys = QueueKeys::current(queue.view, queue.name);
-    let head = queue.view.get(&keys.head()).map(|record| decoded(&record.value)).unwrap_or_default();
+    let head = queue.view.get(&keys.head()).map_or_default(|record| decoded(&record.value));
     check_counts(queue, &keys, &head)?;
     check_timers(queue, &keys, &head)
 }

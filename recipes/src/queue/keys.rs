@@ -197,7 +197,7 @@ impl QueueKeys {
     }
 
     pub fn name(&self) -> String {
-        names::split(self.prefix.name()).map(|(name, _)| name).unwrap_or_default()
+        names::split(self.prefix.name()).map_or_default(|(name, _)| name)
     }
 
     pub fn head(&self) -> Key {

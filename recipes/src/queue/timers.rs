@@ -36,7 +36,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
     }
 
     let mut queue_txn = QueueTxn::open(txn, &name);
-    let slot = || rest.first_chunk().map(|slot| u64::from_be_bytes(*slot)).unwrap_or_default();
+    let slot = || rest.first_chunk().map_or_default(|slot| u64::from_be_bytes(*slot));
     match (*kind, MessageId::from_bytes(rest)) {
         (QUEUE_EXPIRY, _) => return queue_txn.expire_queue(),
         (DEADLINE, _) => queue_txn.on_deadline(slot()),

@@ -34,7 +34,7 @@ pub(super) fn put(
 
     let is_new = before.is_none();
     let is_same_timing = before.as_ref().is_some_and(|before| before.definition.timing == definition.timing);
-    let mut state = before.map(|before| before.state).unwrap_or_default();
+    let mut state = before.map_or_default(|before| before.state);
     let times = match times.first() {
         _ if is_same_timing => state.upcoming.clone(),
         None => return Err(Rejection::NeverDue.into()),

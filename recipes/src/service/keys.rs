@@ -170,7 +170,7 @@ impl ServiceKeys {
     }
 
     pub fn counts(&self, view: View<'_>) -> InstanceCounts {
-        view.get(&self.key(COUNTS, &[])).map(|record| decoded(&record.value)).unwrap_or_default()
+        view.get(&self.key(COUNTS, &[])).map_or_default(|record| decoded(&record.value))
     }
 
     /// Returns the number of instances without a session. Scans all instances if they have not been counted yet.

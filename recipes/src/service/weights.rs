@@ -25,7 +25,7 @@ impl WeightTree {
 
     pub fn push(&mut self, weight: u64) {
         let number = self.sums.len() + 1;
-        let covered = number & number.wrapping_neg();
+        let covered = number.isolate_lowest_one();
         let below = self.prefix_sum(number - 1) - self.prefix_sum(number - covered);
         self.sums.push(below + weight);
     }
@@ -39,7 +39,7 @@ impl WeightTree {
         let mut number = index + 1;
         while let Some(sum) = self.sums.get_mut(number - 1) {
             *sum = *sum + is - was;
-            number += number & number.wrapping_neg();
+            number += number.isolate_lowest_one();
         }
     }
 

@@ -139,5 +139,5 @@ pub(super) fn key_in(index: &Key, name: &SubscriptionName, subscription: &Subscr
 
 pub(super) fn subject_of(index: &Key, key: &Key) -> String {
     let encoded = &key.as_bytes()[index.as_bytes().len()..];
-    names::split(encoded).map(|(subject, _)| subject).unwrap_or_default()
+    names::split(encoded).map_or_default(|(subject, _)| subject)
 }

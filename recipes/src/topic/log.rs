@@ -464,7 +464,7 @@ pub(super) fn put_watermark(txn: &mut Txn<'_>, mark: &TopicWatermark) {
 }
 
 pub(super) fn watermark(view: View<'_>) -> TopicWatermark {
-    view.get(&global_key(WATERMARK, &[])).map(|record| decoded(&record.value)).unwrap_or_default()
+    view.get(&global_key(WATERMARK, &[])).map_or_default(|record| decoded(&record.value))
 }
 
 /// Returns the revision of the newest message of any topic that retention removed before losses were numbered.

@@ -134,9 +134,7 @@ pub(super) fn read_tombstone(view: View<'_>, name: &str) -> Option<TopicState> {
 }
 
 fn bucket(view: View<'_>, name: &str) -> Vec<TopicTombstone> {
-    view.get(&global_key(TOMBSTONES, &[hash_to_byte(name)]))
-        .map(|record| decoded(&record.value))
-        .unwrap_or_default()
+    view.get(&global_key(TOMBSTONES, &[hash_to_byte(name)])).map_or_default(|record| decoded(&record.value))
 }
 
 /// Hashes a name to one byte by XOR-folding FNV-1a.

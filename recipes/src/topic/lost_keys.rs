@@ -87,7 +87,7 @@ pub(super) fn record_loss(
     let Some(key) = key else { return };
 
     let row = bucket_key(topic.name, &[bucket(key)]);
-    let mut lost: Vec<LostKey> = txn.get(&row).map(|record| decoded(&record.value)).unwrap_or_default();
+    let mut lost: Vec<LostKey> = txn.get(&row).map_or_default(|record| decoded(&record.value));
     lost.retain(|lost| *lost.key != *key);
     if lost.len() == KEYS_PER_BUCKET {
         nameless.add(&lost.remove(0));

@@ -80,7 +80,7 @@ fn changed_settings(
 ) -> Settings {
     let is_denied =
         change.dead_letter.is_none() && before.is_some_and(|it| it.is_dead_letter_denied.is_some());
-    let mut settings = change.apply_to(before.map(|it| it.settings.clone()).unwrap_or_default());
+    let mut settings = change.apply_to(before.map_or_default(|it| it.settings.clone()));
 
     let permitted = dead_letters::permitted_setting(name);
     let is_replaced = before.is_some_and(|it| it.settings.dead_letter == permitted);

@@ -67,7 +67,7 @@ fn next_record(rest: &mut &[u8]) -> Option<Record> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

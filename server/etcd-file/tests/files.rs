@@ -6,7 +6,7 @@ use std::io::Cursor;
 use coracle_etcd_file::{Error, KeyEntry, Lease, SnapshotChunks, SnapshotContents, read};
 use coracle_test_support::variables;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Made by `make-snapshot`.
 const ETCD_SNAPSHOT: &[u8] = include_bytes!("etcd.db");

@@ -52,7 +52,7 @@ impl OtlpSpan<'_> {
             trace_id: self.trace_id.into(),
             id: self.id.into(),
             trace_state: self.state.to_owned(),
-            parent_id: self.parent.map(Vec::from).unwrap_or_default(),
+            parent_id: self.parent.map_or_default(Vec::from),
             name: self.name.to_owned(),
             kind: if self.is_server { KIND_SERVER } else { KIND_INTERNAL },
             start_time_unix_nano: self.start,

@@ -140,8 +140,7 @@ mod tests {
                 let target =
                     if link.starts_with('#') { Some((*name).to_owned()) } else { linked_page(name, &link) };
                 let Some(target) = target.filter(|_| !is_external(&link)) else { continue };
-                let id =
-                    link.split_once('#').map(|(_, anchor)| format!("id=\"{anchor}\"")).unwrap_or_default();
+                let id = link.split_once('#').map_or_default(|(_, anchor)| format!("id=\"{anchor}\""));
                 if !rendered.get(&*target).is_some_and(|html| html.contains(&id)) {
                     broken.push(format!("{name}: {link}"));
                 }

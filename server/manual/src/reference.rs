@@ -169,7 +169,7 @@ fn curl(method: &str, path: &str, operation: &Value, params: &[&Value]) -> Strin
 fn example(param: &Value) -> String {
     match &param["example"] {
         Value::String(text) => text.clone(),
-        Value::Array(items) => items.first().map(|item| text(item).to_owned()).unwrap_or_default(),
+        Value::Array(items) => items.first().map_or_default(|item| text(item).to_owned()),
         other => other.to_string(),
     }
 }
@@ -307,7 +307,7 @@ fn text(value: &Value) -> &str {
 }
 
 fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
+    value.as_array().map_or_default(Vec::as_slice)
 }
 
 fn object(value: &Value) -> impl Iterator<Item = (&String, &Value)> {

@@ -85,7 +85,7 @@ async fn node_joins_through_a_sidecar_proxy() {
     let url = format!("http://localhost:{}", proxy.local_addr().unwrap().port());
     let backend = cluster.nodes[0].address();
     tokio::spawn(async move {
-        for connection in 0_u32.. {
+        for connection in 0..=u32::MAX {
             let mut near = proxy.accept().await.unwrap().0;
             let mut head = Vec::with_capacity(4096);
             near.read_buf(&mut head).await.unwrap();

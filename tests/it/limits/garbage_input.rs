@@ -6,7 +6,7 @@ use coracle_test_support::variables;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::raw;
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 

@@ -146,8 +146,8 @@ async fn disconnected_client_leaves_the_wait_queue() {
     let http = cluster.nodes[0].http().clone();
     let holder = open(&http).await;
     http.post(&format!("/v1/locks/l/acquire?session={holder}"), "").expect(200).await;
-    for n in 0..3 {
-        let node = cluster.nodes[n].http();
+    for node in &cluster.nodes {
+        let node = node.http();
         let session = open(node).await;
         let waiting = wait_for(node, "l", &session);
         waiters(&http, "l", 1).await;

@@ -79,7 +79,7 @@ async fn credentials_work(node: &Node) {
 /// Unpacks a fixture. Each file is stored as its name length (2 bytes) and content length (4 bytes), both little
 /// endian, followed by the name and the content.
 pub fn unpack(packed: &[u8], folder: &Path) {
-    let all = lz4_flex::decompress_size_prepended(packed).expect("a whole fixture");
+    let all = lz4_flex::block::decompress_size_prepended(packed).expect("a whole fixture");
     let mut rest = all.as_slice();
     while let Some((lengths, tail)) = rest.split_first_chunk::<6>() {
         let name = u16::from_le_bytes([lengths[0], lengths[1]]).into();

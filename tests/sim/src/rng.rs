@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rand::distr::uniform::{SampleRange, SampleUniform};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A deterministic random number generator.

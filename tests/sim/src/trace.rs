@@ -69,7 +69,7 @@ fn with<T>(change: impl FnOnce(&mut Trace) -> T) -> Option<T> {
 }
 
 pub fn now() -> Time {
-    CURRENT.with_borrow(|current| current.as_ref().map(|(began, _)| began.elapsed()).unwrap_or_default())
+    CURRENT.with_borrow(|current| current.as_ref().map_or_default(|(began, _)| began.elapsed()))
 }
 
 pub fn record(who: &str, subject: &str, what: impl Display) {

@@ -55,7 +55,7 @@ fn put(
     session: Option<&str>,
     wrong: &mut Vec<String>,
 ) {
-    let at = places.get(value).map(Vec::as_slice).unwrap_or_default();
+    let at = places.get(value).map_or_default(Vec::as_slice);
     match &op.outcome {
         Outcome::Ok { revision, answer: ActionResult::Written { version } } => {
             let fits = |(place, event): &(u64, &Event)| {
@@ -126,10 +126,7 @@ fn txn(
 ) {
     let (puts, deleted, otherwise) = branches;
     let at = |value: &str| {
-        places
-            .get(value)
-            .map(|at| at.iter().map(|(revision, _)| *revision).collect::<Vec<_>>())
-            .unwrap_or_default()
+        places.get(value).map_or_default(|at| at.iter().map(|(revision, _)| *revision).collect::<Vec<_>>())
     };
     let then: Vec<Vec<u64>> = puts.iter().map(|(_, value)| at(value)).collect();
     let other = at(&otherwise.1);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use coracle_test_support::wait;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use reqwest::Method;
 use serde_json::Value;
 use tokio::task::JoinHandle;

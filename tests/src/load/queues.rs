@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use coracle_test_support::wait;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 

@@ -57,7 +57,7 @@ pub async fn send(node: &HttpClient, action: &Action, key: Option<&str>) -> Atte
 fn request(node: &HttpClient, action: &Action) -> TestRequest {
     match action {
         Action::Put { key, value, if_match, session } => {
-            let session = session.as_ref().map(|session| format!("?session={session}")).unwrap_or_default();
+            let session = session.as_ref().map_or_default(|session| format!("?session={session}"));
             with_match(node.put(&format!("/v1/kv/{key}{session}"), value.clone()), *if_match)
         }
         Action::Delete { key, if_match } => with_match(node.delete(&format!("/v1/kv/{key}")), *if_match),

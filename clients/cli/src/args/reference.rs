@@ -52,7 +52,7 @@ fn write_command(text: &mut String, command: &Command, parent: &str) {
 
     let path = format!("{parent} {}", command.get_name());
     let level = if parent == "coracle" { "###" } else { "####" };
-    let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
+    let about = command.get_long_about().or(command.get_about()).map_or_default(ToString::to_string);
     writeln!(text, "\n{level} {path}\n\n{}.", inline(about.trim_end_matches('.'))).unwrap();
 
     let aliases: Vec<String> = command.get_all_aliases().map(|alias| format!("`{parent} {alias}`")).collect();
@@ -95,14 +95,14 @@ fn write_arguments<'a>(text: &mut String, arguments: impl Iterator<Item = &'a Ar
         text.push_str("\n| Argument | Description |\n|---|---|\n");
     }
     for arg in arguments {
-        let short = arg.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
+        let short = arg.get_short().map_or_default(|short| format!("-{short}, "));
         writeln!(text, "| {} | {} |", inline(&format!("`{short}{arg}`")), inline(&describe(arg))).unwrap();
     }
 }
 
 /// The help of an argument, with the values, variable and default that clap appends to it.
 fn describe(arg: &Arg) -> String {
-    let mut text = arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default();
+    let mut text = arg.get_long_help().or(arg.get_help()).map_or_default(ToString::to_string);
     if !arg.get_action().takes_values() {
         return text;
     }

@@ -149,7 +149,7 @@ async fn run_until_stopped(
 
     let client = Coracle::builder()
         .endpoints(nodes.iter().map(|node| &node.url))
-        .tls(tls.map(DevCertificates::client).unwrap_or_default())
+        .tls(tls.map_or_default(DevCertificates::client))
         .build()?;
 
     println!("\nThe demo is running. Open {}/ in a browser.", nodes[0].url);
@@ -240,7 +240,7 @@ async fn wait_until_ready(nodes: &mut [DevNode], tls: Option<&DevCertificates>) 
     for node in nodes {
         let client = Coracle::builder()
             .endpoints([&node.url])
-            .tls(tls.map(DevCertificates::client).unwrap_or_default())
+            .tls(tls.map_or_default(DevCertificates::client))
             .deadline(Duration::from_millis(500))
             .attempt_timeout(Duration::from_millis(500))
             .build()?;
@@ -281,7 +281,7 @@ fn print_hints(nodes: &[DevNode], tls: Option<&DevCertificates>) {
         println!("{}", node.summary());
     }
 
-    let variables = tls.map(|tls| format!("\n  export {}", tls.variables())).unwrap_or_default();
+    let variables = tls.map_or_default(|tls| format!("\n  export {}", tls.variables()));
     let curl = if tls.is_some() { r#"curl --cacert "$CORACLE_CACERT""# } else { "curl" };
     println!(
         "\nConsole: {first}/\n\nTry:\n  export C={first} CORACLE_URL={all}{variables}\n  \
@@ -313,7 +313,7 @@ async fn monitor(nodes: &mut [DevNode], respawn: bool, signals: &Signals) {
                 Ok(process) => node.process = process,
                 Err(failure) => {
                     report!("coracle: cannot restart {}", node.name);
-                    failure.report();
+                    let _ = failure.report();
                     return;
                 }
             }

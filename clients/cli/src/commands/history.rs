@@ -64,7 +64,7 @@ pub async fn run(connection: &Connection, args: HistoryArgs) -> Result<(), Failu
     if history.next_cursor.is_some() {
         report!("coracle: stopped at {} events; raise --limit to search older ones", args.limit);
     } else if history.compact_revision > 0 {
-        let since = history.since.map(|since| format!(", before {since},")).unwrap_or_default();
+        let since = history.since.map_or_default(|since| format!(", before {since},"));
         report!(
             "coracle: the events up to revision {}{since} are no longer retained",
             history.compact_revision

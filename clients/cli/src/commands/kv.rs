@@ -198,7 +198,7 @@ async fn get(connection: &Connection, args: KvGetArgs) -> Result<(), Failure> {
     };
     let entry = found.ok_or_else(|| not_found(bytes(&args.key)))?;
 
-    let value = entry.value.clone().map(|value| value.bytes).unwrap_or_default();
+    let value = entry.value.clone().map_or_default(|value| value.bytes);
     // The default output is the value's bytes, even on a terminal.
     match connection.output().format_or(OutputFormat::Raw) {
         OutputFormat::Raw => output::value(&value),
@@ -226,13 +226,13 @@ fn hint_if_prefix(key: &[u8]) {
 fn fields(entry: &ListedEntry) -> Vec<(&'static str, String)> {
     let value = entry.value.as_ref();
     let mut fields = vec![
-        ("value", value.map(|value| readable(&value.bytes)).unwrap_or_default()),
+        ("value", value.map_or_default(|value| readable(&value.bytes))),
         ("key", readable(entry.key.as_bytes())),
-        ("content type", value.map(|value| value.content_type.clone()).unwrap_or_default()),
+        ("content type", value.map_or_default(|value| value.content_type.clone())),
         ("create revision", entry.create_revision.to_string()),
         ("mod revision", entry.mod_revision.to_string()),
         ("version", entry.version.to_string()),
-        ("session", entry.session.map(|session| session.to_string()).unwrap_or_default()),
+        ("session", entry.session.map_or_default(|session| session.to_string())),
     ];
     fields.extend(entry.expires_at.map(|time| ("expires at", time.to_string())));
     fields

@@ -148,13 +148,13 @@ fn row(session: &SessionBrief) -> Vec<String> {
         session.id.to_string(),
         state(session.state).to_owned(),
         session.ttl.to_string(),
-        session.valid_for.map(|left| left.to_string()).unwrap_or_default(),
-        session.progress.as_ref().map(|progress| format!("{}%", progress.percent)).unwrap_or_default(),
+        session.valid_for.map_or_default(|left| left.to_string()),
+        session.progress.as_ref().map_or_default(|progress| format!("{}%", progress.percent)),
         session.counts.holds.to_string(),
         session.counts.waits.to_string(),
         session.counts.items.to_string(),
         session.counts.keys.to_string(),
-        session.name.as_deref().map(|name| readable(name.as_bytes())).unwrap_or_default(),
+        session.name.as_deref().map_or_default(|name| readable(name.as_bytes())),
     ]
 }
 
@@ -163,13 +163,13 @@ async fn show(connection: &Connection, id: SessionId) -> Result<(), Failure> {
 
     let mut fields = vec![
         ("session", session.id.to_string()),
-        ("name", session.name.as_deref().map(|name| readable(name.as_bytes())).unwrap_or_default()),
+        ("name", session.name.as_deref().map_or_default(|name| readable(name.as_bytes()))),
         ("state", state(session.state).to_owned()),
         ("ttl", session.ttl.to_string()),
-        ("left", session.valid_for.map(|left| left.to_string()).unwrap_or_default()),
+        ("left", session.valid_for.map_or_default(|left| left.to_string())),
     ];
     if let Some(progress) = &session.progress {
-        let note = progress.note.as_deref().map(|note| readable(note.as_bytes())).unwrap_or_default();
+        let note = progress.note.as_deref().map_or_default(|note| readable(note.as_bytes()));
         fields.push(("progress", format!("{}% {note}", progress.percent)));
     }
     if let Some(since) = session.stalled_since {

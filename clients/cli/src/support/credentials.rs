@@ -125,7 +125,7 @@ impl CredentialArgs {
         Ok(CliCredentials::User {
             name: name.to_owned(),
             file,
-            password: password.map(OnceLock::from).unwrap_or_default(),
+            password: password.map_or_default(OnceLock::from),
         })
     }
 }

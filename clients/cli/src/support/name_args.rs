@@ -19,7 +19,7 @@ pub struct PrefixArg {
 impl PrefixArg {
     /// Returns the prefix. `P`, `--prefix P` and `P --prefix` are equivalent. Fails if two prefixes are given.
     pub fn bytes(&self) -> Result<&[u8], Failure> {
-        match [&self.word, &self.prefix].map(|given| given.as_deref().map(bytes).unwrap_or_default()) {
+        match [&self.word, &self.prefix].map(|given| given.as_deref().map_or_default(bytes)) {
             [given, b""] | [b"", given] => Ok(given),
             _ => Err(Failure::Usage("two prefixes were given: specify only one".into())),
         }

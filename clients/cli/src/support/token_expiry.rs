@@ -11,7 +11,7 @@ const SILENT: u64 = u64::MAX;
 /// Warns on standard error that the access token expires soon.
 pub fn warn_token_expiry(expires: Instant) {
     let update = |last| (last != SILENT && last != expires.unix_ms()).then_some(expires.unix_ms());
-    if WARNED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update).is_ok() {
+    if WARNED.try_update(Ordering::Relaxed, Ordering::Relaxed, update).is_ok() {
         report!(
             "coracle: warning: the access token expires at {expires}. Switch to its replacement, run `coracle token rotate`, or ask an administrator for a new one"
         );

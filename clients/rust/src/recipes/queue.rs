@@ -300,7 +300,7 @@ impl Queue {
 
     /// The server checks a barrier queue's `guard` against `token`, and the fence's own claim against `If-Held`.
     fn guarded_call(&self, action: &str, fence: Option<&Fence>) -> ApiCall {
-        let fences = fence.map(std::slice::from_ref).unwrap_or_default();
+        let fences = fence.map_or_default(std::slice::from_ref);
         self.write_call(action).query_some("token", fence.map(Fence::token)).fences(fences)
     }
 

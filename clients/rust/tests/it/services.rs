@@ -195,8 +195,7 @@ fn watch_updates_accumulate_into_the_instance_list() {
     };
     let at = |id: &str| instance(1).replace(r#""id":"a""#, &format!(r#""id":"{id}""#));
     let event = |id: &str, value: Option<String>| {
-        let value =
-            value.map(|v| format!(r#","value":{v},"content_type":"application/json""#)).unwrap_or_default();
+        let value = value.map_or_default(|v| format!(r#","value":{v},"content_type":"application/json""#));
         format!(
             r#"{{"type":"change","revision":3,"time":"2026-11-22T05:40:11Z","events":[{{"family":"services","op":"x","name":"web","item":"{id}"{value}}}]}}"#
         )

@@ -87,7 +87,7 @@ pub async fn sweep(node: Arc<NodeInner>) {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut saving: Option<runtime::Task<()>> = None;
 
-    for round in 1_u64.. {
+    for round in 1..=u64::MAX {
         tick.tick().await;
         let now = Instant::now();
         node.shared.index.expire(now);

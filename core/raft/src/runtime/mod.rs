@@ -25,7 +25,7 @@ use coracle_store::{FeatureLevel, Reply, Store, Timestamp};
 use futures::future::BoxFuture;
 use rand::distr::{Distribution, StandardUniform};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::runtime::files::FileSystem;
 use crate::types::Entry;

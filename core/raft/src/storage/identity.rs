@@ -107,7 +107,7 @@ impl NodeIdentity {
 
     fn serialize(&self) -> String {
         // Before the mandatory lines, so that a truncated file cannot lose it unnoticed.
-        let peer_auth = self.requires_peer_auth.map(|it| format!("peer-auth {it}\n")).unwrap_or_default();
+        let peer_auth = self.requires_peer_auth.map_or_default(|it| format!("peer-auth {it}\n"));
         let mut text = format!(
             "# Coracle data directory. Do not copy it to another node.\n{peer_auth}format {}\ncluster {:032x}\nnode {}\nfounder {}\nvotes {}\n",
             self.format, self.cluster, self.node, self.is_initial_member, self.votes

@@ -103,7 +103,7 @@ impl TracedRequest {
     #[must_use]
     pub fn take_times(&self) -> StageTimes {
         let times = self.times.as_ref().map(|times| times.lock().unwrap_or_else(PoisonError::into_inner));
-        times.map(|mut times| std::mem::take(&mut *times)).unwrap_or_default()
+        times.map_or_default(|mut times| std::mem::take(&mut *times))
     }
 }
 

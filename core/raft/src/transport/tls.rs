@@ -126,7 +126,7 @@ impl ClientPortTls {
             connectors: Vec::new(),
             allows_plain: false,
             checks_address: false,
-            revoked: trust.map(|trust| trust.revoked()).unwrap_or_default(),
+            revoked: trust.map_or_default(|trust| trust.revoked()),
         })
     }
 }

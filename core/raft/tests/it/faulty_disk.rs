@@ -93,7 +93,7 @@ impl DatabaseOpener for Disk {
     fn open(&self, path: &Path, create: bool) -> io::Result<Box<dyn StorageBackend>> {
         let file = OpenOptions::new().read(true).write(true).create_new(create).open(path)?;
         *self.0.image.lock().unwrap() = Image { durable: std::fs::read(path)?, unsynced: Vec::new() };
-        Ok(Box::new(File { file: FileBackend::new(file).unwrap(), disk: self.0.clone() }))
+        Ok(Box::new(File { file: FileBackend::new(file), disk: self.0.clone() }))
     }
 }
 
@@ -104,21 +104,21 @@ struct File {
 }
 
 impl StorageBackend for File {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.disk.powered()?;
         self.disk.image.lock().unwrap().unsynced.push(Operation::Length(len));
         self.file.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.disk.powered()?;
         let mut image = self.disk.image.lock().unwrap();
         let mut operations = std::mem::take(&mut image.unsynced);
@@ -131,23 +131,23 @@ impl StorageBackend for File {
         for operation in operations {
             operation.apply(&mut image.durable, usize::MAX);
         }
-        if lost.is_some() { Err(io::Error::other("a write was lost")) } else { Ok(()) }
+        if lost.is_some() { Err(io::Error::other("a write was lost").into()) } else { Ok(()) }
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.disk.powered()?;
         // redb overwrites its header in place whenever it opens a file, which works on a full disk.
         let length = if offset == 0 { 0 } else { data.len() as u64 };
         let room = self.disk.room.load(Ordering::Relaxed);
         if room < length {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         self.disk.room.store(room - length, Ordering::Relaxed);
         self.disk.image.lock().unwrap().unsynced.push(Operation::Write(offset, data.to_vec()));
         self.file.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

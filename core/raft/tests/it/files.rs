@@ -8,7 +8,7 @@ use coracle_raft::runtime::files::sim::{DataLoss, Operation, SimDisk};
 use coracle_raft::runtime::files::{DiskSpace, File, FileSystem, NativeFileSystem, OpenMode};
 use coracle_raft::storage::checkpoint::{Checkpoint, DatabaseOpener, Options};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const FILE: &str = "/d/f";
 
@@ -39,7 +39,7 @@ fn step(files: &dyn FileSystem, root: &Path, seed: u64) -> std::io::Result<()> {
         2 => files.create_dir(&root.join("d")),
         3 => files.remove_dir(&root.join("d")),
         4..6 => files.open_as(&path, how)?.allocate(at),
-        6..9 => files.open_as(&path, how)?.into_database()?.set_len(at),
+        6..9 => Ok(files.open_as(&path, how)?.into_database()?.set_len(at)?),
         _ => files.open_as(&path, how)?.write_at(&[&bytes], at),
     }
 }

@@ -67,7 +67,7 @@ impl EntryContext<'_> {
             (None | Some(false), _) => (value, content_type),
         };
 
-        let kept = current.as_ref().map(|current| current.lifetime).unwrap_or_default();
+        let kept = current.as_ref().map_or_default(|current| current.lifetime);
         let lifetime = match (deadline, &attach) {
             (Some(deadline), Attach::None) => KeyLifetime::Deadline(self.txn.resolve_deadline(deadline)?),
             (Some(deadline), Attach::Keep) if self.txn.level().default_deadlines() => match kept {

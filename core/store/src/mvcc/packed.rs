@@ -176,7 +176,8 @@ fn split<K: Clone, V>(leaf: &mut Leaf<K, V>) -> Option<(K, Leaf<K, V>)> {
 /// Returns the position of `key`, or the position at which it belongs. A scan is faster than a binary search here,
 /// because the CPU can load the next cache lines early.
 fn search<K: Ord, V>(entries: &[(K, V)], key: &K) -> Result<usize, usize> {
-    let skipped = GROWTH * entries.chunks_exact(GROWTH).take_while(|run| run[GROWTH - 1].0 < *key).count();
+    let skipped =
+        GROWTH * entries.as_chunks::<GROWTH>().0.iter().take_while(|run| run[GROWTH - 1].0 < *key).count();
     for (position, (other, _)) in entries.iter().enumerate().skip(skipped) {
         match other.cmp(key) {
             std::cmp::Ordering::Less => {}

@@ -397,13 +397,13 @@ impl Script {
 
     fn outcome(&self, outcome: &Outcome) -> String {
         let previous = |record: &Option<Record>| {
-            record.as_ref().map(|record| format!(" previous=({})", self.record(record))).unwrap_or_default()
+            record.as_ref().map_or_default(|record| format!(" previous=({})", self.record(record)))
         };
         match outcome {
             Outcome::Etcd(_) => unreachable!("no script speaks etcd"),
             Outcome::None => "ok".into(),
             Outcome::Put(put) => {
-                let session = put.session.map(|id| format!(" session={}", self.who(id))).unwrap_or_default();
+                let session = put.session.map_or_default(|id| format!(" session={}", self.who(id)));
                 format!(
                     "put {} version={}{session}{}",
                     self.name(&put.key),
@@ -437,7 +437,7 @@ impl Script {
     }
 
     fn record(&self, record: &Record) -> String {
-        let session = record.session().map(|id| format!(" session={}", self.who(id))).unwrap_or_default();
+        let session = record.session().map_or_default(|id| format!(" session={}", self.who(id)));
         let value = if record.value.len() > 32 {
             format!("{} bytes", record.value.len())
         } else {
@@ -448,8 +448,8 @@ impl Script {
     }
 
     fn session(&self, session: &Session) -> String {
-        let progress = session.progress.map(|progress| format!(" progress={progress}")).unwrap_or_default();
-        let note = session.note.as_ref().map(|note| format!(" note={note}")).unwrap_or_default();
+        let progress = session.progress.map_or_default(|progress| format!(" progress={progress}"));
+        let note = session.note.as_ref().map_or_default(|note| format!(" note={note}"));
         let private = if session.private { " private" } else { "" };
         let since = |what: &str, at: Option<Timestamp>| at.map(|at| format!(" {what}={}ms", at.0));
         let stalled = since("stalled", session.stalled).unwrap_or_default();

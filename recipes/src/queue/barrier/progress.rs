@@ -246,7 +246,7 @@ pub fn items(
 }
 
 fn head(view: View<'_>, keys: &QueueKeys) -> QueueHead {
-    view.get(&keys.head()).map(|record| decoded(&record.value)).unwrap_or_default()
+    view.get(&keys.head()).map_or_default(|record| decoded(&record.value))
 }
 
 fn generation(view: View<'_>, keys: &QueueKeys, slot: u64) -> Option<Generation> {

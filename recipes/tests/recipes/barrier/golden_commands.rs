@@ -121,7 +121,7 @@ impl GoldenCommands for Commands {
             barrier::Outcome::Barrier { is_changed: false } => "as it was".into(),
             barrier::Outcome::Passed(passed) => {
                 let who = passed.session.map_or("nobody", |session| script.who(session));
-                let index = passed.index.map(|index| format!(" index={index}")).unwrap_or_default();
+                let index = passed.index.map_or_default(|index| format!(" index={index}"));
                 format!("passed {} by={who} generation={}{index}", passed.id, passed.generation)
             }
             barrier::Outcome::Waiting(place) => waiting(place),
@@ -162,7 +162,6 @@ fn claim(script: &mut Script, words: &mut script::CommandArgs, barrier: Box<str>
 }
 
 fn waiting(place: &PartyPosition) -> String {
-    let generation =
-        place.generation.map(|generation| format!(" generation={generation}")).unwrap_or_default();
+    let generation = place.generation.map_or_default(|generation| format!(" generation={generation}"));
     format!("waiting {} of {} position={}{generation}", place.waiting, place.parties, place.position)
 }

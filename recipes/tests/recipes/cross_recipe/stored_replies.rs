@@ -34,8 +34,7 @@ fn stored_reply_bytes(driver: &Driver) -> usize {
 
 /// Sends two messages, and returns the operation that receives them.
 fn receive_two(driver: &mut Driver, at_most_once: bool) -> Operation {
-    let messages =
-        [b'a', b'b'].map(|byte| Message { value: vec![byte; BODY_BYTES].into(), ..message() }).into();
+    let messages = b"ab".map(|byte| Message { value: vec![byte; BODY_BYTES].into(), ..message() }).into();
     let send = Send { queue: "q".into(), messages, attach: Attach::None, generation: None, replaces: None };
     driver.run(&Operation::Queue(queue::Operation::Send(send))).unwrap();
     receive_two_from_queue(at_most_once)

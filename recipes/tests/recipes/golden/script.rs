@@ -279,8 +279,8 @@ impl Script {
     fn event(&self, event: &Event) -> Option<String> {
         if let Some(described) = describe(event) {
             let who = described.session.map_or("-", |id| self.who(id));
-            let token = described.token.map(|token| format!(" token={token}")).unwrap_or_default();
-            let item = described.item.map(|item| format!(" item={item}")).unwrap_or_default();
+            let token = described.token.map_or_default(|token| format!(" token={token}"));
+            let item = described.item.map_or_default(|item| format!(" item={item}"));
             return Some(format!("{} {}{item} {who}{token}", described.op, described.name));
         }
         match (event.key.resource_type(), &event.record) {

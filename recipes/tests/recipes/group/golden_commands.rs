@@ -19,8 +19,7 @@ impl GoldenCommands for Commands {
                 let seen = group::read(view, &name);
                 let mut text = format!("size={} view={}", seen.size, seen.view);
                 for (id, session, member) in group::members(view, &name) {
-                    let progress =
-                        member.progress.map(|done| format!(" progress={done}")).unwrap_or_default();
+                    let progress = member.progress.map_or_default(|done| format!(" progress={done}"));
                     let who = script.who(session);
                     let payload = String::from_utf8_lossy(&member.payload);
                     let _ = write!(text, "\n{id} by={who} payload={payload:?}{progress}");

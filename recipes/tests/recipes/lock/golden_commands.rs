@@ -180,7 +180,7 @@ fn holds(script: &Script, holds: &[Hold]) -> String {
 }
 
 fn waiting(script: &Script, place: &LockPosition) -> String {
-    let closed = place.closed_until.map(|until| format!(" closed until={}ms", until.0)).unwrap_or_default();
+    let closed = place.closed_until.map_or_default(|until| format!(" closed until={}ms", until.0));
     format!("waiting position={} behind=[{}]{closed}", place.position, holds(script, &place.blockers))
 }
 

@@ -175,7 +175,7 @@ impl GoldenCommands for Commands {
                 format!("waiting {} {}{}", ticket(*place), script.who(*session), acked(acks))
             }
             queue::Outcome::Settled { were_current: settled, visibility: span } => {
-                let span = span.map(|span| format!(" for {}ms", span.0)).unwrap_or_default();
+                let span = span.map_or_default(|span| format!(" for {}ms", span.0));
                 format!("settled {settled:?}{span}")
             }
             queue::Outcome::Moved { count, has_more } => {
@@ -187,7 +187,7 @@ impl GoldenCommands for Commands {
                 format!("redriven {count}{}", skipped.collect::<String>())
             }
             queue::Outcome::Redriven(count, next) => {
-                let next = next.map(|id| format!(", perhaps more behind {id}")).unwrap_or_default();
+                let next = next.map_or_default(|id| format!(", perhaps more behind {id}"));
                 format!("redriven {count}{next}")
             }
             queue::Outcome::Configured { is_new } => {
@@ -264,8 +264,8 @@ fn item(script: &Script, item: &MessageDetails) -> String {
             write!(text, " delayed until={}{}", time(*until), if *retry { " retry" } else { "" })
         }
         MessageStatus::InFlight { since, until, session, delivery, assigned } => {
-            let until = until.map(|until| format!(" until={}", time(until))).unwrap_or_default();
-            let session = session.map(|id| format!(" session={}", script.who(id))).unwrap_or_default();
+            let until = until.map_or_default(|until| format!(" until={}", time(until)));
+            let session = session.map_or_default(|id| format!(" session={}", script.who(id)));
             let assigned = if *assigned { " assigned" } else { "" };
             write!(text, " in_flight since={} delivery={delivery}{until}{session}{assigned}", time(*since))
         }
@@ -393,7 +393,7 @@ fn place(place: Option<&queue::GenerationInfo>) -> String {
         queue::BarrierMessageRole::Batch => " batch",
         queue::BarrierMessageRole::Finalizer => " finalizer",
     };
-    let ordinal = place.ordinal.map(|ordinal| format!(" ordinal={ordinal}")).unwrap_or_default();
+    let ordinal = place.ordinal.map_or_default(|ordinal| format!(" ordinal={ordinal}"));
     format!("{role} generation={}{ordinal}/{}", place.generation, place.size)
 }
 

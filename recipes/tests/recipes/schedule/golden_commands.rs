@@ -67,7 +67,7 @@ impl GoldenCommands for Commands {
             "postpone" => Action::Postpone(words.text("reason").into()),
             other => panic!("{other} is no operation of a schedule"),
         };
-        let current = || schedule::read(script.store.view(), &name).map(|it| it.defined).unwrap_or_default();
+        let current = || schedule::read(script.store.view(), &name).map_or_default(|it| it.defined);
         let defined = words.number("defined").map_or_else(current, Revision);
         Some(schedule::Operation::Step(Step { name, defined, due: time(words, "due"), action }).into())
     }

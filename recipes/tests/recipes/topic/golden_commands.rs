@@ -81,7 +81,7 @@ impl GoldenCommands for Commands {
                 );
                 while lags.count(lags.scan(view, false)) {}
                 let topic::Lag { messages: lag, oldest, .. } = lags.finish().next().expect("one").2;
-                let oldest = oldest.map(|at| format!(" oldest={}ms", at.0)).unwrap_or_default();
+                let oldest = oldest.map_or_default(|at| format!(" oldest={}ms", at.0));
                 let consumer = topic::consumer(view, &name);
                 let consumer =
                     consumer.map(|(id, since, _)| format!(" consumer={} since=@{since}", script.who(id)));

@@ -219,8 +219,7 @@ fn dead_letters(
     let origin = topic::message(view, &holder, seq).and_then(|it| it.message.dead).map(|it| it.subscription);
     let source = origin
         .filter(|origin| origin.subject == name.subject)
-        .map(|origin| format!(", the oldest from the subscription {}", quoted(&origin.name)))
-        .unwrap_or_default();
+        .map_or_default(|origin| format!(", the oldest from the subscription {}", quoted(&origin.name)));
 
     if named.is_some() {
         // That topic may hold other messages, and the caller may not be allowed to read it.

@@ -276,7 +276,7 @@ impl ClaimRequest {
     }
 
     fn claimed_resources<C: Claim>(&self, claim: &C, session: SessionId) -> Vec<ClaimedResource> {
-        let resources = self.requester.map(|_| claim.claimed_resources(session)).unwrap_or_default();
+        let resources = self.requester.map_or_default(|_| claim.claimed_resources(session));
         resources.into_iter().map(|(resource, _)| resource).collect()
     }
 }

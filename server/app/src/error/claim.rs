@@ -87,7 +87,7 @@ pub fn blocker_name(blockers: &[Blocker]) -> String {
         "" => by.session.to_string(),
         owner => owner.to_owned(),
     };
-    blockers.first().map(name).unwrap_or_default()
+    blockers.first().map_or_default(name)
 }
 
 /// The `fence_stale` error, for a guard whose fencing token belongs to no current hold.

@@ -186,7 +186,7 @@ pub(crate) fn private_session_lost(session: SessionId) -> ApiError {
 /// The `too_large` error for the limit named `limit`.
 #[must_use]
 pub fn too_large(limit: &str, max: u64, actual: Option<u64>) -> ApiError {
-    let formatted = actual.map(|a| format!(" actual={a}")).unwrap_or_default();
+    let formatted = actual.map_or_default(|a| format!(" actual={a}"));
     let remedy = match limit {
         "rollback_keys" => {
             "; deleted keys and keys with a session count too, so roll back subfolders one at a time"

@@ -152,7 +152,6 @@ pub fn one_or(name: Option<String>, all: impl ListNames) -> impl ListNames {
 }
 
 /// Lists only `name`.
-#[must_use]
 pub fn only(name: String) -> impl ListNames {
     one_or(Some(name), |_: View<'_>, _: Option<&str>, _: usize| Vec::new())
 }

@@ -238,7 +238,7 @@ impl Claim for MultiLockClaim {
 
     fn withdraw_operation(&self, session: SessionId) -> recipes::Operation {
         // Leaving one wait queue leaves all of them.
-        let lock = self.0.locks.first().map(|(name, _)| name.clone()).unwrap_or_default();
+        let lock = self.0.locks.first().map_or_default(|(name, _)| name.clone());
         Operation::Withdraw(Held { lock, session, token: None }).into()
     }
 

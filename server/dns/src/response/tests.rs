@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use coracle_test_support::variables;
 use hickory_proto::op::{Message, MessageType, Query};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

@@ -54,12 +54,12 @@ pub fn self_stats(app: &App, with_counts: bool) -> Value {
     };
 
     json!({
-        "name": member::read(app, app.id()).map(|it| it.member.name).unwrap_or_default(),
+        "name": member::read(app, app.id()).map_or_default(|it| it.member.name),
         "id": id(app.id()),
         "state": if leader == Some(app.id()) { "StateLeader" } else { "StateFollower" },
         "startTime": began(figures.uptime),
         "leaderInfo": {
-            "leader": leader.map(id).unwrap_or_default(),
+            "leader": leader.map_or_default(id),
             "uptime": format!("{:.3}s", figures.leader_age.as_secs_f64()),
             "startTime": began(figures.leader_age),
         },

@@ -95,7 +95,7 @@ impl<T: SettingValue> SettingValue for Option<T> {
         Self::parse(text)
     }
     fn show(&self) -> String {
-        self.as_ref().map(T::show).unwrap_or_default()
+        self.as_ref().map_or_default(T::show)
     }
 }
 

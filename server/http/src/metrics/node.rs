@@ -10,7 +10,7 @@ use super::samples::{Samples, seconds};
 use crate::response::wire::cluster_id;
 
 pub fn consensus(page: &mut Samples<'_>, status: &NodeStatus, figures: &NodeMetrics) -> fmt::Result {
-    let incarnation = status.incarnation.map(|id| id.to_string()).unwrap_or_default();
+    let incarnation = status.incarnation.map_or_default(|id| id.to_string());
     let identity = [("cluster_id", cluster_id(status.cluster)), ("incarnation", incarnation)];
     page.gauges("cluster_info", "Always 1, with the cluster that this node belongs to", [(identity, 1)])?;
     page.gauge("epoch", "When the cluster was last restored, in seconds since 1970, or 0", status.epoch)?;

@@ -40,7 +40,7 @@ fn convert_to_stream(response: &mut Response, last_id: Option<u64>) {
     let problem = escape_line_separators(&problem);
     let data = format!(r#"{{"type":"error","problem":{}}}"#, String::from_utf8_lossy(&problem));
     // Some clients forget their position when an event has no ID.
-    let id = last_id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+    let id = last_id.map_or_default(|id| format!("id: {id}\n"));
     *response.body_mut() = format!("retry: 1000\nevent: error\n{id}data: {data}\n\n").into();
     *response.status_mut() = StatusCode::OK;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));

@@ -99,7 +99,7 @@ impl Context {
     /// Builds the [`Caller`] of a write, and rejects the parameters that are left.
     pub(super) fn write_caller(&mut self, headers: &HeaderMap, body: &[u8]) -> HandlerResult<Caller> {
         let WriteParams { if_held, idempotency_key } = self.parse(headers)?;
-        let guards = if_held.map(|it| it.0).unwrap_or_default();
+        let guards = if_held.map_or_default(|it| it.0);
         let mut caller = Caller { guards, shared_entry: self.shared_entry.take(), ..self.plain_caller() };
         if let Some(key) = idempotency_key {
             if key.is_empty() || key.len() > limits::IDEMPOTENCY_KEY_BYTES {

@@ -242,7 +242,7 @@ pub fn example(path: &str, operation: &Value, also: Option<&Value>, extra: &str,
     }
     let content = operation["requestBody"]["content"].as_object().into_iter().flatten().next();
     let body = content.map(|(_, content)| &content["example"]).filter(|sample| !sample.is_null());
-    let body = body.map(text).unwrap_or_default();
+    let body = body.map_or_default(text);
     let query: Vec<_> = query.iter().map(|(name, value)| format!("{name}={value}")).collect();
     Example { target: format!("{target}?{}", query.join("&")), headers, body }
 }

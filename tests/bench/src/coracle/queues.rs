@@ -51,7 +51,7 @@ impl Client {
 
     /// Receives the next message and acknowledges the previous one in the same call, as a worker would.
     pub(super) async fn receive_next(&mut self) -> Result<()> {
-        let acks = self.receipts.first().map(|receipt| format!("&acks={receipt}")).unwrap_or_default();
+        let acks = self.receipts.first().map_or_default(|receipt| format!("&acks={receipt}"));
         let path = format_args!("/v1/queues/{}/receive?wait=10s&max=1{acks}", self.queue);
         let body = post(&mut self.connection, path, b"").await?;
         let refused = b"\"ok\":false";

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use coracle_test_support::{variables, wait};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::{closed, errors, example, prints, revision, run};

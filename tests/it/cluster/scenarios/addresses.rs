@@ -1,6 +1,6 @@
 //! Simulates members on other machines with other addresses and ports of this machine.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::operator::Operator;
 use super::steps::any_order;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::node::Node;
-use rand::Rng;
+use rand::RngExt;
 
 use super::invariants;
 use super::operator::Operator;

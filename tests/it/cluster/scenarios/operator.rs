@@ -10,7 +10,7 @@ use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::node::Node;
 use coracle_tests::{files, program};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::task::JoinHandle;

@@ -1,7 +1,7 @@
 //! Defines the operator's actions, with one function for each step.
 
 use futures::future::BoxFuture;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::operator::Operator;

@@ -18,7 +18,7 @@ use coracle_tests::load::{Workload, WorkloadConfig};
 use coracle_tests::rounds::Rounds;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::injection::{Fault, NODES, Victims};
 

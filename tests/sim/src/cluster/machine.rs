@@ -183,7 +183,7 @@ impl Machine {
     pub(super) async fn supervise(self: Rc<Self>, cluster: Rc<Cluster>) {
         let name = &self.host.name;
         let rng = cluster.rng.derive(&self.host.name);
-        for run in 0_u32.. {
+        for run in 0..=u32::MAX {
             rng.sleep_millis(0..=200).await;
             until(|| self.held_down.get() == 0).await;
             trace::record(name, "", "starts");

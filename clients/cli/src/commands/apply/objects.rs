@@ -72,10 +72,7 @@ pub async fn topic<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
         keep_data(
             "topic config",
             &[
-                (
-                    "max_age",
-                    cuts(before.max_age, after.max_age, stored.first_time.map(age).unwrap_or_default()),
-                ),
+                ("max_age", cuts(before.max_age, after.max_age, stored.first_time.map_or_default(age))),
                 ("max_bytes", cuts(met(before.max_bytes), after.max_bytes, stored.bytes)),
                 ("max_messages", cuts(met(before.max_messages), after.max_messages, stored.messages)),
                 ("max_per_key", cuts(before.max_per_key, after.max_per_key, stored.messages)),

@@ -49,14 +49,14 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
     let mut healths: Vec<_> = members.iter().map(|member| member_health(member, &probes)).collect();
     for probe in &probes {
         let Some(other) = probe.other_cluster else { continue };
-        let own = own.map(|own| own.to_string()).unwrap_or_default();
+        let own = own.map_or_default(|own| own.to_string());
         report!(
             "coracle: the URLs lead to different clusters: {} belongs to \"{other}\", but {} to \"{own}\". Stop the one that was replaced, or correct the URLs",
             probe.url,
             client.endpoint()
         );
         if healths.iter().all(|health| health.url != probe.url) {
-            let name = probe.status.as_ref().map(|status| status.name.clone()).unwrap_or_default();
+            let name = probe.status.as_ref().map_or_default(|status| status.name.clone());
             healths.push(probe.row(name, None));
         }
     }
@@ -92,7 +92,7 @@ fn table_row(health: &MemberHealth) -> Vec<String> {
         health.name.clone(),
         health.ready.to_string(),
         health.milliseconds.to_string(),
-        health.revision.map(|revision| revision.to_string()).unwrap_or_default(),
+        health.revision.map_or_default(|revision| revision.to_string()),
         health.leader.clone().unwrap_or_default(),
         health.url.clone(),
         health.problem.clone().unwrap_or_default(),

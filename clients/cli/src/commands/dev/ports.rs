@@ -20,7 +20,7 @@ pub fn ports(base: u16, index: u16) -> (u16, u16) {
 pub fn check(base: u16, nodes: u16) -> Result<(), Failure> {
     let Some((port, error)) = first_unavailable(base, nodes) else { return Ok(()) };
     let free = (base..=BASE_MAX).step_by(1000).find(|base| first_unavailable(*base, nodes).is_none());
-    let example = free.map(|base| format!(" {base}")).unwrap_or_default();
+    let example = free.map_or_default(|base| format!(" {base}"));
     let cause = match error.kind() {
         io::ErrorKind::AddrInUse => "is in use by another process".to_owned(),
         _ => format!("cannot be used: {error}"),

@@ -151,6 +151,6 @@ async fn put(
     let path = path.split('/').map(encode).collect::<Vec<_>>().join("/");
     let contents =
         entry.value.as_deref().map_or("dir=true".to_owned(), |value| format!("value={}", encode(value)));
-    let ttl = entry.ttl.map(|seconds| format!("&ttl={}", seconds.max(1))).unwrap_or_default();
+    let ttl = entry.ttl.map_or_default(|seconds| format!("&ttl={}", seconds.max(1)));
     here.call_v2(&format!("/v2/keys{path}"), Some(contents + &ttl)).await
 }

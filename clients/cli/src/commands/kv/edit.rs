@@ -31,7 +31,7 @@ pub async fn run(connection: &Connection, args: KvEditArgs) -> Result<(), Failur
     let key = bytes(&args.key);
     let before = kv.get(key).await?;
     let old = before.as_ref().and_then(|entry| entry.value.clone());
-    let old_bytes = old.as_ref().map(|value| value.bytes.clone()).unwrap_or_default();
+    let old_bytes = old.as_ref().map_or_default(|value| value.bytes.clone());
 
     let file = tempfile::Builder::new().prefix("coracle-").tempfile()?;
     std::fs::write(file.path(), &old_bytes)?;

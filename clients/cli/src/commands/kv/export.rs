@@ -156,7 +156,7 @@ fn print_curl(connection: &Connection, args: &KvExportArgs) -> Result<(), Failur
 
     report!("coracle: the printed command does not save content types");
     let folder = std::path::absolute(&args.directory)?;
-    let revision = args.revision.map(|revision| revision.to_string()).unwrap_or_default();
+    let revision = args.revision.map_or_default(|revision| revision.to_string());
     let variables = [
         ("folder", script::text(folder.as_os_str())?),
         ("prefix", script::text(&args.prefix)?),

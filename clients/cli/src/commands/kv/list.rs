@@ -135,10 +135,10 @@ fn row(entry: &ListedEntry, values: bool) -> Vec<String> {
         readable(entry.key.as_bytes()),
         entry.mod_revision.to_string(),
         entry.version.to_string(),
-        entry.session.map(|session| session.to_string()).unwrap_or_default(),
+        entry.session.map_or_default(|session| session.to_string()),
     ];
     if values {
-        row.push(entry.value.as_ref().map(|value| truncate_value(&value.bytes)).unwrap_or_default());
+        row.push(entry.value.as_ref().map_or_default(|value| truncate_value(&value.bytes)));
     } else {
         row.extend(entry.size.map(|size| size.to_string()));
     }
@@ -163,7 +163,7 @@ pub async fn history(connection: &Connection, key: &[u8], limit: u64) -> Result<
             version.revision.to_string(),
             version.time.to_string(),
             version.entry.as_ref().map_or_else(|| "deleted".to_owned(), |entry| entry.version.to_string()),
-            value.map(|value| truncate_value(&value.bytes)).unwrap_or_default(),
+            value.map_or_default(|value| truncate_value(&value.bytes)),
         ]
     })
 }

@@ -28,7 +28,7 @@ pub fn render(difference: &KeyDifference, diff: &KeyDiff) -> String {
             Some(value) if types_differ => format!(", {}", readable(value.content_type.as_bytes())),
             Some(_) => String::new(),
         };
-        let deadline = deadline.map(|at| format!(", expires {at}")).unwrap_or_default();
+        let deadline = deadline.map_or_default(|at| format!(", expires {at}"));
         let _ = writeln!(out, "{sign} {key}\trevision {revision}{note}{deadline}");
     }
 

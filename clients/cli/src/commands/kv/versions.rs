@@ -160,10 +160,10 @@ fn row(version: &KeyVersion, shows_key: bool) -> Vec<String> {
         (None, Some(_)) => format!("(deleted: {})", text(&version.cause)),
         (None, None) => "(deleted)".to_owned(),
     };
-    let number = || entry.map(|entry| entry.version.to_string()).unwrap_or_default();
+    let number = || entry.map_or_default(|entry| entry.version.to_string());
     vec![
         version.revision.to_string(),
-        version.time.map(|time| time.to_string()).unwrap_or_default(),
+        version.time.map_or_default(|time| time.to_string()),
         text(&version.principal),
         if shows_key { readable(version.key.as_bytes()) } else { number() },
         value,

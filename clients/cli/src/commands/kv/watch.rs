@@ -176,7 +176,7 @@ fn as_frame<I>(update: WatchUpdate<I>) -> Option<PrintedFrame<I>> {
 }
 
 fn entry_lines(entry: &Entry) -> String {
-    let value = entry.value.as_ref().map(|value| truncate_value(&value.bytes)).unwrap_or_default();
+    let value = entry.value.as_ref().map_or_default(|value| truncate_value(&value.bytes));
     format!("{}  {} = {value}", entry.mod_revision, readable(entry.key.as_bytes()))
 }
 

@@ -191,8 +191,8 @@ async fn list(connection: &Connection, client: &Coracle, args: &ListArgs) -> Res
         vec![
             readable(barrier.name.as_bytes()),
             format!("{:?}", barrier.kind).to_lowercase(),
-            barrier.open.map(|open| open.to_string()).unwrap_or_default(),
-            barrier.parties.map(|parties| parties.to_string()).unwrap_or_default(),
+            barrier.open.map_or_default(|open| open.to_string()),
+            barrier.parties.map_or_default(|parties| parties.to_string()),
             barrier.waiting.to_string(),
             barrier.inside.to_string(),
         ]

@@ -207,7 +207,7 @@ impl Grant {
         // A fencing token is the revision of its grant. An earlier break ended another hold.
         let Some(broken) = found.items.iter().find(|item| item.revision >= self.token) else { return };
         let field = |name: &str, text: Option<&str>| {
-            text.map(|text| format!(" {name}={}", readable(text.as_bytes()))).unwrap_or_default()
+            text.map_or_default(|text| format!(" {name}={}", readable(text.as_bytes())))
         };
         let by = field("by", broken.event.principal.as_deref());
         report!("coracle: the claim was broken{by}{}", field("reason", broken.event.reason.as_deref()));

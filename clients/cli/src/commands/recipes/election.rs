@@ -159,9 +159,9 @@ async fn list(connection: &Connection, client: &Coracle, args: &AttentionListArg
         let leader = election.leader.as_ref();
         vec![
             readable(election.name.as_bytes()),
-            leader.map(|leader| leader.session.to_string()).unwrap_or_default(),
-            leader.map(|leader| leader.token.to_string()).unwrap_or_default(),
-            leader.map(|leader| readable(&leader.value.bytes)).unwrap_or_default(),
+            leader.map_or_default(|leader| leader.session.to_string()),
+            leader.map_or_default(|leader| leader.token.to_string()),
+            leader.map_or_default(|leader| readable(&leader.value.bytes)),
             election.waiting.unwrap_or(election.candidates.len() as u64).to_string(),
         ]
     })

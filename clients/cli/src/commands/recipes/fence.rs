@@ -44,7 +44,7 @@ pub async fn run(connection: &Connection, fence: FenceCommand) -> Result<(), Fai
     match fence {
         FenceCommand::Check { resource, of } => {
             let passed = client.fence(&resource).check(of).await?;
-            let before = passed.previous.map(|token| token.to_string()).unwrap_or_default();
+            let before = passed.previous.map_or_default(|token| token.to_string());
             connection.output().item(&passed, &[("token", passed.token.to_string()), ("before", before)])
         }
         FenceCommand::Ls(args) => {

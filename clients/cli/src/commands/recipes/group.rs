@@ -125,7 +125,7 @@ async fn join(
         tokio::select! {
             () = signals.stop() => break,
             () = membership.removed() => {
-                let why = membership.refusal().map(|why| format!(": {why}")).unwrap_or_default();
+                let why = membership.refusal().map_or_default(|why| format!(": {why}"));
                 report!("coracle: removed from the group{why} group={group} id={id}");
                 return Err(Failure::Exit(CLAIM_LOST));
             }
@@ -154,7 +154,7 @@ fn print_group(connection: &Connection, group: &GroupInfo) -> Result<(), Failure
         vec![
             readable(member.id.as_bytes()),
             member.since.to_string(),
-            member.progress.map(|done| format!("{done}%")).unwrap_or_default(),
+            member.progress.map_or_default(|done| format!("{done}%")),
             slots.join(" "),
             readable(&member.payload.bytes),
         ]

@@ -167,12 +167,9 @@ async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), F
             readable(lock.name.as_bytes()),
             lock.holders.len().to_string(),
             lock.waiters.len().to_string(),
-            first.map(|holder| holder.token.to_string()).unwrap_or_default(),
-            first
-                .and_then(|holder| holder.owner.as_deref())
-                .map(|o| readable(o.as_bytes()))
-                .unwrap_or_default(),
-            first.map(|holder| holder.since.to_string()).unwrap_or_default(),
+            first.map_or_default(|holder| holder.token.to_string()),
+            first.and_then(|holder| holder.owner.as_deref()).map_or_default(|o| readable(o.as_bytes())),
+            first.map_or_default(|holder| holder.since.to_string()),
         ]
     })
 }
@@ -183,7 +180,7 @@ async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
 
     let output = connection.output();
     if output.format() != output::OutputFormat::Table {
-        let token = lock.holders.first().map(|holder| holder.token.to_string()).unwrap_or_default();
+        let token = lock.holders.first().map_or_default(|holder| holder.token.to_string());
         return output.item(&lock, &[("token", token)]);
     }
 
@@ -203,12 +200,12 @@ async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
         |(role, owner, mode, session, since, token, note)| {
             vec![
                 role.clone(),
-                token.map(|token| token.to_string()).unwrap_or_default(),
+                token.map_or_default(|token| token.to_string()),
                 mode.as_str().to_owned(),
                 session.to_string(),
                 since.to_string(),
-                owner.as_deref().map(|owner| readable(owner.as_bytes())).unwrap_or_default(),
-                note.as_deref().map(|note| readable(note.as_bytes())).unwrap_or_default(),
+                owner.as_deref().map_or_default(|owner| readable(owner.as_bytes())),
+                note.as_deref().map_or_default(|note| readable(note.as_bytes())),
             ]
         },
     )

@@ -273,7 +273,7 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
         }
         ServiceCommand::Drain { name, id, deadline } => {
             let draining = connection.client()?.service(name).drain_instance(&id, deadline.into()).await?;
-            let leaves = draining.leaves.map(|at| at.to_string()).unwrap_or_default();
+            let leaves = draining.leaves.map_or_default(|at| at.to_string());
             connection.output().item(&draining, &[("leaves", leaves)])
         }
         ServiceCommand::Disable(args) => overrides::disable(connection, args).await,
@@ -374,16 +374,16 @@ fn row(instance: &InstanceInfo) -> Vec<String> {
         readable(instance.id.as_bytes()),
         instance.authority(),
         status,
-        instance.zone.as_deref().map(|zone| readable(zone.as_bytes())).unwrap_or_default(),
+        instance.zone.as_deref().map_or_default(|zone| readable(zone.as_bytes())),
         weight,
-        instance.load.map(|load| load.to_string()).unwrap_or_default(),
+        instance.load.map_or_default(|load| load.to_string()),
         match (instance.liveness, instance.ttl) {
             (api::Liveness::Ttl, Some(ttl)) => format!("ttl {ttl}"),
             (api::Liveness::Permanent, _) => "permanent".to_owned(),
             _ => "session".to_owned(),
         },
         instance.tags.join(","),
-        instance.note.as_deref().map(|note| readable(note.as_bytes())).unwrap_or_default(),
+        instance.note.as_deref().map_or_default(|note| readable(note.as_bytes())),
     ]
 }
 

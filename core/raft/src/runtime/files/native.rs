@@ -204,6 +204,6 @@ impl File for NativeFile {
     }
 
     fn into_database(self: Box<Self>) -> io::Result<Box<dyn redb::StorageBackend>> {
-        Ok(Box::new(redb::backends::FileBackend::new(self.0).map_err(io::Error::other)?))
+        Ok(Box::new(redb::backends::FileBackend::new(self.0)))
     }
 }

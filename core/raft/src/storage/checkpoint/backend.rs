@@ -52,32 +52,35 @@ impl PacedFile {
     }
 
     /// Runs a change to the file, unless an earlier change has failed.
-    fn change(&self, change: impl FnOnce(&dyn StorageBackend) -> io::Result<()>) -> io::Result<()> {
+    fn change(
+        &self,
+        change: impl FnOnce(&dyn StorageBackend) -> Result<(), BackendError>,
+    ) -> Result<(), BackendError> {
         if let Some((kind, reason)) = self.failed.get() {
-            return Err(io::Error::new(*kind, format!("an earlier write failed: {reason}")));
+            return Err(io::Error::new(*kind, format!("an earlier write failed: {reason}")).into());
         }
-        change(&*self.file).inspect_err(|e| {
+
+        change(&*self.file).map_err(io::Error::from).map_err(|e| {
             let _ = self.failed.set((e.kind(), e.to_string()));
+            e.into()
         })
     }
 }
 
-type Locked<T> = Result<T, BackendError>;
-
 impl StorageBackend for PacedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.change(|file| file.set_len(len))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.unsynced.store(0, Ordering::Relaxed);
         if InjectedBug::CheckpointNotSynced.is_on() {
             return Ok(());
@@ -85,7 +88,7 @@ impl StorageBackend for PacedFile {
         self.change(StorageBackend::sync_data)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.change(|file| file.write(offset, data))?;
         let length = data.len() as u64;
         if self.unsynced.fetch_add(length, Ordering::Relaxed) + length >= self.unsynced_max {
@@ -96,31 +99,31 @@ impl StorageBackend for PacedFile {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 
-    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Locked<bool> {
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
         self.file.try_lock_range(start, end)
     }
 
-    fn try_lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Locked<bool> {
+    fn try_lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
         self.file.try_lock_shared_range(start, end)
     }
 
-    fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Locked<()> {
+    fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
         self.file.lock_range(start, end)
     }
 
-    fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Locked<()> {
+    fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
         self.file.lock_shared_range(start, end)
     }
 
-    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Locked<()> {
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
         self.file.unlock_range(start, end)
     }
 
-    fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Locked<bool> {
+    fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
         self.file.query_lock_range(start, end)
     }
 }

@@ -120,7 +120,7 @@ impl Database {
     pub(super) fn open(path: PathBuf, options: Options, storage: &dyn DatabaseOpener) -> Result<Self, Error> {
         let file = storage.open(&path, false).map_err(Error::io("open", &path))?;
         // redb would make a new database of an empty file.
-        if file.len().map_err(Error::io("open", &path))? == 0 {
+        if file.len().map_err(Error::redb("open", &path))? == 0 {
             return Err(Error::damaged(&path, "file", "empty"));
         }
         let redb = redb::Database::builder()

@@ -107,13 +107,19 @@ impl Error {
         file: &'a Path,
     ) -> impl Fn(E) -> Self + 'a {
         move |e| match e.into() {
-            redb::Error::DatabaseAlreadyOpen => Self::Locked { file: file.to_owned() },
+            redb::Error::DatabaseAlreadyOpen | redb::Error::LockProtocolMismatch => {
+                Self::Locked { file: file.to_owned() }
+            }
             redb::Error::Io(e) => match e.kind() {
                 // redb uses these kinds for a file that is not a database or is truncated.
                 io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => Self::damaged(file, action, &e),
                 _ => Self::io(action, file)(e),
             },
-            e @ (redb::Error::PreviousIo | redb::Error::LockPoisoned(_) | redb::Error::DatabaseClosed) => {
+            e @ (redb::Error::PreviousIo
+            | redb::Error::LockPoisoned(_)
+            | redb::Error::DatabaseClosed
+            | redb::Error::Backend(_)
+            | redb::Error::Unsupported) => {
                 Self::Io { action, file: file.to_owned(), source: io::Error::other(e) }
             }
             e => Self::damaged(file, action, &e),

@@ -4,7 +4,7 @@ use std::array;
 use std::path::{Path, PathBuf};
 
 use coracle_store::checkpoint::Table;
-use redb::{AccessGuard, Range, ReadTransaction, ReadableTableMetadata};
+use redb::{OwnedAccessGuard, OwnedRange, ReadTransaction, ReadableTable, ReadableTableMetadata};
 
 use super::database::{
     ABOUT, ABOUT_SEED, FORMAT_KEY, POSITION_KEY, RowRef, Rows, UNFINISHED_KEY, definition, table_name, unseal,
@@ -62,7 +62,7 @@ impl ReadView {
             Err(e) => return Err(Error::redb(table_name(table), &self.path)(e)),
         };
         let left = open.len().map_err(failed)?;
-        Ok(Some(OpenTable { table, left, rows: open.range::<&[u8]>(..).map_err(failed)? }))
+        Ok(Some(OpenTable { table, left, rows: open.range_owned(..).map_err(failed)? }))
     }
 }
 
@@ -70,7 +70,7 @@ impl ReadView {
 struct OpenTable {
     table: Table,
     left: u64,
-    rows: Range<'static, Bytes, Bytes>,
+    rows: OwnedRange<Bytes, Bytes>,
 }
 
 /// A cursor over the rows of a view.
@@ -78,7 +78,7 @@ pub(super) struct StoredRows<'a> {
     view: &'a ReadView,
     tables: array::IntoIter<Table, 4>,
     open: Option<OpenTable>,
-    row: Option<(Table, AccessGuard<'static, Bytes>, AccessGuard<'static, Bytes>)>,
+    row: Option<(Table, OwnedAccessGuard<Bytes>, OwnedAccessGuard<Bytes>)>,
 }
 
 impl StoredRows<'_> {

@@ -18,7 +18,7 @@ pub struct Histogram {
 
 impl Histogram {
     fn observe(&self, value: u64) {
-        let bucket = (u64::BITS - value.leading_zeros()) as usize;
+        let bucket = value.bit_width() as usize;
         self.buckets[bucket.min(self.buckets.len() - 1)].fetch_add(1, Relaxed);
         self.sum.fetch_add(value, Relaxed);
     }

@@ -120,7 +120,7 @@ impl Acceptor {
     async fn check_address(&self, stream: Stream, from: IpAddr) -> io::Result<Stream> {
         let has_secret = stream.protocol().is_some_and(|it| it.starts_with(Secret::PROTOCOL.as_bytes()));
         let Some(certificate) = stream.certificate().filter(|_| !has_secret) else { return Ok(stream) };
-        let members = self.peers.as_ref().map(PeerClient::all_addresses).unwrap_or_default();
+        let members = self.peers.as_ref().map_or_default(PeerClient::all_addresses);
         if source_address::is_certified(certificate, from, members).await? {
             return Ok(stream);
         }

@@ -8,7 +8,7 @@ use coracle_store::{
     Selection, SessionId, Timestamp, session,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const KEYS: u64 = 60;
 const SESSIONS: u64 = 3;

@@ -3,7 +3,7 @@
 use coracle_raft::runtime::files::sim::DataLoss;
 use coracle_store::{FeatureLevel, HistoryError, Selection};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::fixture::{Fixture, path};
 use super::history::{History, delete, put};

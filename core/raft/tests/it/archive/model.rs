@@ -9,7 +9,7 @@ use coracle_raft::storage::archive::Excess;
 use coracle_store::Timestamp;
 use coracle_test_support::variables;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::fixture::Fixture;
 use super::history::History;

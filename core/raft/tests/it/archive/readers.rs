@@ -6,7 +6,7 @@ use std::ops::{Bound, RangeBounds};
 use coracle_raft::storage::archive::{Excess, KeySpan};
 use coracle_store::{HistoryError, Key, Order, Revision, Selection, Timestamp};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::fixture::Fixture;
 

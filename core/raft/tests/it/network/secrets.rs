@@ -8,7 +8,7 @@ use coracle_raft::transport::tls::{Connector, Keyring, PeerTls, TlsCredentials};
 use coracle_raft::transport::{CallError, PeerClient, RejectReason};
 use coracle_tls::Secret;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustls::client::AlwaysResolvesClientRawPublicKeys;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SignatureScheme};

@@ -178,7 +178,7 @@ impl Generator {
         let name = NAME.into();
         let timing = Timing::Every(Millis(1_000));
         let now = self.store.view().calendar_time();
-        let defined = schedule::read(self.store.view(), NAME).map(|it| it.defined).unwrap_or_default();
+        let defined = schedule::read(self.store.view(), NAME).map_or_default(|it| it.defined);
         let state = schedule::read_state(self.store.view(), NAME);
         let due = state.and_then(|it| it.upcoming.first().copied()).unwrap_or(now);
         let step =

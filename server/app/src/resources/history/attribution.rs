@@ -124,7 +124,7 @@ impl Attribution {
         {
             let leader =
                 (event.key.resource_type() == election::RESOURCE_TYPE).then(|| election::leader_after(event));
-            let named = |owner: &str| Some(Box::from(owner)).filter(|_| !owner.is_empty());
+            let named = |owner: &str| (!owner.is_empty()).then(|| Box::from(owner));
             let of_session =
                 || named(&self.session(recipes::describe(event)?.session?, change.revision)?.name);
             details.owner =

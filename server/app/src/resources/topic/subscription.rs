@@ -174,7 +174,7 @@ async fn subscribe_operation(
     }
 
     let stored = app.node.read(|store| topic::subscription(store.view(), &name));
-    let settings = change.apply_to(stored.map(|it| it.settings).unwrap_or_default());
+    let settings = change.apply_to(stored.map_or_default(|it| it.settings));
     Ok(Operation::Subscribe { name, settings, start })
 }
 

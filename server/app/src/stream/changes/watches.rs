@@ -46,6 +46,6 @@ impl Watches {
 
     /// See [`Watch::imprecise_up_to`].
     pub fn imprecise_up_to(&self) -> Revision {
-        self.watches.first().map(Watch::imprecise_up_to).unwrap_or_default()
+        self.watches.first().map_or_default(Watch::imprecise_up_to)
     }
 }

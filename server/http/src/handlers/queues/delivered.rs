@@ -167,6 +167,6 @@ pub fn broadcast(found: Option<ReleasedGeneration>, revision: Revision) -> Reply
     rest.generation = found.as_ref().map(|generation| generation.number);
 
     let mut items = DeferredJson::new();
-    items.push_items(found.map(|generation| generation.items).unwrap_or_default());
+    items.push_items(found.map_or_default(|generation| generation.items));
     items.into_reply(&rest)
 }

@@ -142,8 +142,8 @@ fn paginate(
     generation: Option<u64>,
     filter: &MessageFilter,
 ) -> HandlerResult<Pagination> {
-    let number = generation.map(u64::to_be_bytes).unwrap_or_default();
-    let id = filter.id.map(|id| id.to_string()).unwrap_or_default();
+    let number = generation.map_or_default(u64::to_be_bytes);
+    let id = filter.id.map_or_default(|id| id.to_string());
     let mut list: Vec<&[u8]> = vec![b"messages", name.as_bytes(), state.as_bytes(), &number];
     if !filter.is_empty() {
         let group = filter.group.as_deref().unwrap_or_default();

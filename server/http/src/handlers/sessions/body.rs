@@ -105,7 +105,7 @@ pub fn renewed(renewed: RenewedSession, aliases: Option<&LegacyAliases>) -> Repl
     out.extend_from_slice(b"{\"valid_for\":");
     json::string(&mut out, &Span::from(valid_for).to_string());
     let holds: Vec<api::Hold> = holds.into_iter().map(hold).collect();
-    let others = aliases.map(|aliases| aliases.aliased_holds(&holds)).unwrap_or_default();
+    let others = aliases.map_or_default(|aliases| aliases.aliased_holds(&holds));
     json::list_field(&mut out, "holds", holds.iter().chain(&others));
     if is_stalled {
         out.extend_from_slice(b",\"stalled\":true");

@@ -198,7 +198,7 @@ async fn fragmented_bodies_and_following_requests_are_read_completely() {
 
 #[tokio::test]
 async fn random_bytes_leave_the_server_healthy() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     let server = start(|config| config.header_timeout = "1s".parse().unwrap()).await;
     let mut random = rand::rngs::StdRng::seed_from_u64(7);
     for round in 0..60 {

@@ -119,7 +119,7 @@ async fn every_list_shows_an_archived_revision_while_writes_continue() {
     assert!(server.node().read(|store| store.tail_start().0) > revision);
 
     let write = async {
-        for n in 0.. {
+        for n in 0..=u32::MAX {
             run(&server, [format!("PUT kv/{}/b {n}", n % 9), format!("POST queues/q0/messages old{n}")])
                 .await;
         }

@@ -42,7 +42,7 @@ async fn pages_list_each_version_and_difference_once_and_in_order() {
 #[tokio::test]
 async fn large_values_end_a_page() {
     let server = versioned("").await;
-    for value in [b'a', b'b'] {
+    for value in *b"ab" {
         for key in 0..5 {
             let status = if value == b'a' { 201 } else { 200 };
             server.expect(status, "PUT", &format!("/v1/kv/c/{key}"), vec![value; 1 << 20]).await;

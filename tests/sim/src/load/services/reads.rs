@@ -33,7 +33,7 @@ async fn list(reader: &Reader<'_>, filter: Filter) -> Verdict {
     let query_filter = filter.clone();
     let read_fn = async move |app| {
         let found = service::read(&app, NAME, query_filter).await;
-        (found.value.map(|snapshot| snapshot.items().collect::<Vec<_>>()).unwrap_or_default(), found.revision)
+        (found.value.map_or_default(|snapshot| snapshot.items().collect::<Vec<_>>()), found.revision)
     };
     let Some((returned, at)) = reader.read("list", read_fn).await? else { return Ok(()) };
     let real = Vec::from_iter(instances(reader, &filter, at));

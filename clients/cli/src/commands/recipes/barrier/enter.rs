@@ -89,7 +89,7 @@ pub async fn run(connection: &Connection, args: BarrierEnterArgs) -> Result<(), 
     let (entered, session) = arrived?;
 
     if args.command.is_empty() {
-        let index = entered.index.map(|index| index.to_string()).unwrap_or_default();
+        let index = entered.index.map_or_default(|index| index.to_string());
         let fields = [("generation", entered.generation.to_string()), ("index", index)];
         return connection.output().item(&entered, &fields);
     }
@@ -98,7 +98,7 @@ pub async fn run(connection: &Connection, args: BarrierEnterArgs) -> Result<(), 
         .env("CORACLE_BARRIER_NAME", &args.name)
         .env("CORACLE_BARRIER_ID", &args.id)
         .env("CORACLE_BARRIER_GENERATION", entered.generation.to_string())
-        .env("CORACLE_BARRIER_INDEX", entered.index.map(|index| index.to_string()).unwrap_or_default());
+        .env("CORACLE_BARRIER_INDEX", entered.index.map_or_default(|index| index.to_string()));
     let Some(session) = session else {
         // A cyclic barrier keeps nothing after the release.
         let signals = Signals::listen();

@@ -121,11 +121,11 @@ fn is_flow_limit(reason: WaitingFor) -> bool {
 fn message_row(found: &MessageInfo, optional: &[&OptionalColumn], value_bytes: usize) -> Vec<String> {
     let message = &found.message;
     let dead = found.message.dead.as_ref();
-    let text = |text: Option<&String>| text.map(|text| readable(text.as_bytes())).unwrap_or_default();
+    let text = |text: Option<&String>| text.map_or_default(|text| readable(text.as_bytes()));
     let reason = dead.map(|dead| &dead.reason).or(found.topic_dead.as_ref().map(|dead| &dead.reason));
     let mut row = vec![
         message.id.clone(),
-        message.state.map(|state| format!("{state:?}").to_lowercase()).unwrap_or_default(),
+        message.state.map_or_default(|state| format!("{state:?}").to_lowercase()),
         dead.map_or(message.deliveries, |dead| dead.deliveries).to_string(),
         message.sent.to_string(),
         text(message.group.as_ref().or(dead.and_then(|dead| dead.group.as_ref()))),
@@ -160,7 +160,7 @@ pub async fn list(connection: &Connection, args: AttentionListArgs) -> Result<()
             queue.in_flight.to_string(),
             queue.dead.to_string(),
             queue.waiting.to_string(),
-            queue.oldest_age.map(|age| age.to_string()).unwrap_or_default(),
+            queue.oldest_age.map_or_default(|age| age.to_string()),
             queue.dropped.unwrap_or(0).to_string(),
             queue.blocked.to_string(),
             queue.held.to_string(),
@@ -182,7 +182,7 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
         ("in flight", queue.in_flight.to_string()),
         ("dead", queue.dead.to_string()),
         ("waiting", queue.waiting.to_string()),
-        ("oldest", queue.oldest_age.map(|age| age.to_string()).unwrap_or_default()),
+        ("oldest", queue.oldest_age.map_or_default(|age| age.to_string())),
     ];
     fields
         .extend(queue.dropped.map(|count| ("dropped", format!("{count} (past their ttl or the retention)"))));

@@ -73,7 +73,7 @@ async fn report_sources(handle: &Queue) {
 
 fn describe(sources: &Sources) -> impl Iterator<Item = String> {
     let listed = sources.items.iter().map(|source| {
-        let filter = source.filter.as_ref().map(|it| format!(", only {it}")).unwrap_or_default();
+        let filter = source.filter.as_ref().map_or_default(|it| format!(", only {it}"));
         readable(format!("{} {}{filter}", source.topic, source.name).as_bytes())
     });
 

@@ -258,10 +258,10 @@ fn print_curl(connection: &Connection, work: &Work) -> Result<(), Failure> {
     );
 
     let queue = coracle_client::curl::escape(&work.queue);
-    let visibility = work.options.visibility.map(|span| span.to_string()).unwrap_or_default();
+    let visibility = work.options.visibility.map_or_default(|span| span.to_string());
     let delay = work.options.retry_delay.to_string();
     let once = work.options.once.to_string();
-    let owner = work.options.owner.as_deref().map(coracle_client::curl::escape).unwrap_or_default();
+    let owner = work.options.owner.as_deref().map_or_default(coracle_client::curl::escape);
     let variables = [
         ("name", work.queue.as_str()),
         ("queue", queue.as_str()),

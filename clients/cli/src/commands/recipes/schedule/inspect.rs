@@ -13,8 +13,8 @@ pub fn row(schedule: &Schedule) -> Vec<String> {
         timing(&schedule.config),
         target(&schedule.config),
         state(schedule).to_owned(),
-        schedule.next.first().map(ToString::to_string).unwrap_or_default(),
-        schedule.runs.first().map(|run| json_name(run.state)).unwrap_or_default(),
+        schedule.next.first().map_or_default(ToString::to_string),
+        schedule.runs.first().map_or_default(|run| json_name(run.state)),
     ]
 }
 

@@ -77,7 +77,7 @@ fn show(
     let Some(config) = config else {
         return connection.output().item(json, &[("settings", "default".to_owned())]);
     };
-    let text = |span: Option<Span>| span.map(|span| span.to_string()).unwrap_or_default();
+    let text = |span: Option<Span>| span.map_or_default(|span| span.to_string());
     let mut fields = vec![
         ("protect", config.protect.unwrap_or_default().to_string()),
         ("deregister after", text(config.deregister_after)),

@@ -195,7 +195,7 @@ async fn exited(running: &mut Option<RunningCommand<'_>>) -> u8 {
 }
 
 fn report_health(health: &Health) {
-    let reason = health.note().map(|note| format!(": {note}")).unwrap_or_default();
+    let reason = health.note().map_or_default(|note| format!(": {note}"));
     report!("coracle: the health check reports {}{reason}", health.status().as_str());
 }
 

@@ -222,7 +222,7 @@ async fn list(connection: &Connection, topic: &str, is_exact: bool) -> Result<()
         row.extend(has_patterns.then(|| readable(it.topic.as_bytes())));
         if let Some(queue) = &it.forward_to {
             row.push(readable(queue.as_bytes()));
-            row.push(it.held_back.map(json_name).unwrap_or_default());
+            row.push(it.held_back.map_or_default(json_name));
             row.push(report.count(0, |queue| queue.queued));
         }
         row

@@ -1,6 +1,6 @@
 //! The contents of a simulated file: what readers see, and what survives a power failure.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::pages::{PAGE, PageChange, Pages, split_at_multiples};
 
@@ -54,7 +54,7 @@ impl FileContents {
     }
 
     /// Simulates a power failure. Each unsynced sector and length change survives with the probability `kept`.
-    pub(super) fn lose_power(&mut self, kept: f64, random: &mut impl Rng) {
+    pub(super) fn lose_power(&mut self, kept: f64, random: &mut impl RngExt) {
         for change in std::mem::take(&mut self.unsynced) {
             let parts = match change {
                 PageChange::Write(piece, page) => split_at_multiples(piece, SECTOR)

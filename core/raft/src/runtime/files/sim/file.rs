@@ -3,7 +3,7 @@
 use std::sync::MutexGuard;
 use std::{io, thread};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::disk::{FileId, SimDiskState};
 use super::pages::PageChange;
@@ -91,26 +91,26 @@ impl File for SimFile {
 
 /// redb's file locks are not implemented, because the log's lock already keeps a second process out of the directory.
 impl StorageBackend for SimFile {
-    fn len(&self) -> io::Result<u64> {
-        File::len(self)
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(File::len(self)?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if self.read_at(out, offset)? < out.len() {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        self.disk()?.set_len(Operation::Allocate, self.file, size(length)?)
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        Ok(self.disk()?.set_len(Operation::Allocate, self.file, size(length)?)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.sync()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.sync()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.write_at(&[data], offset)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.write_at(&[data], offset)?)
     }
 }
