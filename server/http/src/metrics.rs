@@ -6,6 +6,7 @@ mod dns;
 mod etcd;
 mod node;
 mod process;
+mod prometheus_text;
 mod samples;
 
 use std::hash::{Hash, Hasher};
@@ -19,21 +20,17 @@ use coracle_app::cluster::{self, health};
 use coracle_app::metrics::object_counts::ObjectCounts;
 use http::{Method, StatusCode};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{EncodeLabelSet, prometheus_text, text as open_metrics};
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-const PREFIX: &str = "coracle";
+pub use prometheus_text::to_prometheus_text;
 
-#[derive(Debug, Clone, Copy)]
-pub enum ScrapeFormat {
-    OpenMetrics,
-    /// The older text format 0.0.4.
-    PrometheusText,
-}
+const PREFIX: &str = "coracle";
 
 #[derive(Debug, Clone, PartialEq, Eq, EncodeLabelSet)]
 struct ResponseLabels {
@@ -202,25 +199,17 @@ impl HttpMetrics {
         self.frames.inc_by(writes);
     }
 
-    /// Renders the recorded metrics and the node's current state.
-    pub async fn render(&self, app: &App, read_filter: &ReadFilter, format: ScrapeFormat) -> String {
+    /// Renders the recorded metrics and the node's current state in the `OpenMetrics` format.
+    pub async fn render(&self, app: &App, read_filter: &ReadFilter) -> String {
         let mut node = Registry::with_prefix(PREFIX);
         node.register_collector(self.node_collector(app.clone(), read_filter.clone()).await);
         let mut of_etcd = Registry::default();
         let app = app.clone();
         of_etcd.register_collector(samples::collector(move |page| etcd::all(page, &app)));
-
         let mut text = String::with_capacity(48 * 1024);
-        let mut registries = [&node, &of_etcd, &self.registry].into_iter();
-        let encoded = match format {
-            ScrapeFormat::OpenMetrics => registries
-                .try_for_each(|registry| open_metrics::encode_registry(&mut text, registry))
-                .and_then(|()| open_metrics::encode_eof(&mut text)),
-            ScrapeFormat::PrometheusText => {
-                registries.try_for_each(|registry| prometheus_text::encode(&mut text, registry))
-            }
-        };
-        if let Err(error) = encoded {
+        // `encode` ends with the `# EOF` of the exposition format.
+        let collected = [node, of_etcd].iter().try_for_each(|registry| encode_registry(&mut text, registry));
+        if let Err(error) = collected.and_then(|()| encode(&mut text, &self.registry)) {
             tracing::error!(%error, "failed to encode metrics");
         }
         text

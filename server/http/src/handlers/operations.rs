@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::handlers::docs::{self, console, home};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX};
-use crate::metrics::ScrapeFormat;
+use crate::metrics::to_prometheus_text;
 use crate::request::body::JSON_BYTES;
 use crate::request::extract::AnyParams;
 use crate::request::query::QueryString;
@@ -243,14 +243,12 @@ pub async fn metrics_response(
     headers: &HeaderMap,
     read_filter: &ReadFilter,
 ) -> HandlerResult {
-    let prefers_text =
-        preference(headers, "text/plain") > preference(headers, "application/openmetrics-text");
-    let (format, media_type) = if prefers_text {
-        (ScrapeFormat::PrometheusText, PROMETHEUS_TEXT)
+    let text = state.metrics.render(state, read_filter).await;
+    Ok(if preference(headers, "text/plain") > preference(headers, "application/openmetrics-text") {
+        plain(StatusCode::OK, PROMETHEUS_TEXT, to_prometheus_text(&text))
     } else {
-        (ScrapeFormat::OpenMetrics, OPENMETRICS)
-    };
-    Ok(plain(StatusCode::OK, media_type, state.metrics.render(state, read_filter, format).await))
+        plain(StatusCode::OK, OPENMETRICS, text)
+    })
 }
 
 /// The weight that `Accept` gives a media type (RFC 9110 12.5.1), and the specificity of the range that it comes from.

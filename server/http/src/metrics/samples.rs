@@ -126,24 +126,16 @@ pub fn seconds(micros: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use prometheus_client::encoding::prometheus_text;
     use prometheus_client::encoding::text::encode_registry;
     use prometheus_client::registry::Registry;
 
     use super::*;
 
-    /// Returns the `OpenMetrics` text, after checking that the older format has the same samples.
     fn text(write: fn(&mut Samples<'_>) -> fmt::Result) -> String {
         let mut registry = Registry::with_prefix("coracle");
-        registry.register_collector(collector(write));
-
         let mut text = String::new();
-        let mut older = String::new();
+        registry.register_collector(collector(write));
         encode_registry(&mut text, &registry).unwrap();
-        prometheus_text::encode(&mut older, &registry).unwrap();
-        let is_sample = |line: &&str| !line.starts_with('#');
-        assert!(text.lines().filter(is_sample).eq(older.lines().filter(is_sample)), "{text}\n{older}");
-
         text
     }
 
