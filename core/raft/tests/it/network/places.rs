@@ -6,6 +6,8 @@ use std::time::Duration;
 use coracle_raft::transport::tls::{Keyring, TlsCredentials};
 use coracle_raft::transport::{PeerClient, PeerServer, PeerServerLimits};
 use coracle_raft::types::Member;
+use coracle_test_support::{clock, ports};
+use tokio::net::TcpListener;
 
 use super::fixture::{FakeNode, Mode, Myself, Wire, listen, member, pair, pair_of, soon};
 use super::tls::Authority;
@@ -116,19 +118,26 @@ async fn member_is_reached_where_it_connects_from() {
 
 #[tokio::test]
 async fn a_hint_needs_the_member_and_a_certificate_for_its_name() {
+    clock::start(1);
     let authority = Authority::new();
     let own = authority.certify("own", "localhost");
     for (listener, host, is_accepted) in [
-        (Myself::new(2), OUTDATED_NAME, true),
-        (Myself::new(2), "127.0.0.1", false),
-        (Myself::of_cluster(2, 7), OUTDATED_NAME, false),
+        (Myself::new(2), "localhost", true),
+        (Myself::new(2), "127.0.0.2", false),
+        (Myself::of_cluster(2, 7), "localhost", false),
     ] {
-        let other = pair_of(Myself::new(1), listener, None, Some(&authority.certify("other", host))).await;
+        // Nothing listens at this port of the name's own address.
+        let port = ports::reserve();
+        let socket = TcpListener::bind(("127.0.0.2", port)).await.unwrap();
+        let theirs = TlsCredentials::for_peers(Some(&authority.certify("other", host)), None, false).unwrap();
+        let listener = PeerClient::new(listener, Keyring::new(theirs));
+        let other = PeerServer::start(socket, PeerServerLimits::default(), listener, FakeNode::new());
+
         let myself = Myself::new(1);
         let credentials = TlsCredentials::for_peers(Some(&own), None, false).unwrap();
         let peers = PeerClient::new(myself.clone(), Keyring::new(credentials));
-        peers.set_member(2, &with_outdated_name(&other.server));
-        peers.add_hint(2, other.server.address().ip());
+        peers.set_member(2, &Member::new("n", format!("localhost:{port}"), ""));
+        peers.add_hint(2, other.address().ip());
         assert_eq!(peers.forward_async(2, soon(), |_| {}).await.is_ok(), is_accepted, "{host}");
         assert_eq!(myself.refusals(), []);
     }
