@@ -1,4 +1,5 @@
-//! Converts a scrape response to the older Prometheus text format, which `prometheus_client` does not write.
+//! Converts a scrape response to the older Prometheus text format. The encoder of `prometheus_client` for that format spells
+//! bucket bounds differently, such as `1e-06`, which would start new time series.
 
 use std::fmt::Write as _;
 
