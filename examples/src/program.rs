@@ -15,8 +15,8 @@ pub fn coracle_binary() -> Result<PathBuf> {
         return std::path::absolute(path).context("CORACLE_BIN is not a path");
     }
     let own = std::env::current_exe()?;
-    // A test of ours runs in `deps`, one folder below.
-    let beside = own.ancestors().skip(1).take(2).map(|folder| folder.join("coracle"));
+    // Cargo puts a test program four folders below, into `build/PACKAGE/HASH/out`.
+    let beside = own.ancestors().skip(1).take(5).map(|folder| folder.join("coracle"));
     beside
         .into_iter()
         .find(|path| path.is_file())

@@ -25,8 +25,9 @@ pub fn path() -> PathBuf {
         return PathBuf::from(path);
     }
     let test = std::env::current_exe().expect("a running test has a path");
+    // Cargo puts a test program into `build/PACKAGE/HASH/out`.
     let found =
-        test.ancestors().skip(1).take(2).map(|folder| folder.join("coracle")).find(|path| path.is_file());
+        test.ancestors().skip(1).take(5).map(|folder| folder.join("coracle")).find(|path| path.is_file());
     found.unwrap_or_else(|| {
         panic!("no coracle beside {}: run `cargo build -p coracle` first, or set CORACLE_BIN", test.display())
     })

@@ -14,8 +14,8 @@ use crate::{PACKAGES, Result, list, metadata, run, text};
 pub struct Dependencies {
     pub files: BTreeMap<String, PathBuf>,
     pub versions: BTreeMap<String, String>,
-    /// Where rustc finds indirect dependencies.
-    pub directory: PathBuf,
+    /// Where rustc finds indirect dependencies. Each crate has its own directory.
+    pub directories: Vec<PathBuf>,
 }
 
 impl Dependencies {
@@ -37,14 +37,14 @@ impl Dependencies {
             list(&metadata["packages"]).iter().map(|package| (text(&package["id"]), package)).collect();
         let is_checked = |id: &Value| PACKAGES.contains(&text(&packages[text(id)]["name"]));
 
-        let mut found = Self::default();
+        let directories = files.values().map(|file| file.with_file_name("")).collect();
+        let mut found = Self { directories, ..Self::default() };
         let nodes = list(&metadata["resolve"]["nodes"]).iter().filter(|node| is_checked(&node["id"]));
         for dependency in nodes.flat_map(|node| list(&node["deps"])).filter(|it| !is_checked(&it["pkg"])) {
             let name = text(&dependency["name"]);
             let id = text(&dependency["pkg"]);
             // Only the client's dev-dependencies are compiled.
             let Some(file) = files.get(id) else { continue };
-            found.directory = file.with_file_name("");
             found.files.insert(name.to_owned(), file.clone());
             found.versions.insert(name.to_owned(), text(&packages[id]["version"]).to_owned());
         }

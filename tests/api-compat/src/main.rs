@@ -95,7 +95,7 @@ fn document(tree: &Path, dependencies: &Dependencies, output: &Path) -> Result<[
             edition: text(&library["edition"]),
             feature: None,
             externs: &externs,
-            search_path: &dependencies.directory,
+            search_path: &dependencies.directories,
             output,
         };
         plain.push(source.document()?);

@@ -20,7 +20,7 @@ pub struct Source<'a> {
     pub edition: &'a str,
     pub feature: Option<&'a str>,
     pub externs: &'a BTreeMap<String, PathBuf>,
-    pub search_path: &'a Path,
+    pub search_path: &'a [PathBuf],
     pub output: &'a Path,
 }
 
@@ -59,7 +59,7 @@ impl Source<'_> {
         let mut command = Command::new(program);
         command.arg(self.root).args(["--crate-type=lib", "--cap-lints=allow", "--crate-name", self.name]);
         command.args(["--edition", self.edition, "--out-dir"]).arg(self.output);
-        command.arg(format!("-Ldependency={}", self.search_path.display()));
+        command.args(self.search_path.iter().map(|folder| format!("-Ldependency={}", folder.display())));
         command.arg(format!("-Ldependency={}", self.output.display()));
         command.env("CARGO_PKG_VERSION", "0.0.0");
         command.args(self.feature.map(|feature| format!("--cfg=feature=\"{feature}\"")));

@@ -107,7 +107,7 @@ fn document(crates: &[(&str, &str)], feature: Option<&str>) -> Vec<Library> {
         let root = &output.join(format!("{name}.rs"));
         std::fs::write(root, text).unwrap();
         let source =
-            Source { name, root, edition: "2024", feature, externs: &externs, search_path: output, output };
+            Source { name, root, edition: "2024", feature, externs: &externs, search_path: &[], output };
         libraries.push(source.document().unwrap_or_else(|error| panic!("{error}")));
         if libraries.len() < crates.len() {
             externs.insert(name.to_owned(), source.compile().unwrap_or_else(|error| panic!("{error}")));
