@@ -410,7 +410,7 @@ impl Transport {
             request = request.header(
                 HeaderName::try_from(&**name)
                     .map_err(|_| unsendable("use ASCII letters, digits, - and _ in its name"))?,
-                HeaderValue::try_from(value)
+                HeaderValue::from_bytes(value.as_bytes())
                     .map_err(|_| unsendable("its value contains a line break or a control character"))?,
             );
         }

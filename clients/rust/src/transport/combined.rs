@@ -121,7 +121,7 @@ impl Transport {
 fn has_distinct_valid_headers(call: &ApiCall) -> bool {
     call.headers.iter().enumerate().all(|(index, (name, value))| {
         HeaderName::try_from(&**name).is_ok()
-            && HeaderValue::try_from(value).is_ok()
+            && HeaderValue::from_bytes(value.as_bytes()).is_ok()
             && call.headers[..index].iter().all(|(earlier, _)| !earlier.eq_ignore_ascii_case(name))
     })
 }

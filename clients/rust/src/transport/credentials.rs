@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use coracle_api::auth::{LoggedIn, Login, Secret};
 use coracle_api::{Effect, ErrorCode};
+use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 
 use super::failure::timed_out;
@@ -59,7 +60,7 @@ impl Credentials {
     pub(crate) fn new(source: CredentialSource) -> Result<Self, Error> {
         let mut last = LastLogin::default();
         let token = match &source {
-            CredentialSource::Token(token) if reqwest::header::HeaderValue::try_from(&token.0).is_err() => {
+            CredentialSource::Token(token) if HeaderValue::from_bytes(token.0.as_bytes()).is_err() => {
                 return Err(Error::Invalid(
                     "the token contains a line break or a control character".to_owned(),
                 ));
@@ -136,6 +137,16 @@ impl Credentials {
     }
 }
 
+/// Like `bearer_auth`, which rejects a token that is not ASCII.
+fn with_token(request: RequestBuilder, token: &Secret) -> RequestBuilder {
+    let Ok(mut value) = HeaderValue::try_from(format!("Bearer {}", token.0).into_bytes()) else {
+        // This reports the control character when the request is sent.
+        return request.bearer_auth(&token.0);
+    };
+    value.set_sensitive(true);
+    request.header(AUTHORIZATION, value)
+}
+
 fn read_token(path: &Path) -> Result<Secret, String> {
     let token = std::fs::File::open(path).and_then(Secret::read_token);
     token.map_err(|error| {
@@ -175,7 +186,7 @@ impl Transport {
         };
 
         let spare = (credentials.is_renewable() && !call.is_public()).then(|| request.try_clone()).flatten();
-        let response = self.send_to_chosen_cluster(route, request.bearer_auth(&token.0)).await?;
+        let response = self.send_to_chosen_cluster(route, with_token(request, &token)).await?;
         let Some(spare) = spare.filter(|_| response.status() == StatusCode::UNAUTHORIZED) else {
             return Ok(response);
         };
@@ -189,7 +200,7 @@ impl Transport {
                 detail: "the token became invalid during a wait".to_owned(),
                 effect: Effect::Unknown,
             }),
-            next => self.send_to_chosen_cluster(route, spare.bearer_auth(next?.0)).await,
+            next => self.send_to_chosen_cluster(route, with_token(spare, &next?)).await,
         }
     }
 

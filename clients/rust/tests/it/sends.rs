@@ -267,3 +267,13 @@ async fn closing_fails_waiting_sends_without_effect() {
     assert_eq!(effects[..4], [Effect::Unknown; 4]);
     assert_eq!(effects[4..], [Effect::None; 2]);
 }
+
+#[tokio::test]
+async fn headers_need_not_be_ascii() {
+    let server = Fake::start(accept).await;
+    let client = Coracle::builder().endpoints([&server.url]).bearer("clé").build().unwrap();
+    client.queue("q").send("a").header("who", "é").await.unwrap();
+
+    assert_eq!(server.seen()[0].header("coracle-meta-who"), Some("é"));
+    assert_eq!(server.seen()[0].header("authorization"), Some("Bearer clé"));
+}

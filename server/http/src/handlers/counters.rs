@@ -59,12 +59,13 @@ async fn show(
         return Ok(unchanged.into());
     }
     let (counter, revision) = app::read(&call.state, &name);
-    let reply = if format.is_raw() {
+    let mut reply = if format.is_raw() {
         respond::text(revision, counter.value.to_string()).into()
     } else {
         Reply::read(revision, &to_json(&name, counter))
     };
-    Ok(reply.header(header::ETAG, Some(respond::etag(counter.revision))))
+    reply.headers_mut().insert(header::ETAG, respond::etag(counter.revision));
+    Ok(reply)
 }
 
 const AMOUNT: Param = Param::new(Kind::Integer(MIN, MAX));

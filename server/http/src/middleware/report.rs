@@ -238,7 +238,7 @@ fn add_problem_headers(state: &HttpState, problem: &Problem, headers: &mut Heade
         }
     }
     if let Some(allowed) = problem.extra.get("allowed").and_then(|a| a.as_str())
-        && let Ok(allowed) = HeaderValue::from_str(allowed)
+        && let Ok(allowed) = HeaderValue::from_bytes(allowed.as_bytes())
     {
         headers.insert(header::ALLOW, allowed);
     }

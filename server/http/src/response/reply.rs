@@ -128,8 +128,8 @@ impl<T> Reply<T> {
     }
 
     /// Sets a header, if there is a value and it is valid.
-    pub fn header(mut self, name: HeaderName, value: Option<impl TryInto<HeaderValue>>) -> Self {
-        if let Some(Ok(value)) = value.map(TryInto::try_into) {
+    pub fn header(mut self, name: HeaderName, value: Option<impl ToString>) -> Self {
+        if let Some(Ok(value)) = value.map(|text| HeaderValue::try_from(text.to_string().into_bytes())) {
             self.0.headers_mut().insert(name, value);
         }
         self

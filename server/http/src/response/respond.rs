@@ -174,7 +174,7 @@ fn content_type(kind: &ContentType) -> HeaderValue {
         ContentType::Json => const { HeaderValue::from_static("application/json") },
         ContentType::Binary => const { HeaderValue::from_static(OCTET_STREAM) },
         ContentType::Other(name) => {
-            HeaderValue::from_str(name).unwrap_or(HeaderValue::from_static(OCTET_STREAM))
+            HeaderValue::from_bytes(name.as_bytes()).unwrap_or(HeaderValue::from_static(OCTET_STREAM))
         }
     }
 }

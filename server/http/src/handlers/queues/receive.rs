@@ -196,7 +196,7 @@ fn raw(mut done: AppReply<QueueReceived>, is_once: bool) -> Reply<api::queue::Re
     let headers = response.headers_mut();
     let mut add = |name: &str, value: &str| {
         if let Ok(name) = HeaderName::try_from(name)
-            && let Ok(value) = HeaderValue::from_str(value)
+            && let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
         {
             headers.insert(name, value);
         }

@@ -106,7 +106,8 @@ fn header_map(headers: impl IntoIterator<Item = (String, String)>) -> HandlerRes
         let invalid = || bad_body(format!("headers: not a valid HTTP header name={name:?}"));
         let parsed = HeaderName::try_from(&name).map_err(|_| invalid())?;
         // An HTTP parser trims a value too.
-        let value = HeaderValue::from_str(value.trim_matches([' ', '\t'])).map_err(|_| invalid())?;
+        let value =
+            HeaderValue::from_bytes(value.trim_matches([' ', '\t']).as_bytes()).map_err(|_| invalid())?;
         map.try_append(parsed, value).map_err(|_| invalid())?;
     }
     Ok(map)

@@ -218,7 +218,7 @@ pub async fn open(call: Call, watch: WatchParams, scope: HttpWatchScope) -> Hand
     let first = warning.as_deref().map(|detail| Ok(frame::warning(sse, detail)));
     let mut reply = frame::interruptible(sse, revision, futures::stream::iter(first).chain(pieces));
 
-    if let Some(Ok(warning)) = warning.map(http::HeaderValue::try_from) {
+    if let Some(Ok(warning)) = warning.map(|text| http::HeaderValue::from_bytes(text.as_bytes())) {
         reply.headers_mut().insert(respond::WARNING, warning);
     }
     Ok(reply)

@@ -176,7 +176,7 @@ impl<'a> JoinClient<'a> {
             };
             return given.map(absent).map_or(Ok(None), Err);
         };
-        let header = HeaderValue::try_from(format!("Bearer {}", token.0));
+        let header = HeaderValue::try_from(format!("Bearer {}", token.0).into_bytes());
         let mut header = header.map_err(|error| JoinFailure::Permanent(error.to_string()))?;
         header.set_sensitive(true);
         Ok(Some(header))

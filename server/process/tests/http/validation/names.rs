@@ -85,3 +85,14 @@ async fn guards_are_percent_decoded_and_only_a_batch_preserves_header_names() {
     assert_eq!(items[0]["headers"], serde_json::json!({ "trace_id": "é" }));
     assert_eq!(items[1]["headers"], serde_json::json!({ "Trace_ID": "é" }));
 }
+
+#[tokio::test]
+async fn a_raw_message_keeps_headers_that_are_not_ascii() {
+    let server = start(|_| {}).await;
+    let message = r#"{"items":[{"value":"1","content_type":"text/x-é","headers":{"who":"é"}}]}"#;
+    server.expect(201, "POST", "/v1/queues/q/batch", message).await;
+
+    let received = server.expect(200, "POST", "/v1/queues/q/receive?format=raw", "").await;
+    assert_eq!(received.header("coracle-meta-who"), Some("é"));
+    assert_eq!(received.header("content-type"), Some("text/x-é"));
+}
