@@ -14,7 +14,7 @@
         <dependency>
           <groupId>com.palantir.javaformat</groupId>
           <artifactId>palantir-java-format</artifactId>
-          <version>2.50.0</version>
+          <version>2.103.0</version>
         </dependency>
       </dependencies>
     </profile>
@@ -24,7 +24,7 @@
         <dependency>
           <groupId>com.puppycrawl.tools</groupId>
           <artifactId>checkstyle</artifactId>
-          <version>10.21.1</version>
+          <version>14.6.0</version>
         </dependency>
       </dependencies>
     </profile>
@@ -34,7 +34,7 @@
         <dependency>
           <groupId>com.github.siom79.japicmp</groupId>
           <artifactId>japicmp</artifactId>
-          <version>0.23.1</version>
+          <version>1.1.0</version>
         </dependency>
       </dependencies>
     </profile>
