@@ -62,8 +62,8 @@ abstract class Commands {
 
     final Map<String, ?> run(Command command) {
         switch (command.text("op")) {
-            case "connect" -> client =
-                    new Coracle(Config.fromEnvironment().combineSends(!command.isFalse("combine_sends")));
+            case "connect" ->
+                client = new Coracle(Config.fromEnvironment().combineSends(!command.isFalse("combine_sends")));
             case "close" -> client.close();
             case "cancel" -> target(command).cancelled.complete(null);
             case "close_session" -> handle(command, "target", Session.class).close();
@@ -85,14 +85,16 @@ abstract class Commands {
             }
             case "health" -> target(command).health = command;
             case "deregister" -> handle(command, "target", Registration.class).close();
-            case "watch" -> follow(
-                    command,
-                    client.kv().watchPrefix(command.text("prefix"), watchOptions(command)),
-                    update -> report(command, update));
-            case "subscribe" -> follow(
-                    command,
-                    client.topic(command.text("topic")).subscribe(watchOptions(command, WatchOption.fromFirst())),
-                    update -> report(command, update));
+            case "watch" ->
+                follow(
+                        command,
+                        client.kv().watchPrefix(command.text("prefix"), watchOptions(command)),
+                        update -> report(command, update));
+            case "subscribe" ->
+                follow(
+                        command,
+                        client.topic(command.text("topic")).subscribe(watchOptions(command, WatchOption.fromFirst())),
+                        update -> report(command, update));
             default -> {
                 return query(command);
             }
@@ -105,12 +107,16 @@ abstract class Commands {
         return switch (command.text("op")) {
             case "describe" -> Map.of("text", client + " " + Config.fromEnvironment());
             case "put" -> Map.of("revision", put(command).revision());
-            case "get" -> get(command)
-                    .map(entry -> Command.with(entry.value(), "found", true, "revision", entry.modRevision()))
-                    .orElse(Map.of("found", false));
-            case "list" -> Map.of("items", items(call(() -> client.kv().list(prefix), () -> client.async()
-                    .kv()
-                    .list(prefix))));
+            case "get" ->
+                get(command)
+                        .map(entry -> Command.with(entry.value(), "found", true, "revision", entry.modRevision()))
+                        .orElse(Map.of("found", false));
+            case "list" ->
+                Map.of(
+                        "items",
+                        items(call(
+                                () -> client.kv().list(prefix),
+                                () -> client.async().kv().list(prefix))));
             case "add" -> {
                 var counter = client.counter(command.text("name"));
                 yield Map.of(
@@ -125,21 +131,24 @@ abstract class Commands {
                 command.handle.complete(session);
                 yield Map.of("session", session.id());
             }
-            case "state" -> Map.of(
-                    "state",
-                    handle(command, "target", Session.class).state().name().toLowerCase(Locale.ROOT));
+            case "state" ->
+                Map.of(
+                        "state",
+                        handle(command, "target", Session.class).state().name().toLowerCase(Locale.ROOT));
             case "pick" -> Collections.singletonMap("instance", pick(command).orElse(null));
-            case "picks" -> Map.of(
-                    "counts",
-                    Stream.generate(() -> pick(command))
-                            .limit(command.number("count"))
-                            .flatMap(Optional::stream)
-                            .collect(Collectors.groupingBy(id -> id, Collectors.counting())));
-            case "first_picks" -> Map.of(
-                    "counts",
-                    Stream.generate(() -> firstPick(command.text("service")))
-                            .limit(command.number("count"))
-                            .collect(Collectors.groupingBy(id -> id, Collectors.counting())));
+            case "picks" ->
+                Map.of(
+                        "counts",
+                        Stream.generate(() -> pick(command))
+                                .limit(command.number("count"))
+                                .flatMap(Optional::stream)
+                                .collect(Collectors.groupingBy(id -> id, Collectors.counting())));
+            case "first_picks" ->
+                Map.of(
+                        "counts",
+                        Stream.generate(() -> firstPick(command.text("service")))
+                                .limit(command.number("count"))
+                                .collect(Collectors.groupingBy(id -> id, Collectors.counting())));
             case "mirror" -> {
                 var mirror = mirrors.computeIfAbsent(
                         prefix,
@@ -154,8 +163,9 @@ abstract class Commands {
 
     private Map<String, ?> broadcast(Command command) {
         var queue = client.queue(command.text("queue"));
-        var received = call(() -> queue.receiveBroadcast(0, Duration.ZERO), () -> queue.async()
-                        .receiveBroadcast(0, Duration.ZERO))
+        var received = call(
+                        () -> queue.receiveBroadcast(0, Duration.ZERO),
+                        () -> queue.async().receiveBroadcast(0, Duration.ZERO))
                 .orElseThrow();
         var result = new HashMap<>(Command.countItems(received.items()));
         result.put("generation", received.generation());
@@ -206,8 +216,9 @@ abstract class Commands {
         }
         WriteOption[] options = given.toArray(new WriteOption[0]);
         Kv kv = traced(command).kv();
-        return call(() -> kv.put(command.text("key"), command.value(), options), () -> kv.async()
-                .put(command.text("key"), command.value(), options));
+        return call(
+                () -> kv.put(command.text("key"), command.value(), options),
+                () -> kv.async().put(command.text("key"), command.value(), options));
     }
 
     private Coracle traced(Command command) {
@@ -217,11 +228,12 @@ abstract class Commands {
     private Claimable<?> claimable(Command command) {
         String name = command.text("name");
         return switch (command.text("kind")) {
-            case "lock" -> configured(
-                    command,
-                    command.has("within")
-                            ? client.lock(name).within(handle(command, "within", Claim.class))
-                            : client.lock(name));
+            case "lock" ->
+                configured(
+                        command,
+                        command.has("within")
+                                ? client.lock(name).within(handle(command, "within", Claim.class))
+                                : client.lock(name));
             case "semaphore" -> configured(command, client.semaphore(name).limit(1));
             default -> configured(command, client.election(name).value("driver"));
         };
@@ -273,8 +285,9 @@ abstract class Commands {
                         .timeout(command.millis("check_ms").multipliedBy(10)))
                 : plain;
         var instance = new Requests.Registration().address("127.0.0.1").port(command.number("port"));
-        Registration registered = call(() -> service.register(command.text("instance"), instance), () -> service.async()
-                .register(command.text("instance"), instance));
+        Registration registered = call(
+                () -> service.register(command.text("instance"), instance),
+                () -> service.async().register(command.text("instance"), instance));
         return command.has("stand_by") ? registered.standBy() : registered;
     }
 

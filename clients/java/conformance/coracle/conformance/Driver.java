@@ -23,12 +23,11 @@ public final class Driver {
     private Driver() {}
 
     public static void main(String[] arguments) throws IOException {
-        Commands commands =
-                switch (arguments[0]) {
-                    case "sync" -> new BlockingCommands();
-                    case "async" -> new AsyncCommands();
-                    default -> throw new IllegalArgumentException("the variant is sync or async, not " + arguments[0]);
-                };
+        Commands commands = switch (arguments[0]) {
+            case "sync" -> new BlockingCommands();
+            case "async" -> new AsyncCommands();
+            default -> throw new IllegalArgumentException("the variant is sync or async, not " + arguments[0]);
+        };
 
         var capabilities = List.of("cancel_acquire", "mirror", "health_check", "ignore_cancel", "fan_in");
         Command.print(Map.of("hello", "java-" + arguments[0], "capabilities", capabilities));

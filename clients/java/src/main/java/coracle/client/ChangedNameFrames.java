@@ -38,8 +38,10 @@ final class ChangedNameFrames implements ResumableStream.Frames<ChangesUpdate> {
     @Override
     public Optional<ChangesUpdate> read(String type, Fields frame) {
         return switch (type) {
-            case "changed" -> Optional.of(new ChangesUpdate.Changed(
-                    advance(frame, "revision"), frame.list("changes", Fields.struct(Model.ChangedNames::fromJson))));
+            case "changed" ->
+                Optional.of(new ChangesUpdate.Changed(
+                        advance(frame, "revision"),
+                        frame.list("changes", Fields.struct(Model.ChangedNames::fromJson))));
             case "gap" -> Optional.of(new ChangesUpdate.Gap(frame.required("from", Fields.LONG), advance(frame, "to")));
             case "synced" -> Optional.of(new ChangesUpdate.Synced(advance(frame, "revision")));
             case "progress" -> {

@@ -17,7 +17,8 @@ import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;
 
 /** The options that all claims have, and the steps that start each of them. */
-record ClaimSettings(@Nullable Session session, Duration ttl, @Nullable String owner, Nesting nesting) {
+record ClaimSettings(
+        @Nullable Session session, Duration ttl, @Nullable String owner, Nesting nesting) {
     static final ClaimSettings DEFAULT = new ClaimSettings(null, Session.DEFAULT_TTL, null, Nesting.NONE);
 
     ClaimSettings withSession(Session shared) {

@@ -53,8 +53,9 @@ public final class Counter {
         private Async() {}
 
         public CompletableFuture<Long> get() {
-            return context.call(Call.get(path).query("format", "json"), json -> Model.Counter.fromJson(json)
-                    .value());
+            return context.call(
+                    Call.get(path).query("format", "json"),
+                    json -> Model.Counter.fromJson(json).value());
         }
 
         public CompletableFuture<Model.Counted> add(long delta, WriteOption... options) {

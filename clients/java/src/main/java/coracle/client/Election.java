@@ -71,9 +71,11 @@ public final class Election extends Claimable<Election> {
 
     @Override
     Acquisition.Target target() {
-        return Acquisition.Target.of("elections", name, "resign", () -> Call.post(path + "/campaign")
-                .query("priority", priority)
-                .value(value));
+        return Acquisition.Target.of(
+                "elections",
+                name,
+                "resign",
+                () -> Call.post(path + "/campaign").query("priority", priority).value(value));
     }
 
     /** The same calls, returning futures. */

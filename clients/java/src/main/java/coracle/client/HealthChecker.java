@@ -50,12 +50,15 @@ final class HealthChecker {
     void start(Runnable onChange) {
         // The quick probes at startup must not make a slow start critical sooner than normal ones would.
         Moment earlyUntil = scheduler.now().plus(check.interval.multipliedBy(FAILURES_TO_CHANGE));
-        var probes = new Recurring(scheduler, stop, () -> probe().thenApply(result -> {
-            if (record(result, !earlyUntil.hasPassed())) {
-                onChange.run();
-            }
-            return scheduler.now().plus(nextPause());
-        }));
+        var probes = new Recurring(
+                scheduler,
+                stop,
+                () -> probe().thenApply(result -> {
+                    if (record(result, !earlyUntil.hasPassed())) {
+                        onChange.run();
+                    }
+                    return scheduler.now().plus(nextPause());
+                }));
         probes.runBy(scheduler.now());
     }
 

@@ -267,8 +267,9 @@ public final class Kv {
         }
 
         public CompletableFuture<List<Model.VersionPolicy>> versionPolicies() {
-            return context.call(Call.get(POLICIES), json -> Model.VersionPolicies.fromJson(json)
-                    .items());
+            return context.call(
+                    Call.get(POLICIES),
+                    json -> Model.VersionPolicies.fromJson(json).items());
         }
 
         public CompletableFuture<Model.Deleted> deleteVersionPolicy(String prefix) {

@@ -86,9 +86,13 @@ public final class Lock extends Claimable<Lock> {
 
     @Override
     Acquisition.Target target() {
-        return Acquisition.Target.of("locks", name, "release", () -> Call.post(path + "/acquire")
-                .query("mode", isShared ? "shared" : null)
-                .query("note", note));
+        return Acquisition.Target.of(
+                "locks",
+                name,
+                "release",
+                () -> Call.post(path + "/acquire")
+                        .query("mode", isShared ? "shared" : null)
+                        .query("note", note));
     }
 
     /** The same calls, returning futures. */

@@ -30,10 +30,11 @@ final class MessageFrames implements ResumableStream.Frames<TopicUpdate> {
     @Override
     public Optional<TopicUpdate> read(String type, Fields frame) {
         return switch (type) {
-            case "change" -> after != null && frame.required("after", Fields.LONG) <= after
-                    ? Optional.empty()
-                    : Optional.of(new TopicUpdate.Messages(
-                            advance(frame), frame.list("events", Fields.struct(Model.TopicMessage::fromJson))));
+            case "change" ->
+                after != null && frame.required("after", Fields.LONG) <= after
+                        ? Optional.empty()
+                        : Optional.of(new TopicUpdate.Messages(
+                                advance(frame), frame.list("events", Fields.struct(Model.TopicMessage::fromJson))));
             case "gap" -> {
                 var gap = new TopicUpdate.Gap(frame.required("from", Fields.LONG), frame.required("to", Fields.LONG));
                 // The cluster was recreated, so its positions start lower.

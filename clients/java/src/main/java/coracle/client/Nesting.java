@@ -58,8 +58,9 @@ record Nesting(List<Claim> declared, List<Claim> inferred) {
     @Nullable
     String header(Session own) {
         // A shared session can also hold locks for threads that do not wait.
-        String sessions = Stream.concat(declared.stream(), inferred.stream().filter(lock -> !lock.session()
-                        .isShared()))
+        String sessions = Stream.concat(
+                        declared.stream(),
+                        inferred.stream().filter(lock -> !lock.session().isShared()))
                 .filter(lock -> lock.isHeld() && lock.session() != own)
                 .map(lock -> lock.session().id())
                 .distinct()

@@ -392,8 +392,9 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         }
 
         public CompletableFuture<Long> redrive() {
-            return context.call(Call.post(path + "/redrive"), json -> Model.QueueCount.fromJson(json)
-                    .count());
+            return context.call(
+                    Call.post(path + "/redrive"),
+                    json -> Model.QueueCount.fromJson(json).count());
         }
 
         public CompletableFuture<Model.QueueCount> redriveIds(List<String> ids) {
@@ -412,8 +413,9 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         }
 
         public CompletableFuture<Long> purge() {
-            return context.call(Call.post(path + "/purge"), json -> Model.QueueCount.fromJson(json)
-                    .count());
+            return context.call(
+                    Call.post(path + "/purge"),
+                    json -> Model.QueueCount.fromJson(json).count());
         }
 
         public CompletableFuture<Void> delete() {

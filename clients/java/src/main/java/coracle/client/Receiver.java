@@ -29,7 +29,11 @@ final class Receiver<M> {
     static final Duration WAIT_STEP = Duration.ofSeconds(20);
     static final int MAX_MESSAGES = 100;
 
-    private record Body(List<Map<?, ?>> items, boolean isAttached, List<Model.Settled> acks, @Nullable Map<?, ?> gap) {}
+    private record Body(
+            List<Map<?, ?>> items,
+            boolean isAttached,
+            List<Model.Settled> acks,
+            @Nullable Map<?, ?> gap) {}
 
     /**
      * The result of one receive.

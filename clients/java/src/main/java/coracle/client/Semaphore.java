@@ -73,9 +73,11 @@ public final class Semaphore extends Claimable<Semaphore> {
 
     @Override
     Acquisition.Target target() {
-        return Acquisition.Target.of("semaphores", name, "release", () -> Call.post(path + "/acquire")
-                .query("permits", permits)
-                .query("limit", limit));
+        return Acquisition.Target.of(
+                "semaphores",
+                name,
+                "release",
+                () -> Call.post(path + "/acquire").query("permits", permits).query("limit", limit));
     }
 
     /** The same calls, returning futures. */

@@ -85,20 +85,24 @@ class CancellationTest {
 
     @Test
     void aLossInterruptsTheBlockAndNotTheCodeAfterIt(Coracle coracle) {
-        assertThrows(ClaimLostException.class, () -> coracle.lock("a").run(Duration.ZERO, held -> {
-            coracle.async().lock("a").breakHolds("test");
-            while (!Thread.currentThread().isInterrupted()) {
-                LockSupport.park();
-            }
-        }));
+        assertThrows(
+                ClaimLostException.class,
+                () -> coracle.lock("a").run(Duration.ZERO, held -> {
+                    coracle.async().lock("a").breakHolds("test");
+                    while (!Thread.currentThread().isInterrupted()) {
+                        LockSupport.park();
+                    }
+                }));
         assertFalse(Thread.interrupted());
     }
 
     @Test
     void aBlocksCheckedExceptionPassesThroughAndReleases(Coracle coracle) {
-        assertThrows(IOException.class, () -> coracle.lock("a").run(Duration.ZERO, held -> {
-            throw new IOException("from the block");
-        }));
+        assertThrows(
+                IOException.class,
+                () -> coracle.lock("a").run(Duration.ZERO, held -> {
+                    throw new IOException("from the block");
+                }));
         assertEquals(Optional.empty(), coracle.lock("a").show());
     }
 

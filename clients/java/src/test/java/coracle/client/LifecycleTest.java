@@ -75,8 +75,9 @@ class LifecycleTest {
         List<String> own = started(before);
         others.add(HttpClient.newHttpClient());
         coracle.close();
-        eventually("its selector thread has ended", () -> started(before).stream()
-                .noneMatch(name -> name.contains("Selector") && own.contains(name)));
+        eventually(
+                "its selector thread has ended",
+                () -> started(before).stream().noneMatch(name -> name.contains("Selector") && own.contains(name)));
         var request = HttpRequest.newBuilder(URI.create(server.url() + "/v1/kv"))
                 .version(HttpClient.Version.HTTP_1_1)
                 .build();

@@ -81,8 +81,8 @@ public record Context(Engine engine, Duration timeout, Supplier<@Nullable String
     /** Sends a call that gives something back. The application cannot cancel it, and closing waits for it. */
     public CompletableFuture<Response> cleanUp(Call call) {
         Cancellation stop = engine.background();
-        return engine.track(
-                Futures.repeat(() -> Futures.recover(send(call, stop).thenApply(Optional::of), error -> {
+        return engine.track(Futures.repeat(() ->
+                Futures.recover(send(call, stop).thenApply(Optional::of), error -> {
                     if (transport().rotation().mayFixSoon(error)) {
                         return Futures.again(scheduler().sleep(Rotation.POLL, stop));
                     }

@@ -35,11 +35,14 @@ class AutoConfigurationTest {
 
     @Test
     void eachPartNeedsOnlyItsOwnLibrary(TestServer server) {
-        LIBRARIES.values().stream().distinct().forEach(missing -> starter(server)
-                .withClassLoader(new FilteredClassLoader(missing))
-                .run(context -> LIBRARIES.forEach((type, library) -> assertThat(context.getBeanNamesForType(type))
-                        .as("%s without %s", type, missing)
-                        .hasSize(library.equals(missing) ? 0 : 1))));
+        LIBRARIES.values().stream()
+                .distinct()
+                .forEach(missing -> starter(server)
+                        .withClassLoader(new FilteredClassLoader(missing))
+                        .run(context ->
+                                LIBRARIES.forEach((type, library) -> assertThat(context.getBeanNamesForType(type))
+                                        .as("%s without %s", type, missing)
+                                        .hasSize(library.equals(missing) ? 0 : 1))));
     }
 
     @Test
@@ -134,10 +137,12 @@ class AutoConfigurationTest {
 
     @Test
     void readsEverySpellingOfABoolean(TestServer server) {
-        starter(server).withPropertyValues("coracle.enabled=off").run(context -> assertThat(context)
-                .doesNotHaveBean(Coracle.class));
-        starter(server).withPropertyValues("coracle.enabled=on").run(context -> assertThat(context)
-                .hasSingleBean(Coracle.class));
+        starter(server)
+                .withPropertyValues("coracle.enabled=off")
+                .run(context -> assertThat(context).doesNotHaveBean(Coracle.class));
+        starter(server)
+                .withPropertyValues("coracle.enabled=on")
+                .run(context -> assertThat(context).hasSingleBean(Coracle.class));
         starter(server)
                 .withPropertyValues("coracle.enabled=maybe")
                 .run(context -> assertThat(context).getFailure().hasStackTraceContaining("coracle.enabled"));
@@ -145,9 +150,11 @@ class AutoConfigurationTest {
 
     @Test
     void rejectsAPasswordFileWithoutAUser(TestServer server) {
-        starter(server).withPropertyValues("coracle.password-file=secret").run(context -> assertThat(context)
-                .getFailure()
-                .hasStackTraceContaining("coracle.password-file is set, so set coracle.user too"));
+        starter(server)
+                .withPropertyValues("coracle.password-file=secret")
+                .run(context -> assertThat(context)
+                        .getFailure()
+                        .hasStackTraceContaining("coracle.password-file is set, so set coracle.user too"));
     }
 
     @Test

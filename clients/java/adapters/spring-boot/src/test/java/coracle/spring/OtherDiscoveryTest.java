@@ -48,10 +48,12 @@ class OtherDiscoveryTest {
 
     @Test
     void discoveryCanBeLeftToAnotherSystem(TestServer server) {
-        starter(server).withPropertyValues("coracle.discovery.enabled=off").run(context -> assertThat(context)
-                .doesNotHaveBean(CoracleDiscoveryClient.class)
-                .hasSingleBean(CoracleServiceRegistry.class)
-                .hasSingleBean(LockProvider.class));
+        starter(server)
+                .withPropertyValues("coracle.discovery.enabled=off")
+                .run(context -> assertThat(context)
+                        .doesNotHaveBean(CoracleDiscoveryClient.class)
+                        .hasSingleBean(CoracleServiceRegistry.class)
+                        .hasSingleBean(LockProvider.class));
     }
 
     private static void assertCache(boolean isExpected, TestServer server, Class<?> application, String... settings) {

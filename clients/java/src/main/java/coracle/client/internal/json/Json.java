@@ -83,11 +83,11 @@ public final class Json {
             case START_ARRAY -> readArray(parser);
             case VALUE_STRING -> parser.getText();
             case VALUE_TRUE, VALUE_FALSE -> parser.getBooleanValue();
-                // A field that needs a long rejects a double.
-            case VALUE_NUMBER_INT -> parser.getTextLength() <= LONG_CHARACTERS
-                            && parser.getNumberType() != JsonParser.NumberType.BIG_INTEGER
-                    ? (Object) parser.getLongValue()
-                    : (Object) Double.valueOf(parser.getText());
+            // A field that needs a long rejects a double.
+            case VALUE_NUMBER_INT ->
+                parser.getTextLength() <= LONG_CHARACTERS && parser.getNumberType() != JsonParser.NumberType.BIG_INTEGER
+                        ? (Object) parser.getLongValue()
+                        : (Object) Double.valueOf(parser.getText());
             case VALUE_NUMBER_FLOAT -> parser.getDoubleValue();
             default -> null;
         };

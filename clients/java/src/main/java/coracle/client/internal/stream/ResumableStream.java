@@ -214,8 +214,8 @@ public final class ResumableStream<U> {
         return completedFuture(
                 switch (type) {
                     case "lagged" -> reconnect(open, false, "the client read too slowly");
-                    case "bye" -> reconnect(
-                            open, true, "the node ended the stream: " + frame.optional("reason", Fields.STRING));
+                    case "bye" ->
+                        reconnect(open, true, "the node ended the stream: " + frame.optional("reason", Fields.STRING));
                     case "error" -> afterError(open, frame.required("problem", Fields.struct(AttemptFailure::ofFrame)));
                     default -> pass(type, frame);
                 });

@@ -95,15 +95,13 @@ public final class AttemptFailure extends RuntimeException {
     private static AttemptFailure ofProblem(
             int status, Map<String, @Nullable Object> document, Effect ifSent, Duration retryAfter) {
         String retry = String.valueOf(document.get("retry"));
-        Next next =
-                switch (retry) {
-                    case "other_node" -> Next.OTHER_NODE;
-                        // A node that was just partitioned does not know it yet, and times out waiting for its leader.
-                    case "same_request" -> ErrorCode.COMMIT_TIMEOUT.equals(document.get("code"))
-                            ? Next.OTHER_NODE
-                            : Next.SAME_NODE;
-                    default -> FINAL_ADVICE.contains(retry) ? Next.GIVE_UP : impliedBy(status);
-                };
+        Next next = switch (retry) {
+            case "other_node" -> Next.OTHER_NODE;
+            // A node that was just partitioned does not know it yet, and times out waiting for its leader.
+            case "same_request" ->
+                ErrorCode.COMMIT_TIMEOUT.equals(document.get("code")) ? Next.OTHER_NODE : Next.SAME_NODE;
+            default -> FINAL_ADVICE.contains(retry) ? Next.GIVE_UP : impliedBy(status);
+        };
         Effect effect = "none".equals(document.get("effect")) ? Effect.NONE : ifSent;
         return new AttemptFailure(
                 total -> new ProblemException(status, document, total), next, effect, status, retryAfter);

@@ -180,8 +180,8 @@ record Pem(Path file, byte[] content) {
         return switch (label) {
             case "ENCRYPTED PRIVATE KEY" -> ENCRYPTED;
             case "PKCS7" -> "it is PKCS#7; extract the certificates with `openssl pkcs7 -in FILE -print_certs`";
-            case "CERTIFICATE REQUEST",
-                    "NEW CERTIFICATE REQUEST" -> "it is a certificate signing request; have a CA sign it";
+            case "CERTIFICATE REQUEST", "NEW CERTIFICATE REQUEST" ->
+                "it is a certificate signing request; have a CA sign it";
             case "TRUSTED CERTIFICATE" -> "its certificates are marked as not trusted for this purpose";
             default -> "the file does not contain one; it holds " + label.substring(0, Math.min(label.length(), 40));
         };

@@ -12,7 +12,10 @@ import org.jspecify.annotations.Nullable;
  * @param keyFile the private key, if it is not in {@code certFile}
  */
 public record Tls(
-        @Nullable SSLContext context, @Nullable Path caFile, @Nullable Path certFile, @Nullable Path keyFile) {
+        @Nullable SSLContext context,
+        @Nullable Path caFile,
+        @Nullable Path certFile,
+        @Nullable Path keyFile) {
     @Override
     public String toString() {
         return "Tls[context=" + context + ", caFile=" + show(caFile) + ", certFile=" + show(certFile) + ", keyFile="

@@ -54,8 +54,9 @@ class ConfigTest {
             return new ConfigurationPropertiesRebinder(beans) {
                 @Override
                 public void rebind() {
-                    getBeanNames().forEach(name -> context.getAutowireCapableBeanFactory()
-                            .initializeBean(context.getBean(name), name));
+                    getBeanNames()
+                            .forEach(name -> context.getAutowireCapableBeanFactory()
+                                    .initializeBean(context.getBean(name), name));
                 }
             };
         }

@@ -100,22 +100,14 @@ class GatewayTest {
             coracle.kv().put("shop/unrelated", "1");
             assertThat(refreshed.get()).isEqualTo(DEFAULT_ROUTES);
 
-            coracle.kv()
-                    .put(
-                            "shop/application-prod.yml",
-                            GATEWAY
-                                    + """
+            coracle.kv().put("shop/application-prod.yml", GATEWAY + """
                     :
                       discovery.locator.include-expression: serviceId == 'orders'
                       routes: [{id: pay, uri: 'lb://billing', predicates: [Path=/pay/**]}]
                     """);
             assertThat(refreshed.get()).containsExactly("orders /1", "404", "billing /pay/1", "404");
 
-            coracle.kv()
-                    .put(
-                            "shop/application-prod.yml",
-                            GATEWAY
-                                    + """
+            coracle.kv().put("shop/application-prod.yml", GATEWAY + """
                     :
                       discovery.locator.predicates: [{name: Path, args.pattern: "'/api/' + serviceId"}]
                       default-filters: [PrefixPath=/v2]

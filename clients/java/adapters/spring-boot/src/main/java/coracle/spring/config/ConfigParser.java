@@ -172,9 +172,10 @@ final class ConfigParser {
     private static Map<String, String> lists(Set<String> names) {
         var indexes = new HashMap<String, Set<String>>();
         for (String name : names) {
-            INDEX.matcher(name).results().forEach(it -> indexes.computeIfAbsent(
-                            name.substring(0, it.start()), parent -> new TreeSet<>())
-                    .add(it.group()));
+            INDEX.matcher(name)
+                    .results()
+                    .forEach(it -> indexes.computeIfAbsent(name.substring(0, it.start()), parent -> new TreeSet<>())
+                            .add(it.group()));
         }
         indexes.values().removeIf(it -> IntStream.range(0, it.size()).anyMatch(at -> !it.contains("[" + at + "]")));
         var lists = new HashMap<String, String>();

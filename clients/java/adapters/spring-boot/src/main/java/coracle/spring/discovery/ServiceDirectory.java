@@ -29,10 +29,12 @@ final class ServiceDirectory implements AutoCloseable {
 
     /** Cancelling the result does not affect other lookups. */
     CompletableFuture<List<ServiceInstance>> instances(String service) {
-        var resolver = resolvers.computeIfAbsent(service, name -> coracle.service(name)
-                .tagged(requiredTags.getOrDefault(name, new String[0]))
-                .async()
-                .resolver());
+        var resolver = resolvers.computeIfAbsent(
+                service,
+                name -> coracle.service(name)
+                        .tagged(requiredTags.getOrDefault(name, new String[0]))
+                        .async()
+                        .resolver());
         return resolver.thenApply(Resolver::instances)
                 .whenComplete((instances, error) -> {
                     // The resolver did not start or has stopped, so the next lookup needs another.

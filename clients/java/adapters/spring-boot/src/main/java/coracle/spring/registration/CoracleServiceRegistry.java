@@ -96,14 +96,13 @@ public final class CoracleServiceRegistry implements ServiceRegistry<Registratio
     /** Sets the status to {@code UP}, {@code DOWN} or {@code OUT_OF_SERVICE}. It is sent in the background. */
     @Override
     public void setStatus(Registration instance, String status) {
-        Status translated =
-                switch (status.toUpperCase(Locale.ROOT)) {
-                    case "UP" -> Status.PASSING;
-                    case "DOWN" -> Status.CRITICAL;
-                    case "OUT_OF_SERVICE" -> Status.MAINTENANCE;
-                    default -> throw new IllegalArgumentException(
-                            "the status must be UP, DOWN or OUT_OF_SERVICE, but is " + status);
-                };
+        Status translated = switch (status.toUpperCase(Locale.ROOT)) {
+            case "UP" -> Status.PASSING;
+            case "DOWN" -> Status.CRITICAL;
+            case "OUT_OF_SERVICE" -> Status.MAINTENANCE;
+            default ->
+                throw new IllegalArgumentException("the status must be UP, DOWN or OUT_OF_SERVICE, but is " + status);
+        };
         if (!report(instance, translated, "")) {
             throw new IllegalStateException("cannot set the status of an instance that this application has not "
                     + "registered, or that was since drained or deregistered: " + Key.of(instance));
