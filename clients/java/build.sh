@@ -18,7 +18,7 @@ compile() {
 	mapfile -t sources < <(find "$2" -name '*.java')
 	rm -rf "$output" "$output.stamp"
 	touch "$output.started"
-	javac "${quick[@]/#/-J}" --release 17 -encoding UTF-8 -Xlint:all -Werror -d "$output" "${@:3}" "${sources[@]}" >&2
+	javac "${quick[@]/#/-J}" --release 25 -Xlint:all -Werror -d "$output" "${@:3}" "${sources[@]}" >&2
 	mv "$output.started" "$output.stamp"
 }
 

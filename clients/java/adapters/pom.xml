@@ -20,7 +20,7 @@
     <plugins>
       <plugin>
         <artifactId>maven-install-plugin</artifactId>
-        <version>3.1.3</version>
+        <version>3.2.0</version>
       </plugin>
     </plugins>
   </build>

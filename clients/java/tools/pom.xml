@@ -44,7 +44,7 @@
         <dependency>
           <groupId>io.opentelemetry</groupId>
           <artifactId>opentelemetry-sdk-trace</artifactId>
-          <version>1.68.0</version>
+          <version>1.69.1</version>
         </dependency>
       </dependencies>
     </profile>
@@ -75,7 +75,7 @@
     <plugins>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
       </plugin>
     </plugins>
   </build>

@@ -5,7 +5,7 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.2.0</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
   <groupId>example</groupId>
@@ -14,9 +14,9 @@
   <packaging>pom</packaging>
 
   <properties>
-    <java.version>17</java.version>
+    <java.version>25</java.version>
     <maven.compiler.failOnWarning>true</maven.compiler.failOnWarning>
-    <spring-cloud.version>2026.0.0</spring-cloud.version>
+    <spring-cloud.version>2026.0.1</spring-cloud.version>
   </properties>
 
   <modules>

@@ -16,7 +16,7 @@
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-spring</artifactId>
-      <version>7.9.0</version>
+      <version>7.12.0</version>
     </dependency>
   </dependencies>
 

@@ -6,7 +6,7 @@ import org.junit.jupiter.api.extension.ParameterContext;
 import org.junit.jupiter.api.extension.ParameterResolver;
 
 /**
- * A JUnit 5 extension that passes a {@link Coracle} client or a {@link TestServer} to tests.
+ * An extension for JUnit 5 and 6 that passes a {@link Coracle} client or a {@link TestServer} to tests.
  *
  * <pre>{@code
  * @ExtendWith(CoracleExtension.class)
@@ -19,7 +19,8 @@ import org.junit.jupiter.api.extension.ParameterResolver;
  * <p>Each test has its own empty node, which its {@code BeforeEach} methods share. A parameter of a {@code BeforeAll}
  * method or a constructor starts one node for the whole class instead.
  */
-@SuppressWarnings("exports") // JUnit is optional, so the module cannot require it for its users.
+// JUnit is optional, so the module cannot require it for its users. JUnit 5 lacks what replaces the deprecated calls.
+@SuppressWarnings({"exports", "deprecation"})
 public final class CoracleExtension implements ParameterResolver {
     private static final ExtensionContext.Namespace NAMESPACE =
             ExtensionContext.Namespace.create(CoracleExtension.class);
