@@ -50,7 +50,7 @@ final class AsyncBlock {
 
                     leaveBlock.run();
                     return error == null
-                            ? held.release().thenApply(ignored -> value)
+                            ? held.release().thenApply(_ -> value)
                             : Futures.<T>failAfter(
                                     held.release(), Objects.requireNonNullElse(stop.reason(), Futures.cause(error)));
                 })

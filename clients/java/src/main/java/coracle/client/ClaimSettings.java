@@ -47,7 +47,7 @@ record ClaimSettings(
                 ? released
                 : cancellation.waitFor(context.scheduler().endedWithin(context.timeout(), released));
 
-        return ready.thenCompose(ignored -> {
+        return ready.thenCompose(_ -> {
             if (!released.isDone()) {
                 throw new UnreachableException(
                         "an earlier release of " + objects + " has not reached the cluster yet", Effect.NONE, null);

@@ -63,11 +63,11 @@ final class Generations {
                 });
         return Futures.recover(completed, error -> {
             if (cancellation.isCancelled()) {
-                return Futures.ended(job.requeue()).thenApply(ignored -> Optional.empty());
+                return Futures.ended(job.requeue()).thenApply(_ -> Optional.empty());
             }
             Engine.LOG.log(Level.WARNING, "a batch of " + source.path() + " is incomplete, and fails", error);
             return Futures.ended(job.settle(job.nackCall("the batch is incomplete", RETRY_DELAY)))
-                    .thenApply(ignored -> Optional.empty());
+                    .thenApply(_ -> Optional.empty());
         });
     }
 }

@@ -88,7 +88,7 @@ public final class Mirror implements AutoCloseable {
 
     public CompletableFuture<Long> awaitChangeAsync(long seen) {
         return watch.context()
-                .start(cancellation -> cancellation.waitFor(changeSince(seen)).thenApply(ignored -> report()));
+                .start(cancellation -> cancellation.waitFor(changeSince(seen)).thenApply(_ -> report()));
     }
 
     private synchronized CompletableFuture<Void> changeSince(long seen) {

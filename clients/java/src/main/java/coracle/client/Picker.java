@@ -96,7 +96,7 @@ final class Picker {
         Candidate removed = byId.remove(id);
         if (removed != null) {
             byTurn.remove(removed);
-            Candidate last = byIndex.remove(byIndex.size() - 1);
+            Candidate last = byIndex.removeLast();
             if (last != removed) {
                 last.index = removed.index;
                 byIndex.set(last.index, last);

@@ -181,8 +181,8 @@ final class Receiver<M> {
                             + " above the time that a response takes, or they become dead letters");
         }
         return Futures.all(jobs)
-                .thenApply(ignored ->
-                        jobs.stream().flatMap(job -> job.join().stream()).toList());
+                .thenApply(
+                        _ -> jobs.stream().flatMap(job -> job.join().stream()).toList());
     }
 
     private static Body body(Response response) {

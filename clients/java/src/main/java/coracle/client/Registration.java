@@ -206,7 +206,7 @@ public final class Registration implements AutoCloseable {
     private CompletableFuture<Void> deregisterAndLinger() {
         Duration pause = ended.isDone() ? Duration.ZERO : linger;
         return deregister()
-                .thenCompose(ignored -> Futures.ended(
+                .thenCompose(_ -> Futures.ended(
                         context.scheduler().sleep(pause, context.engine().background())));
     }
 
@@ -227,7 +227,7 @@ public final class Registration implements AutoCloseable {
 
         // A registration in flight decides which generation has to be removed.
         var removed = Futures.ended(inFlight)
-                .thenCompose(ignored -> hasEnded || generation == 0
+                .thenCompose(_ -> hasEnded || generation == 0
                         ? completedFuture(Optional.<Response>empty())
                         : context.sendUnless(
                                 Call.delete(path).query("generation", generation),
@@ -309,8 +309,7 @@ public final class Registration implements AutoCloseable {
         }
 
         Futures.forward(
-                earlier.thenCompose(
-                                ignored -> context.send(call, context.engine().background()))
+                earlier.thenCompose(_ -> context.send(call, context.engine().background()))
                         .thenApply(response -> {
                             generation =
                                     response.decode(Model.Instance::fromJson).generation();

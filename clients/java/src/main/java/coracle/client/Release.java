@@ -82,13 +82,12 @@ final class Release {
         }
 
         var firstTries = calls.stream().map(call -> sendOnce(identify(call))).toList();
-        var first =
-                Futures.all(firstTries).thenApply(ignored -> firstTries.stream().allMatch(CompletableFuture::join));
+        var first = Futures.all(firstTries).thenApply(_ -> firstTries.stream().allMatch(CompletableFuture::join));
         if (ownsSession) {
             // Ending the session also ends the claim, and stops the renewals even if the cluster is unreachable.
-            var closed = Futures.ended(first).thenCompose(ignored -> Futures.ended(closeOwnSession()));
+            var closed = Futures.ended(first).thenCompose(_ -> Futures.ended(closeOwnSession()));
             context.engine().track(closed, objects);
-            return first.thenCompose(wasHeld -> closed.thenApply(ignored -> wasHeld));
+            return first.thenCompose(wasHeld -> closed.thenApply(_ -> wasHeld));
         }
 
         var retries = IntStream.range(0, calls.size())

@@ -151,7 +151,7 @@ public final class Resolver implements AutoCloseable {
                         frames,
                         stop,
                         update -> completedFuture(apply(update, frames) ? Optional.empty() : Optional.of(true)));
-        return ended.thenCompose(ignored -> context.scheduler().sleep(PAUSE, stop));
+        return ended.thenCompose(_ -> context.scheduler().sleep(PAUSE, stop));
     }
 
     /** Returns whether the watch can continue. */

@@ -223,7 +223,7 @@ public final class Session implements AutoCloseable {
             return completedFuture(true);
         }
         Runnable stopRenewing = renews ? keepAlive.prolong() : () -> {};
-        return context.scheduler().endedWithin(BLOCK_TIMEOUT, left).thenApply(ignored -> {
+        return context.scheduler().endedWithin(BLOCK_TIMEOUT, left).thenApply(_ -> {
             stopRenewing.run();
             return left.isDone();
         });

@@ -158,7 +158,7 @@ final class WorkLoop<M> {
         }
         return waits.receive(Math.min(free, Receiver.MAX_MESSAGES), known.visibility())
                 .thenAccept(this::handleAll)
-                .thenCompose(ignored -> handlersStarted());
+                .thenCompose(_ -> handlersStarted());
     }
 
     /** Never fails. If the cause of an error lasts, the ordinary receive that follows reports it. */
@@ -342,15 +342,15 @@ final class WorkLoop<M> {
 
     private CompletableFuture<Void> countFailure(Job<M> job, String reason) {
         // Without a delay, a failing message would use up all its deliveries within a second.
-        Duration delay = Durations.min(
-                Duration.ofSeconds(1L << Math.max(0, Math.min(job.deliveries() - 1, 10))), MAX_RETRY_DELAY);
+        Duration delay =
+                Durations.min(Duration.ofSeconds(1L << Math.clamp(job.deliveries() - 1, 0, 10)), MAX_RETRY_DELAY);
         return job.settle(job.nackCall(reason, Objects.requireNonNull(settings).hasRetry() ? null : delay));
     }
 
     private void finish(CompletableFuture<Void> receiving, RuntimeException cause) {
         var settled = Futures.ended(receiving)
-                .thenCompose(ignored -> Futures.all(List.copyOf(running.values())))
-                .thenCompose(ignored -> waits.withdraw());
+                .thenCompose(_ -> Futures.all(List.copyOf(running.values())))
+                .thenCompose(_ -> waits.withdraw());
         checkDrained();
 
         var overdue = new CompletableFuture<Void>();

@@ -57,7 +57,7 @@ final class WorkerWait<M> {
         boolean isLegacy = !legacyUntil.hasPassed();
         boolean wantsOwn = wantsOwnSession(isLegacy);
         CompletableFuture<Void> prepared = wantsOwn ? prepareSession() : completedFuture(null);
-        return prepared.thenCompose(ignored -> {
+        return prepared.thenCompose(_ -> {
             stopping.check();
             Session own = wantsOwn ? ownSession : null;
             boolean keeps = source.isQueue() && (own != null || source.session() != null) && !isLegacy;

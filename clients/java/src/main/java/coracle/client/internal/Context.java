@@ -97,7 +97,7 @@ public record Context(Engine engine, Duration timeout, Supplier<@Nullable String
 
     /** Starts an operation for the application, which can cancel it. */
     public <T> CompletableFuture<T> start(Function<Cancellation, CompletableFuture<T>> operation) {
-        return start(operation, ignored -> {});
+        return start(operation, _ -> {});
     }
 
     /** Like {@link #start(Function)}, where {@code undo} receives a result that the application no longer awaits. */
@@ -107,8 +107,7 @@ public record Context(Engine engine, Duration timeout, Supplier<@Nullable String
 
     /** Gives the application a view of an internal future, which it cannot complete or cancel. */
     public <T> CompletableFuture<T> observe(CompletableFuture<T> future) {
-        return CallFuture.start(
-                scheduler(), new Cancellation(), cancellation -> cancellation.waitFor(future), ignored -> {});
+        return CallFuture.start(scheduler(), new Cancellation(), cancellation -> cancellation.waitFor(future), _ -> {});
     }
 
     /** Starts an operation that consists of one call. */
@@ -124,7 +123,7 @@ public record Context(Engine engine, Duration timeout, Supplier<@Nullable String
                 cancellation -> engine.combiner()
                         .send(path, traced(call), timeout, cancellation)
                         .thenApply(response -> response.decode(decoder)),
-                ignored -> {});
+                _ -> {});
     }
 
     /** Like {@link #call}, for a response that may have no body. */

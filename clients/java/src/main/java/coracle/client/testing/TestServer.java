@@ -35,9 +35,7 @@ public final class TestServer implements AutoCloseable {
     private TestServer(Process process) {
         this.process = process;
         var ready = new CompletableFuture<String>();
-        var output = new Thread(() -> readOutput(ready), "coracle-test-server");
-        output.setDaemon(true);
-        output.start();
+        Thread.ofPlatform().name("coracle-test-server").daemon().start(() -> readOutput(ready));
         try {
             url = ready.get(TIMEOUT_SECONDS, TimeUnit.SECONDS);
         } catch (InterruptedException interrupt) {

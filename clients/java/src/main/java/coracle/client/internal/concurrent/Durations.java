@@ -61,7 +61,7 @@ public final class Durations {
 
     /** Returns {@code duration} if it is positive. */
     public static Duration positive(String what, @Nullable Duration duration) {
-        if (duration == null || duration.isNegative() || duration.isZero()) {
+        if (duration == null || !duration.isPositive()) {
             throw new InvalidException(what + " must be positive, but is " + duration);
         }
         return min(duration, Moment.FOREVER);

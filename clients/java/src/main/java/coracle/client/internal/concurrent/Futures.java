@@ -53,7 +53,7 @@ public final class Futures {
 
     /** Fails with {@code error} once {@code cleanup} has ended in any way. */
     public static <T> CompletableFuture<T> failAfter(CompletableFuture<?> cleanup, Throwable error) {
-        return ended(cleanup).thenCompose(ignored -> failedFuture(error));
+        return ended(cleanup).thenCompose(_ -> failedFuture(error));
     }
 
     public static CompletableFuture<Void> all(Collection<? extends CompletableFuture<?>> futures) {
@@ -96,7 +96,7 @@ public final class Futures {
 
     /** Returns the step of {@link #repeat} that asks for another step once {@code first} has succeeded. */
     public static <T> CompletableFuture<Optional<T>> again(CompletableFuture<?> first) {
-        return first.thenApply(ignored -> Optional.empty());
+        return first.thenApply(_ -> Optional.empty());
     }
 
     /**

@@ -105,38 +105,36 @@ public final class Json {
     }
 
     private static void write(JsonGenerator out, @Nullable Object tree) throws IOException {
-        if (tree instanceof Map<?, ?> object) {
-            out.writeStartObject();
-            for (var field : object.entrySet()) {
-                if (!(field.getKey() instanceof String name)) {
-                    throw new InvalidException("a JSON field's name must be a string, but is " + field.getKey());
+        switch (tree) {
+            case null -> out.writeNull();
+            case Map<?, ?> object -> {
+                out.writeStartObject();
+                for (var field : object.entrySet()) {
+                    if (!(field.getKey() instanceof String name)) {
+                        throw new InvalidException("a JSON field's name must be a string, but is " + field.getKey());
+                    }
+                    out.writeFieldName(Text.checked("a JSON field's name", name));
+                    write(out, field.getValue());
                 }
-                out.writeFieldName(Text.checked("a JSON field's name", name));
-                write(out, field.getValue());
+                out.writeEndObject();
             }
-            out.writeEndObject();
-        } else if (tree instanceof Collection<?> items) {
-            out.writeStartArray();
-            for (Object item : items) {
-                write(out, item);
+            case Collection<?> items -> {
+                out.writeStartArray();
+                for (Object item : items) {
+                    write(out, item);
+                }
+                out.writeEndArray();
             }
-            out.writeEndArray();
-        } else if (tree instanceof RequestBody body) {
-            write(out, body.fields());
-        } else if (tree instanceof String text) {
-            out.writeString(Text.checked("a JSON string", text));
-        } else if (tree instanceof Duration duration) {
-            out.writeString(Durations.format(duration));
-        } else if (tree instanceof Instant instant) {
-            out.writeString(instant.toString());
-        } else if ((tree instanceof Double || tree instanceof Float)
-                && !Double.isFinite(((Number) tree).doubleValue())) {
+            case RequestBody body -> write(out, body.fields());
+            case String text -> out.writeString(Text.checked("a JSON string", text));
+            case Duration duration -> out.writeString(Durations.format(duration));
+            case Instant instant -> out.writeString(instant.toString());
             // Jackson would write it as a string.
-            throw new InvalidException("a JSON number must be finite, but is " + tree);
-        } else if (tree == null || tree instanceof Number || tree instanceof Boolean || tree instanceof byte[]) {
-            out.writeObject(tree);
-        } else {
-            throw new InvalidException("a " + tree.getClass().getName() + " cannot be written as JSON");
+            case Double _, Float _
+            when !Double.isFinite(((Number) tree).doubleValue()) ->
+                throw new InvalidException("a JSON number must be finite, but is " + tree);
+            case Number _, Boolean _, byte[] _ -> out.writeObject(tree);
+            default -> throw new InvalidException("a " + tree.getClass().getName() + " cannot be written as JSON");
         }
     }
 }

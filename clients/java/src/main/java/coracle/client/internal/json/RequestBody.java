@@ -12,12 +12,10 @@ public abstract class RequestBody {
     protected RequestBody() {}
 
     protected final void set(String name, @Nullable Object value) {
-        if (value == null) {
-            fields.remove(name);
-        } else if (value instanceof Value stored) {
-            fields.putAll(valueFields(stored));
-        } else {
-            fields.put(name, value);
+        switch (value) {
+            case null -> fields.remove(name);
+            case Value stored -> fields.putAll(valueFields(stored));
+            default -> fields.put(name, value);
         }
     }
 

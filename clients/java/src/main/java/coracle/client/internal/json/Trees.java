@@ -35,19 +35,18 @@ public final class Trees {
     }
 
     private static @Nullable Object tree(@Nullable Object field) {
-        if (field instanceof JsonResponse response) {
-            return response.toJson();
-        } else if (field instanceof List<?> items) {
-            return items.stream().map(Trees::tree).toList();
-        } else if (field instanceof Map<?, ?> entries) {
-            var map = new LinkedHashMap<Object, @Nullable Object>();
-            entries.forEach((key, item) -> map.put(key, tree(item)));
-            return map;
-        } else if (field instanceof Duration duration) {
-            return Durations.format(duration);
-        } else if (field instanceof byte[] bytes) {
-            return Base64.getEncoder().encodeToString(bytes);
-        }
-        return field instanceof Instant ? field.toString() : field;
+        return switch (field) {
+            case JsonResponse response -> response.toJson();
+            case List<?> items -> items.stream().map(Trees::tree).toList();
+            case Map<?, ?> entries -> {
+                var map = new LinkedHashMap<Object, @Nullable Object>();
+                entries.forEach((key, item) -> map.put(key, tree(item)));
+                yield map;
+            }
+            case Duration duration -> Durations.format(duration);
+            case byte[] bytes -> Base64.getEncoder().encodeToString(bytes);
+            case Instant instant -> instant.toString();
+            case null, default -> field;
+        };
     }
 }

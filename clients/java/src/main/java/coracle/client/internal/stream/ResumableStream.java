@@ -128,7 +128,7 @@ public final class ResumableStream<U> {
         hasCaughtUp = false;
 
         return Futures.then(
-                ready.thenCompose(ignored -> context.transport().open(context.traced(call), context.timeout(), stop)),
+                ready.thenCompose(_ -> context.transport().open(context.traced(call), context.timeout(), stop)),
                 response -> {
                     connection = response;
                     var lines = response.lines();

@@ -73,17 +73,16 @@ final class AccessTokens {
     }
 
     private CompletableFuture<Optional<String>> fetch() {
-        if (credentials instanceof Credentials.Token token) {
-            return completedFuture(checked(token.secret().get()));
-        }
-        if (credentials instanceof Credentials.TokenFile source) {
-            return CompletableFuture.supplyAsync(() -> checked(read(source.file()::readToken)), blocking);
-        }
-        if (credentials instanceof Credentials.Login login) {
-            return CompletableFuture.supplyAsync(() -> read(login.password()), blocking)
-                    .thenCompose(password -> logIn(login.user(), password));
-        }
-        return completedFuture(Optional.empty());
+        return switch (credentials) {
+            case Credentials.Token token ->
+                completedFuture(checked(token.secret().get()));
+            case Credentials.TokenFile source ->
+                CompletableFuture.supplyAsync(() -> checked(read(source.file()::readToken)), blocking);
+            case Credentials.Login login ->
+                CompletableFuture.supplyAsync(() -> read(login.password()), blocking)
+                        .thenCompose(password -> logIn(login.user(), password));
+            case Credentials.None _ -> completedFuture(Optional.empty());
+        };
     }
 
     /** The previous secret stays in use if its file is being replaced, or was a pipe. */

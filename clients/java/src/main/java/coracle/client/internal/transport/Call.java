@@ -75,14 +75,13 @@ public final class Call {
         if (name.equals("wait")) {
             wait = value instanceof Duration duration ? Durations.min(duration, Moment.FOREVER) : Duration.ZERO;
         }
-        if (value == null) {
-            query.remove(name);
-        } else if (value instanceof Map<?, ?> entries) {
-            entries.forEach((key, item) -> query(name + "." + Text.escape(name, (String) key), item));
-        } else if (value instanceof Collection<?> items) {
-            query.put(name, items.stream().map(item -> encode(name, item)).toList());
-        } else {
-            query.put(name, List.of(encode(name, value)));
+        switch (value) {
+            case null -> query.remove(name);
+            case Map<?, ?> entries ->
+                entries.forEach((key, item) -> query(name + "." + Text.escape(name, (String) key), item));
+            case Collection<?> items ->
+                query.put(name, items.stream().map(item -> encode(name, item)).toList());
+            default -> query.put(name, List.of(encode(name, value)));
         }
         return this;
     }

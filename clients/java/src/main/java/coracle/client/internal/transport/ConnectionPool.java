@@ -1,13 +1,10 @@
 package coracle.client.internal.transport;
 
-import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Scheduler;
 import java.io.IOException;
-import java.lang.System.Logger.Level;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
-import java.util.Arrays;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
@@ -22,13 +19,11 @@ import javax.net.ssl.SSLContext;
  */
 final class ConnectionPool {
     private static final Pattern IP_ADDRESS = Pattern.compile("[0-9.]+|\\[.*]");
-    private static final String SELECTOR_CLASS = "jdk.internal.net.http.HttpClientImpl$SelectorManager";
     private static final ThreadLocal<Boolean> MAY_BLOCK = ThreadLocal.withInitial(() -> false);
 
     private final Scheduler scheduler;
     private final SSLContext tls;
     private final HttpClient http;
-    private final Runnable shutdown;
     private int exchanges;
     private boolean isRetired;
     private volatile boolean hasConnected;
@@ -44,7 +39,6 @@ final class ConnectionPool {
                 .sslContext(new NamedTlsContext(tls, addresses::nameOf))
                 .executor(this::execute)
                 .build();
-        shutdown = findShutdown(http);
     }
 
     private void execute(Runnable task) {
@@ -52,35 +46,6 @@ final class ConnectionPool {
             scheduler.execute(task);
         } else {
             task.run();
-        }
-    }
-
-    /**
-     * Java 21 added {@code shutdownNow}. Before that, a client closes its connections when it is garbage-collected or
-     * when its selector thread is interrupted. That thread is named after the number in the client's description,
-     * which the JDK never gives to another client. If the thread cannot be identified, nothing is interrupted.
-     */
-    private static Runnable findShutdown(HttpClient http) {
-        try {
-            var shutdownNow = HttpClient.class.getMethod("shutdownNow");
-            return () -> {
-                try {
-                    shutdownNow.invoke(http);
-                } catch (ReflectiveOperationException error) {
-                    Engine.LOG.log(Level.WARNING, "cannot close the HTTP connections", error);
-                }
-            };
-        } catch (NoSuchMethodException beforeJava21) {
-            String name = http.toString().replaceFirst(".*\\((\\d+)\\)$", "HttpClient-$1-SelectorManager");
-            var threads = new Thread[Thread.activeCount() * 2 + 64];
-            var selectors = Arrays.stream(threads, 0, Thread.enumerate(threads))
-                    .filter(thread -> thread.getClass().getName().equals(SELECTOR_CLASS))
-                    .filter(thread -> thread.getName().equals(name))
-                    .toList();
-            if (selectors.size() != 1) {
-                return () -> Engine.LOG.log(Level.DEBUG, "idle HTTP connections stay open until garbage collection");
-            }
-            return selectors.get(0)::interrupt;
         }
     }
 
@@ -153,7 +118,7 @@ final class ConnectionPool {
 
     private void closeIfUnused() {
         if (isRetired && exchanges == 0) {
-            scheduler.execute(shutdown);
+            scheduler.execute(http::shutdownNow);
         }
     }
 }

@@ -68,13 +68,13 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
             ended.check();
             return send(chosen.pool(), call.toRequest(endpoint, chosen.url(), token, cluster, gate));
         });
-        started.whenComplete((ignored, error) -> {
+        started.whenComplete((_, error) -> {
             if (error != null) {
                 onError(error instanceof CompletionException && error.getCause() != null ? error.getCause() : error);
             }
         });
 
-        return cancellation.bind(response).whenComplete((ignored, error) -> {
+        return cancellation.bind(response).whenComplete((_, error) -> {
             cancelTimer.run();
             if (error != null) {
                 abort();
@@ -193,8 +193,8 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     @Override
     public void onComplete() {
-        // The JDK would complete its future on the common pool, which the application can occupy, and which starts a
-        // thread per task on a machine with two cores. It skips that step for a future that is already complete.
+        // The JDK would complete its future on the common pool, which the application can occupy. It skips that step
+        // for a future that is already complete.
         var started = sending;
         if (started != null) {
             started.complete(null);

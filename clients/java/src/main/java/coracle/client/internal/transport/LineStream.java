@@ -56,7 +56,7 @@ public final class LineStream {
             Runnable cancelTimer = scheduler.at(
                     scheduler.now().plus(silence),
                     () -> end("no data or heartbeat arrived within " + Durations.format(silence)));
-            awaited.whenComplete((ignored, error) -> cancelTimer.run());
+            awaited.whenComplete((_, error) -> cancelTimer.run());
             if (isDue) {
                 liveness.detectBuffering(awaited);
             }

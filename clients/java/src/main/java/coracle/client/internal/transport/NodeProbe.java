@@ -75,8 +75,8 @@ final class NodeProbe {
                         dispatcher.startProbe(suspect, skipped);
                     }
                 })
-                .whenComplete((ignored, error) -> suspect.pool().release())
-                .thenCombine(pause, (ignored, slept) -> false);
+                .whenComplete((_, error) -> suspect.pool().release())
+                .thenCombine(pause, (_, slept) -> false);
     }
 
     private void probeOthers() {

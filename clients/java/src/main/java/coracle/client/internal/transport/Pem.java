@@ -176,7 +176,7 @@ record Pem(Path file, byte[] content) {
                     : "it is neither PEM nor DER; convert a .p12 or .pfx file with `openssl pkcs12 -in FILE -nodes`";
         }
 
-        String label = sections.get(sections.size() - 1).label();
+        String label = sections.getLast().label();
         return switch (label) {
             case "ENCRYPTED PRIVATE KEY" -> ENCRYPTED;
             case "PKCS7" -> "it is PKCS#7; extract the certificates with `openssl pkcs7 -in FILE -print_certs`";

@@ -79,7 +79,7 @@ public final class Routes {
             throw new ClosedException("the client is closed", Effect.NONE);
         }
         Route route = current();
-        ConnectionPool pool = poolsByIsRenewal.computeIfAbsent(isRenewal, ignored -> newPool.get());
+        ConnectionPool pool = poolsByIsRenewal.computeIfAbsent(isRenewal, _ -> newPool.get());
         pool.acquire();
         return new Lease(route, pool, liveness, responses, address);
     }

@@ -51,8 +51,7 @@ final class ConfigWatcher {
     /** Runs a watcher for as long as the application runs. The context must not have created its beans yet. */
     static void attach(ConfigurableApplicationContext context, ImportedEnvironment environment) {
         var watcher = new ConfigWatcher(context, environment);
-        var thread = new Thread(watcher::run, "coracle-config");
-        thread.setDaemon(true);
+        var thread = Thread.ofPlatform().name("coracle-config").daemon().unstarted(watcher::run);
         context.addApplicationListener(event -> {
             if (event instanceof ApplicationStartedEvent started && started.getApplicationContext() == context) {
                 context.getBeanProvider(Coracle.class).ifUnique(it -> ClusterCheck.warnIfOther(watcher.imports, it));

@@ -47,8 +47,7 @@ final class Heartbeats implements SmartLifecycle {
 
     @Override
     public void start() {
-        var started = new Thread(this::run, "coracle-heartbeats");
-        started.setDaemon(true);
+        var started = Thread.ofPlatform().name("coracle-heartbeats").daemon().unstarted(this::run);
         thread = started;
         started.start();
     }
@@ -99,7 +98,7 @@ final class Heartbeats implements SmartLifecycle {
                 }
 
                 retryMillis = status == 401 || status == 403
-                        ? Math.min(Math.max(2 * retryMillis, FIRST_DENIED_MILLIS), MAX_DENIED_MILLIS)
+                        ? Math.clamp(2 * retryMillis, FIRST_DENIED_MILLIS, MAX_DENIED_MILLIS)
                         : RETRY_MILLIS;
                 query = new Query();
             }

@@ -83,10 +83,7 @@ final class ReadinessGroup {
     }
 
     private static Thread startDaemon(Runnable work) {
-        var thread = new Thread(work, "coracle-readiness");
-        thread.setDaemon(true);
-        thread.start();
-        return thread;
+        return Thread.ofPlatform().name("coracle-readiness").daemon().start(work);
     }
 
     private static @Nullable Object call(Object target, String method, Object... arguments) {
