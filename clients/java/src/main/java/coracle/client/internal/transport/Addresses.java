@@ -9,11 +9,13 @@ import java.net.Proxy;
 import java.net.ProxySelector;
 import java.net.URI;
 import java.net.UnknownHostException;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
 
 /**
  * Reaches the further addresses of a host name, although the JDK connects only to the first one.
@@ -28,14 +30,25 @@ final class Addresses {
     private record Position(String endpoint, long number) {}
 
     private final Scheduler scheduler;
+    private final List<String> hosts;
     private final Map<Position, CompletableFuture<String>> urls = new ConcurrentHashMap<>();
     private final Map<String, String> names = new ConcurrentHashMap<>();
 
     /** A name is resolved only for its second position, so that one is always worth trying. */
     private final AtomicInteger most = new AtomicInteger(2);
 
-    Addresses(Scheduler scheduler) {
+    Addresses(Scheduler scheduler, List<String> endpoints) {
         this.scheduler = scheduler;
+        hosts = endpoints.stream()
+                .map(url -> URI.create(url).getHost())
+                .distinct()
+                .toList();
+    }
+
+    /** Returns the host that all endpoints share, if they do. */
+    @Nullable
+    String soleHost() {
+        return hosts.size() == 1 ? hosts.getFirst() : null;
     }
 
     /** Returns the greatest number of addresses that a host name has had. */

@@ -31,12 +31,19 @@ final class ConnectionPool {
     ConnectionPool(Scheduler scheduler, SSLContext tls, Addresses addresses) {
         this.tls = tls;
         this.scheduler = scheduler;
+
+        // For a URL with an address, the JDK sends no SNI name but the one in these parameters.
+        var parameters = tls.getDefaultSSLParameters();
+        var byName = tls.createSSLEngine(addresses.soleHost(), -1).getSSLParameters();
+        parameters.setServerNames(byName.getServerNames());
+
         http = HttpClient.newBuilder()
                 .version(HttpClient.Version.HTTP_1_1)
                 .followRedirects(HttpClient.Redirect.NEVER)
                 // This includes the TLS handshake.
                 .connectTimeout(Transport.ATTEMPT_TIMEOUT)
                 .sslContext(new NamedTlsContext(tls, addresses::nameOf))
+                .sslParameters(parameters)
                 .executor(this::execute)
                 .build();
     }

@@ -80,7 +80,7 @@ public final class Transport {
                 || (credentials instanceof Credentials.None && tls.certFile() != null));
 
         firstContact = new FirstContact(scheduler, endpoints);
-        addresses = new Addresses(scheduler);
+        addresses = new Addresses(scheduler, endpoints);
         routes = new Routes(
                 scheduler,
                 endpoints,
