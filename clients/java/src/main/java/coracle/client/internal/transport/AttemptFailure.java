@@ -31,8 +31,6 @@ public final class AttemptFailure extends RuntimeException {
     private static final Set<String> NO_VERDICT =
             Set.of(ErrorCode.ROUTE_NOT_FOUND, ErrorCode.IDEMPOTENCY_KEY_EXPIRED, ErrorCode.EPOCH_CHANGED);
     private static final Set<String> FINAL_ADVICE = Set.of("never", "after_reread", "after_change");
-    /** With this property, the JDK repeats writes too, so a connect error no longer shows that nothing was sent. */
-    private static final boolean JDK_REPEATS_WRITES = System.getProperty("jdk.httpclient.enableAllMethodRetry") != null;
 
     /** What to do after a failed attempt. */
     public enum Next {
@@ -115,9 +113,9 @@ public final class AttemptFailure extends RuntimeException {
         };
     }
 
-    /** Classifies an error of the HTTP library. */
-    static AttemptFailure ofNetwork(Call call, String endpoint, Throwable failure) {
-        boolean isUnsent = false;
+    /** Classifies an error of the HTTP library. The JDK may connect again after sending, so it needs the {@code gate}. */
+    static AttemptFailure ofNetwork(Call call, String endpoint, Throwable failure, SendGate gate) {
+        boolean isUnconnected = false;
         String detail = failure.getClass().getSimpleName();
         for (Throwable cause = failure; cause != null; cause = cause.getCause()) {
             String text = cause.getMessage();
@@ -134,16 +132,16 @@ public final class AttemptFailure extends RuntimeException {
                         Duration.ZERO);
             }
 
-            isUnsent |= cause instanceof ConnectException || cause instanceof HttpConnectTimeoutException;
+            isUnconnected |= cause instanceof ConnectException || cause instanceof HttpConnectTimeoutException;
             detail = cause instanceof UnresolvedAddressException
                     ? "the host name does not resolve"
                     : text == null ? detail : text;
         }
 
-        return isUnsent
+        return isUnconnected
                 ? unreachable(
                         "cannot connect to " + endpoint + " (" + detail + "); " + connectAdvice(endpoint),
-                        JDK_REPEATS_WRITES ? call.effectIfSent() : Effect.NONE,
+                        gate.close() ? Effect.NONE : call.effectIfSent(),
                         failure)
                 : unreachable(
                         call + ": the connection to " + endpoint + " failed: " + detail, call.effectIfSent(), failure);

@@ -213,7 +213,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
         end("the stream's connection failed: " + error);
         if (!response.isDone()) {
             response.completeExceptionally(
-                    AttemptFailure.ofNetwork(call, lease.route().endpoint(), error));
+                    AttemptFailure.ofNetwork(call, lease.route().endpoint(), error, gate));
         }
     }
 

@@ -6,8 +6,10 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import coracle.client.errors.Effect;
 import coracle.client.internal.concurrent.Scheduler;
 import java.io.DataInputStream;
+import java.net.ConnectException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
@@ -23,6 +25,7 @@ class ConnectionPoolTest {
     private static final int TIMEOUT_MILLIS = (int) SECONDS.toMillis(60);
 
     private final Scheduler scheduler = new Scheduler(InstantSource.system());
+    private final Call write = Call.post("/v1/counters/c");
     private final SendGate gate = new SendGate();
 
     @AfterEach
@@ -30,11 +33,14 @@ class ConnectionPoolTest {
         scheduler.shutdown();
     }
 
+    /** With {@code jdk.httpclient.enableAllMethodRetry}, which a JDK's net.properties can set, it repeats writes. */
     @Test
-    void aWriteThatHasArrivedHasPassedTheGate() throws Exception {
-        try (var connection = send("http", "http://a.coracle.test")) {
+    void aConnectErrorAfterSendingLeavesTheEffectUnknown() throws Exception {
+        String endpoint = "http://a.coracle.test";
+        try (var connection = send("http", endpoint)) {
             assertEquals('P', connection.getInputStream().read());
-            assertFalse(gate.close());
+            var failure = AttemptFailure.ofNetwork(write, endpoint, new ConnectException(), gate);
+            assertEquals(Effect.UNKNOWN, failure.effect());
         }
     }
 
@@ -70,7 +76,7 @@ class ConnectionPoolTest {
     private Socket send(String scheme, String... endpoints) throws Exception {
         try (var server = new ServerSocket(0, 1, InetAddress.ofLiteral("127.0.0.1"))) {
             String url = scheme + "://127.0.0.1:" + server.getLocalPort();
-            var request = Call.post("/v1/counters/c").toRequest(endpoints[0], url, null, ClusterId.UNKNOWN, gate);
+            var request = write.toRequest(endpoints[0], url, null, ClusterId.UNKNOWN, gate);
             var addresses = new Addresses(scheduler, List.of(endpoints));
             var pool = new ConnectionPool(scheduler, SSLContext.getDefault(), addresses);
             pool.acquire();
