@@ -19,7 +19,8 @@
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <spring-boot.version>4.2.1</spring-boot.version>
     <spring-cloud.version>2026.0.1</spring-cloud.version>
-    <shedlock.version>7.12.0</shedlock.version>
+    <!-- The last version whose test suite is published. The example runs on ShedLock 7. -->
+    <shedlock.version>6.6.1</shedlock.version>
   </properties>
 
   <dependencyManagement>
