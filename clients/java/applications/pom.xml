@@ -13,7 +13,8 @@
   <version>0</version>
 
   <properties>
-    <java.version>25</java.version>
+    <!-- Spring Boot 3.2 runs on Java 25, but cannot scan an application that was compiled for it. -->
+    <java.version>17</java.version>
   </properties>
 
   <repositories>
