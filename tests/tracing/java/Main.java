@@ -5,7 +5,6 @@ import coracle.client.generated.Requests;
 import io.opentelemetry.api.trace.Tracer;
 import io.opentelemetry.api.trace.propagation.W3CTraceContextPropagator;
 import io.opentelemetry.context.Context;
-import io.opentelemetry.context.propagation.TextMapGetter;
 import io.opentelemetry.sdk.trace.ReadableSpan;
 import io.opentelemetry.sdk.trace.SdkTracerProvider;
 import io.opentelemetry.sdk.trace.export.SimpleSpanProcessor;
@@ -62,20 +61,8 @@ public final class Main {
     }
 
     private static String parentOfHandlerSpan(Job<?> job) {
-        var parent = w3c.extract(Context.root(), Map.of("traceparent", job.traceparent().orElse("")), mapGetter);
+        var parent = w3c.extract(Context.root(), Map.of("traceparent", job.traceparent().orElse("")), Map::get);
         var span = tracer.spanBuilder("handler").setParent(parent).startSpan();
         return ((ReadableSpan) span).getParentSpanContext().getSpanId();
     }
-
-    private static final TextMapGetter<Map<String, String>> mapGetter = new TextMapGetter<>() {
-        @Override
-        public Iterable<String> keys(Map<String, String> carrier) {
-            return carrier.keySet();
-        }
-
-        @Override
-        public String get(Map<String, String> carrier, String key) {
-            return carrier.get(key);
-        }
-    };
 }
