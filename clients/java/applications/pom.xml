@@ -13,6 +13,7 @@
   <version>0</version>
 
   <properties>
+    <!-- Spring Boot 3.2 runs on Java 25, but cannot scan an application that was compiled for it. -->
     <java.version>17</java.version>
   </properties>
 

@@ -29,7 +29,11 @@ final class Receiver<M> {
     static final Duration WAIT_STEP = Duration.ofSeconds(20);
     static final int MAX_MESSAGES = 100;
 
-    private record Body(List<Map<?, ?>> items, boolean isAttached, List<Model.Settled> acks, @Nullable Map<?, ?> gap) {}
+    private record Body(
+            List<Map<?, ?>> items,
+            boolean isAttached,
+            List<Model.Settled> acks,
+            @Nullable Map<?, ?> gap) {}
 
     /**
      * The result of one receive.
@@ -177,8 +181,8 @@ final class Receiver<M> {
                             + " above the time that a response takes, or they become dead letters");
         }
         return Futures.all(jobs)
-                .thenApply(ignored ->
-                        jobs.stream().flatMap(job -> job.join().stream()).toList());
+                .thenApply(
+                        _ -> jobs.stream().flatMap(job -> job.join().stream()).toList());
     }
 
     private static Body body(Response response) {

@@ -128,7 +128,7 @@ public final class ResumableStream<U> {
         hasCaughtUp = false;
 
         return Futures.then(
-                ready.thenCompose(ignored -> context.transport().open(context.traced(call), context.timeout(), stop)),
+                ready.thenCompose(_ -> context.transport().open(context.traced(call), context.timeout(), stop)),
                 response -> {
                     connection = response;
                     var lines = response.lines();
@@ -214,8 +214,8 @@ public final class ResumableStream<U> {
         return completedFuture(
                 switch (type) {
                     case "lagged" -> reconnect(open, false, "the client read too slowly");
-                    case "bye" -> reconnect(
-                            open, true, "the node ended the stream: " + frame.optional("reason", Fields.STRING));
+                    case "bye" ->
+                        reconnect(open, true, "the node ended the stream: " + frame.optional("reason", Fields.STRING));
                     case "error" -> afterError(open, frame.required("problem", Fields.struct(AttemptFailure::ofFrame)));
                     default -> pass(type, frame);
                 });
