@@ -1,4 +1,5 @@
 import js from '@eslint/js';
+import { defineConfig } from 'eslint/config';
 import tseslint from 'typescript-eslint';
 
 const NODE_GLOBALS = 'AbortController AbortSignal Buffer URL btoa console fetch performance process';
@@ -7,7 +8,7 @@ function globals(names) {
   return Object.fromEntries(names.split(' ').map((name) => [name, 'readonly']));
 }
 
-export default tseslint.config(
+export default defineConfig(
   { ignores: ['dist/', 'build/', 'src/generated/'] },
   js.configs.recommended,
   { files: ['**/*.{js,cjs,mjs}'], languageOptions: { globals: globals(NODE_GLOBALS) } },

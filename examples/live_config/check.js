@@ -9,7 +9,6 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 import { inspect, isDeepStrictEqual } from 'node:util';
 import { Coracle } from 'coracle-client';
 import { PREFIX } from './settings.js';
@@ -50,7 +49,7 @@ function startNode() {
 
 /** @returns {Promise<{ child: ChildProcess, url: string }>} */
 async function startShop() {
-  const program = fileURLToPath(new URL('shop.js', import.meta.url));
+  const program = `${import.meta.dirname}/shop.js`;
   const child = spawn(process.execPath, [program], {
     env: { CORACLE_URL: address },
     stdio: ['pipe', 'pipe', 'inherit'],

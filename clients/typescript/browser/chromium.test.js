@@ -44,8 +44,7 @@ async function launch(t, url) {
 }
 
 test('the client works in Chromium', async (t) => {
-  let report;
-  const reported = new Promise((resolve) => (report = resolve));
+  const { promise: reported, resolve: report } = Promise.withResolvers();
   const url = await serve(t, async (request, response) => {
     if (request.url.startsWith('/coracle/')) {
       request.url = request.url.slice('/coracle'.length);

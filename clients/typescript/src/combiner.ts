@@ -166,7 +166,7 @@ function encode({ target, headers, key, body }: Call): string {
 
 /** Returns the outcome of each send. After a 401, an attempt alone refreshes the credentials. */
 function split(shared: Reply, count: number): Outcome[] {
-  const results: unknown = isRecord(shared.data) && shared.data['results'];
+  const results = isRecord(shared.data) && shared.data['results'];
   if (!Array.isArray(results) || results.length !== count || !results.every(isResult)) {
     const detail = `the response does not have a result for each of ${count} messages`;
     const failure: Failure = { ok: false, type: 'protocol', detail, effect: 'unknown', action: 'repeat' };

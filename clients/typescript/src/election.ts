@@ -76,6 +76,7 @@ export class Election {
 
   /** Returns the leader and its value, or `undefined` if there is none. */
   async leader(options: ReadOptions = {}): Promise<api.Leader | undefined> {
+    // eslint-disable-next-line @typescript-eslint/no-unnecessary-condition -- The server sends `null`.
     return (await this.show(options)).leader ?? undefined;
   }
 

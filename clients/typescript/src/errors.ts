@@ -185,7 +185,7 @@ export function isError(value: unknown): value is Error {
 export function messageOf(error: unknown): string {
   try {
     // Some libraries replace the message of an error with an object.
-    const message: unknown = isError(error) ? error.message || error.name : error;
+    const message = isError(error) ? error.message || error.name : error;
     return String(message);
   } catch {
     return 'an error that cannot be converted to text';

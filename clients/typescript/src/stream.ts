@@ -173,6 +173,7 @@ export async function* follow<U>(
   options: StreamOptions,
 ): AsyncGenerator<U | Reconnecting, never> {
   try {
+    // eslint-disable-next-line @typescript-eslint/no-unsafe-never -- The compiler needs a `return`, which is never reached.
     return yield* connections(core, source, options);
   } catch (error) {
     if (!source.background) core.noteFailure();

@@ -61,8 +61,8 @@ export class Versions {
       const page = await this.#core.fetch<api.KeyDiff>({ method: 'GET', target }, options);
       if (!Array.isArray(page.items)) throw new ProtocolError('the response to a diff has no items');
       items.push(...page.items);
-      cursor = page.next_cursor ?? undefined;
-      if (cursor === undefined) return { ...page, items };
+      cursor = page.next_cursor;
+      if (!cursor) return { ...page, items };
     }
   }
 

@@ -24,7 +24,7 @@ if (text !== '[7]') throw new Error(`read ${text}`);
 await coracle.kv.put('a', { a: 1 }).catch(() => undefined);
 PROGRAM
 # The declarations must compile without Node's types, as in a project for browsers.
-"$client/node_modules/.bin/tsc" --strict --module node16 --target es2022 --lib es2022,dom --skipDefaultLibCheck use.ts
+"$client/node_modules/.bin/tsc" --strict --module nodenext --target esnext --lib es2022,dom --skipDefaultLibCheck use.ts
 node use.js
 # Bundlers choose the ES modules.
 node --conditions=module use.js

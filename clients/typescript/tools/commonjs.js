@@ -2,16 +2,16 @@
 //
 // Node loads this form for `import` too, so a program has one copy of each class and `instanceof` works across module
 // systems. The declarations also exist only once. The ES modules remain for browsers and bundlers.
+// Node can `require` an ES module, but Jest in its default configuration cannot.
 
 import { mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { dirname, join, posix, sep } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import ts from 'typescript';
 
 const ENTRIES = ['index', 'testing'];
-const dist = fileURLToPath(new URL('../dist', import.meta.url));
-const compilerOptions = { module: ts.ModuleKind.CommonJS, target: ts.ScriptTarget.ES2022, esModuleInterop: true };
+const dist = join(import.meta.dirname, '../dist');
+const compilerOptions = { module: ts.ModuleKind.CommonJS, target: ts.ScriptTarget.ES2022 };
 
 function write(name, text) {
   mkdirSync(dirname(join(dist, name)), { recursive: true });
@@ -26,7 +26,7 @@ function toCommonJs(name, source) {
   return ts.transpileModule(resolved, { compilerOptions }).outputText;
 }
 
-/** `#private` is an error for the compiler's default target. A private property also keeps a class nominal. */
+/** `#private` is an error for the default target of TypeScript 5. A private property also keeps a class nominal. */
 function withoutPrivateNames(declarations) {
   return declarations.replace(/(class (\w+).*\n +)#private;/g, '$1private readonly _private$2;');
 }

@@ -86,9 +86,9 @@ function keyPem(der: Uint8Array): string | undefined {
   for (const type of ['pkcs8', 'pkcs1', 'sec1'] as const) {
     try {
       const key = createPrivateKey({ key: Buffer.from(der), format: 'der', type });
-      return key.export({ format: 'pem', type: 'pkcs8' }).toString();
+      return key.export({ format: 'pem', type: 'pkcs8' });
     } catch (error) {
-      if ((error as { code?: string }).code === 'ERR_MISSING_PASSPHRASE') throw new Error(ENCRYPTED);
+      if ((error as { code?: string }).code === 'ERR_MISSING_PASSPHRASE') throw new Error(ENCRYPTED, { cause: error });
     }
   }
   return undefined;

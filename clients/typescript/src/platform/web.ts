@@ -26,7 +26,7 @@ async function receive(
 ): Promise<HttpResponse> {
   const { method, headers, body = null } = request;
   // A browser's cache makes a request wait for an earlier one with the same URL, such as a probe or a long poll.
-  const caching = pageUrl() === undefined ? {} : { cache: 'no-store' };
+  const caching = pageUrl() === undefined ? {} : { cache: 'no-store' as const };
   const response = await fetch(url, { method, headers, body, signal, redirect: 'manual', ...caching });
   // A browser hides the status of a redirect that it did not follow.
   const status = response.type === 'opaqueredirect' ? 302 : response.status;

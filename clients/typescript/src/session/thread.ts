@@ -49,7 +49,7 @@ export class KeepAliveThread implements KeepAlive {
     });
     // Without renewals, everything is reported as lost when its validity ends. This adds the cause.
     worker.on('error', (error) => {
-      process.emitWarning(`the keep-alive thread of coracle-client failed: ${error.message}`);
+      process.emitWarning(`the keep-alive thread of coracle-client failed: ${messageOf(error)}`);
     });
     port.unref();
     worker.unref();
