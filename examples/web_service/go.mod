@@ -1,6 +1,6 @@
 module coracle.invalid/examples/web_service
 
-go 1.24
+go 1.27
 
 require coracle.invalid/client v0.1.7
 
