@@ -19,7 +19,7 @@ import (
 func TestACanceledPartyBreaksACyclicBarrier(t *testing.T) {
 	ctx, client := connect(t)
 	barrier := client.Barrier("cyclic")
-	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindCyclic, Parties: api.Ptr[int64](3)}))
+	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindCyclic, Parties: new(int64(3))}))
 	expect(t, errorOf(barrier.Enter(ctx, "a", coracle.Wait(0))), coracle.ErrNotAcquired)
 	canceled, cancel := context.WithCancel(ctx)
 	session := coracle.InSession(must(client.Session(ctx, time.Hour)))
@@ -34,7 +34,7 @@ func TestACanceledPartyBreaksACyclicBarrier(t *testing.T) {
 func TestPartiesLeaveADoubleBarrierTogether(t *testing.T) {
 	ctx, client := connect(t)
 	barrier := client.Barrier("double")
-	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](2)}))
+	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: new(int64(2))}))
 	fast := background(func() error {
 		return barrier.Run(ctx, "fast", func(context.Context, coracle.Arrival) error { return nil })
 	})
@@ -55,7 +55,7 @@ func TestAPartyThatDidNotFinishFailsOnlyStrictRuns(t *testing.T) {
 	} {
 		for _, want := range []error{failure, context.Canceled} {
 			barrier := client.Barrier("double-failed-" + name)
-			expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](3)}))
+			expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: new(int64(3))}))
 			plain := background(func() error { return barrier.Run(ctx, "plain", noWork) })
 			strict := background(func() error { return barrier.RunStrict(ctx, "strict", noWork) })
 			working, cancel := context.WithCancel(ctx)
@@ -76,7 +76,7 @@ func TestAPartyThatDidNotFinishFailsOnlyStrictRuns(t *testing.T) {
 func TestAPartyThatGivesUpAsItIsAdmittedBreaksADoubleBarrier(t *testing.T) {
 	ctx, direct := connect(t)
 	barrier := direct.Barrier("double-late")
-	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](2)}))
+	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: new(int64(2))}))
 	result, admitted := make(chan error, 1), make(chan struct{})
 	arrive := sync.OnceFunc(func() {
 		go func() {
@@ -115,7 +115,7 @@ func TestADoubleBarrierWorksWithAnOlderServerOrFeatureLevel(t *testing.T) {
 			fmt.Fprintf(w, `{"code":%q,"title":"old","retry":"after_change","effect":"none"}`, string(code))
 		})}})
 		barrier, failure := client.Barrier("double-old"), errors.New("no result")
-		expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](1)}))
+		expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: new(int64(1))}))
 		expect(t, barrier.Run(ctx, "a", noWork))
 		fail := func(context.Context, coracle.Arrival) error { return failure }
 		expect(t, barrier.Run(ctx, "a", fail, coracle.InSession(must(client.Session(ctx, time.Hour)))), failure)
@@ -136,7 +136,7 @@ func TestGatesAndLatchesCanBeAwaitedBeforeTheyExist(t *testing.T) {
 		background(func() error { return latch.Wait(ctx) }),
 	}
 	expect(t, gate.Close(ctx))
-	expect(t, latch.Create(ctx, api.LatchConfig{Count: api.Ptr[int64](1)}))
+	expect(t, latch.Create(ctx, api.LatchConfig{Count: new(int64(1))}))
 	expect(t, gate.Wait(ctx, coracle.Wait(time.Millisecond)), coracle.ErrBarrierWaiting)
 	expect(t, latch.Wait(ctx, coracle.Wait(0)), coracle.ErrLatchClosed)
 	expect(t, gate.Open(ctx))

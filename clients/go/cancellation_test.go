@@ -108,7 +108,7 @@ func TestClosingLetsACanceledBlockReturnBeforeItReleases(t *testing.T) {
 func TestADoubleBarrierReportsWhyItCanceledTheWork(t *testing.T) {
 	ctx, client := connect(t)
 	barrier := client.Barrier("interrupted")
-	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](1)}))
+	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: new(int64(1))}))
 	session := must(client.Session(ctx, time.Hour))
 	err := barrier.Run(ctx, "a", func(inside context.Context, _ coracle.Arrival) error {
 		clock.Advance(2 * time.Hour)

@@ -114,7 +114,7 @@ func (c *Claim) Transfer(ctx context.Context, to string) error {
 	}
 	c.transfers.Add(-1)
 
-	if failed, ok := as[Error](err); ok && failed.Effect() == EffectUnknown {
+	if failed, ok := errors.AsType[Error](err); ok && failed.Effect() == EffectUnknown {
 		// The new holder may have started.
 		c.lose(err)
 	}

@@ -3,6 +3,7 @@ package coracle
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"math"
 	"net/http"
 	"sync"
@@ -149,7 +150,7 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		sameToken := b.client.transport.credentials.untilReplaced()
 		response, err := b.client.transport.send(waiting, step)
 		state, err := decoded[claimResponse](response, err)
-		if problem, ok := as[*ProblemError](err); ok && isTry && problem.Code == b.busy {
+		if problem, ok := errors.AsType[*ProblemError](err); ok && isTry && problem.Code == b.busy {
 			b.closeOwnSession()
 			return nil, nil, notAcquired(b.label, b.busy, *s.wait, 0, err)
 		}

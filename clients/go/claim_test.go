@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -41,9 +42,7 @@ func TestCancellationAtAnyPointLeavesNoLock(t *testing.T) {
 					}
 					forward.ServeHTTP(recorded, r)
 					reach()
-					for name, values := range recorded.Header() {
-						w.Header()[name] = values
-					}
+					maps.Copy(w.Header(), recorded.Header())
 					w.WriteHeader(recorded.Code)
 					w.Write(recorded.Body.Bytes())
 				})}})

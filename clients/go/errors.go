@@ -29,7 +29,7 @@ type Error interface {
 
 // EffectOf returns the effect of the call that returned err. It is unknown if err did not come from this package.
 func EffectOf(err error) Effect {
-	if known, ok := as[Error](err); ok {
+	if known, ok := errors.AsType[Error](err); ok {
 		return known.Effect()
 	}
 	return EffectUnknown
@@ -235,11 +235,6 @@ func isAny(err error, targets ...error) bool {
 		return false
 	}
 	return slices.ContainsFunc(targets, own.Is)
-}
-
-func as[T error](err error) (target T, ok bool) {
-	ok = errors.As(err, &target)
-	return target, ok
 }
 
 // isRejection reports whether the server rejected the credentials or found them insufficient.

@@ -56,7 +56,7 @@ func TestADueTimeReachesAWorker(t *testing.T) {
 	ctx, client := connect(t)
 	schedule := client.Schedule(t.Name())
 	message := &api.ScheduleMessageRequest{Value: coracle.Text("report")}
-	every := api.Ptr(api.Duration(time.Second))
+	every := new(api.Duration(time.Second))
 	expect(t, schedule.Configure(ctx, api.ScheduleConfigRequest{Every: every, Queue: "due-reports", Message: message}))
 	working, stop := context.WithCancel(ctx)
 	defer stop()
@@ -88,10 +88,10 @@ func TestFlowSettingsSurviveOtherChanges(t *testing.T) {
 	ctx, client := connect(t)
 	queue := client.Queue(t.Name())
 	expect(t, queue.Configure(ctx, api.QueueConfigRequest{
-		Order: api.QueueOrderFair, GroupConcurrency: api.Ptr[int64](2), MaxInFlight: api.Ptr[int64](3),
-		Rate: "100/1h", Burst: api.Ptr[int64](4), Dedup: api.QueueDedupWhileWaiting,
+		Order: api.QueueOrderFair, GroupConcurrency: new(int64(2)), MaxInFlight: new(int64(3)),
+		Rate: "100/1h", Burst: new(int64(4)), Dedup: api.QueueDedupWhileWaiting,
 	}))
-	expect(t, queue.Configure(ctx, api.QueueConfigRequest{Visibility: api.Ptr(api.Duration(time.Minute))}))
+	expect(t, queue.Configure(ctx, api.QueueConfigRequest{Visibility: new(api.Duration(time.Minute))}))
 	expect(t, queue.Pause(ctx))
 	shown := must(queue.Get(ctx))
 	equal(t, [3]string{string(shown.Order), shown.Rate, string(shown.Dedup)}, [3]string{"fair", "100/1h", "while_waiting"})
@@ -104,7 +104,7 @@ func TestFlowSettingsSurviveOtherChanges(t *testing.T) {
 		reason = message.WaitingFor
 	}
 	equal(t, reason, api.QueueWaitingForPaused)
-	expect(t, queue.Configure(ctx, api.QueueConfigRequest{MaxInFlight: api.Ptr[int64](0)}))
+	expect(t, queue.Configure(ctx, api.QueueConfigRequest{MaxInFlight: new(int64(0))}))
 	equal(t, must(queue.Get(ctx)).MaxInFlight, 0)
 }
 
@@ -113,9 +113,9 @@ func TestACopiedConfigurationKeepsItsLimits(t *testing.T) {
 	ctx, client := connect(t)
 	finalizer := &api.QueueFinalizerRequest{Value: api.Value{Bytes: []byte("{}\n"), ContentType: "application/json"}}
 	for name, config := range map[string]api.QueueConfigRequest{
-		"limits":  {Rate: "100/1m", MaxInFlight: api.Ptr[int64](2), Order: "fair"},
-		"zeros":   {MaxDeliveries: api.Ptr[int64](0), GroupConcurrency: api.Ptr[int64](0)},
-		"barrier": {Kind: "barrier", Barrier: &api.QueueBarrierRequest{Size: api.Ptr[int64](2), Finalizer: finalizer}},
+		"limits":  {Rate: "100/1m", MaxInFlight: new(int64(2)), Order: "fair"},
+		"zeros":   {MaxDeliveries: new(int64(0)), GroupConcurrency: new(int64(0))},
+		"barrier": {Kind: "barrier", Barrier: &api.QueueBarrierRequest{Size: new(int64(2)), Finalizer: finalizer}},
 	} {
 		original, copied := client.Queue(t.Name()+name), client.Queue(t.Name()+name+"-copy")
 		expect(t, original.Configure(ctx, config))
@@ -134,7 +134,7 @@ func TestSetFlowKeepsTheOtherSettings(t *testing.T) {
 	t.Parallel()
 	ctx, client := connect(t)
 	queue := client.Queue(t.Name())
-	expect(t, queue.Configure(ctx, api.QueueConfigRequest{MaxDeliveries: api.Ptr[int64](9)}))
+	expect(t, queue.Configure(ctx, api.QueueConfigRequest{MaxDeliveries: new(int64(9))}))
 	expect(t, queue.SetFlow(ctx, api.QueueFlow{Rate: "5/1s"}))
 	config := must(queue.Get(ctx)).Config
 	equal(t, config.MaxDeliveries, 9)

@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"slices"
 
@@ -90,7 +91,7 @@ func (m *Membership) watchSlots(ctx context.Context, session *Session, total int
 func (m *Membership) readSlots(ctx context.Context, session *Session, total int) (slots []int64, revision int64, err error) {
 	response, err := m.group.client.send(ctx, m.group.read("/members/{id}", m.id).Param("slots", total))
 	found, err := decoded[api.GroupMember](response, err)
-	if problem, ok := as[*ProblemError](err); ok && problem.Code == ErrMemberNotFound {
+	if problem, ok := errors.AsType[*ProblemError](err); ok && problem.Code == ErrMemberNotFound {
 		return nil, member[int64](problem, "revision"), nil
 	} else if err != nil {
 		return nil, 0, err

@@ -159,7 +159,7 @@ func readTopicFrame(line []byte) (_ *frame, ok bool) {
 		case "revision":
 			parsed.Revision = d.Int()
 		case "after":
-			parsed.After = api.Ptr(d.Int())
+			parsed.After = new(d.Int())
 		case "events":
 			fastjson.Array(d, &parsed.messages, readTopicMessage)
 		default:

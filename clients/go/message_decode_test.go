@@ -16,7 +16,7 @@ func TestTheUsualMessagesOfANodeTakeTheFastPath(t *testing.T) {
 	ctx, client := connect(t)
 	topic := client.Topic("fast")
 	expect(t, topic.Subscription("plain").Declare(ctx, api.SubscriptionConfig{}))
-	expect(t, topic.Subscription("forwarding").Declare(ctx, api.SubscriptionConfig{ForwardTo: api.Ptr("fast-forwarded")}))
+	expect(t, topic.Subscription("forwarding").Declare(ctx, api.SubscriptionConfig{ForwardTo: new("fast-forwarded")}))
 	must(topic.Publish(ctx, coracle.Text("m"), coracle.Header("a", "b"), coracle.MessageKey("k"), coracle.TTL(time.Hour)))
 	must(client.Queue("fast").Send(ctx, coracle.Text("m"), coracle.Header("a", "b"), coracle.DedupID("d"), coracle.TTL(time.Hour)))
 	session := "&detach=true&session=" + must(client.Session(ctx, time.Minute)).ID()

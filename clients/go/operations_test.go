@@ -15,7 +15,7 @@ func TestTheGuardOfABarrierQueueControlsIt(t *testing.T) {
 	ctx, client := connect(t)
 	queue := client.Queue("guarded-control")
 	expect(t, queue.Configure(ctx, api.QueueConfigRequest{
-		Kind: "barrier", Barrier: &api.QueueBarrierRequest{Guard: "locks/control", Size: api.Ptr[int64](9)},
+		Kind: "barrier", Barrier: &api.QueueBarrierRequest{Guard: "locks/control", Size: new(int64(9))},
 	}))
 	fence := must(client.Lock("control").Acquire(ctx)).Fence()
 

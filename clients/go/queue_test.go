@@ -28,7 +28,7 @@ func TestAWaitingMessageCanBeReplacedAndCanceled(t *testing.T) {
 func TestAResentItemDoesNotEnterTheNextGeneration(t *testing.T) {
 	ctx, client := connect(t)
 	queue := client.Queue(time.Now().Format("resent-150405.000000"))
-	barrier := api.QueueBarrierRequest{Size: api.Ptr[int64](1), Delivery: api.QueueDeliveryBatch}
+	barrier := api.QueueBarrierRequest{Size: new(int64(1)), Delivery: api.QueueDeliveryBatch}
 	expect(t, queue.Configure(ctx, api.QueueConfigRequest{Kind: api.QueueKindBarrier, Barrier: &barrier}))
 	for i, header := range []string{"first", "lower", "Upper"} {
 		sent := must(queue.Send(ctx, coracle.Text("x"), coracle.ItemID("a"), coracle.Generation(1), coracle.Header(header, "x")))

@@ -52,7 +52,7 @@ func (r *Registration) register(ctx context.Context) error {
 		if !overridesCheck(body.Status) {
 			body.Status, body.Note = current.status, current.note
 		}
-		body.Unverified = api.Ptr(!hasSucceeded)
+		body.Unverified = new(!hasSucceeded)
 	}
 	request := r.service.write("PUT", "/instances/{id}", r.id).Param("ttl", r.ttl).JSON(body)
 	instance, err := decoded[api.Instance](r.service.client.transport.send(ctx, request))

@@ -76,10 +76,10 @@ func (s *Service) Register(ctx context.Context, instance Instance, options ...Op
 	}
 
 	if instance.Port != 0 {
-		r.body.Port = api.Ptr(int64(instance.Port))
+		r.body.Port = new(int64(instance.Port))
 	}
 	if instance.Weight != 0 {
-		r.body.Weight = api.Ptr(int64(instance.Weight))
+		r.body.Weight = new(int64(instance.Weight))
 	}
 	if instance.Check != nil {
 		var err error
@@ -93,7 +93,7 @@ func (s *Service) Register(ctx context.Context, instance Instance, options ...Op
 	if check.Err != nil {
 		return nil, invalid("%v", check.Err)
 	}
-	r.ttl, r.linger = *cmp.Or(settings.ttl, api.Ptr(defaultTTL)), settings.linger
+	r.ttl, r.linger = *cmp.Or(settings.ttl, new(defaultTTL)), settings.linger
 	r.standsBy = settings.standsBy || instance.ID == ""
 
 	ctx, stop := either(ctx, s.client.open)
@@ -154,7 +154,7 @@ func (r *Registration) SetStatusWithNote(status api.InstanceStatus, note string)
 // SetWeight changes the instance's share of calls, clamped to 0 to 1000. It is sent in the background, immediately.
 func (r *Registration) SetWeight(weight int) {
 	weight = min(max(weight, 0), 1000)
-	r.change("weight", weight, func() { r.body.Weight = api.Ptr(int64(weight)) })
+	r.change("weight", weight, func() { r.body.Weight = new(int64(weight)) })
 	signal(r.renewNow)
 }
 

@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"strings"
@@ -71,7 +72,7 @@ func (t *serviceTransport) RoundTrip(request *http.Request) (*http.Response, err
 		}
 
 		hasBody := body != nil && body != http.NoBody
-		if dial, ok := as[*net.OpError](err); !ok || dial.Op != "dial" || request.Context().Err() != nil ||
+		if dial, ok := errors.AsType[*net.OpError](err); !ok || dial.Op != "dial" || request.Context().Err() != nil ||
 			hasBody && request.GetBody == nil {
 			return nil, err
 		}

@@ -11,12 +11,12 @@ import (
 func TestDeclareKeepsOtherSettings(t *testing.T) {
 	ctx, client := connect(t)
 	subscription := client.Topic("declared").Subscription("billing")
-	expect(t, subscription.Configure(ctx, api.SubscriptionConfig{Filter: "ann", ForwardTo: api.Ptr("declared")}))
+	expect(t, subscription.Configure(ctx, api.SubscriptionConfig{Filter: "ann", ForwardTo: new("declared")}))
 	expect(t, subscription.Declare(ctx, api.SubscriptionConfig{}))
 	equal(t, must(subscription.Get(ctx)).Filter, "ann")
 	equal(t, must(subscription.Get(ctx)).ForwardTo, "declared")
 
-	expect(t, subscription.Declare(ctx, api.SubscriptionConfig{ForwardTo: api.Ptr("")}))
+	expect(t, subscription.Declare(ctx, api.SubscriptionConfig{ForwardTo: new("")}))
 	equal(t, must(subscription.Get(ctx)).ForwardTo, "")
 	expect(t, subscription.Configure(ctx, api.SubscriptionConfig{}))
 	equal(t, must(subscription.Get(ctx)).Filter, "")
@@ -25,7 +25,7 @@ func TestDeclareKeepsOtherSettings(t *testing.T) {
 func TestForwardedMessageArrivesOnlyInQueue(t *testing.T) {
 	ctx, client := connect(t)
 	subscription := client.Topic("forwarded.*").Subscription("billing")
-	expect(t, subscription.Declare(ctx, api.SubscriptionConfig{ForwardTo: api.Ptr("forwarded")}))
+	expect(t, subscription.Declare(ctx, api.SubscriptionConfig{ForwardTo: new("forwarded")}))
 	must(client.Topic("forwarded.paid").Publish(ctx, coracle.Text("4711")))
 
 	working, stop := context.WithCancel(ctx)

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -157,7 +158,7 @@ func (t *transport) attempt(
 
 // learnKeyExpiry reports whether err rejects an idempotency key as too old, and dates later keys accordingly.
 func (t *transport) learnKeyExpiry(err error) bool {
-	problem, ok := as[*ProblemError](err)
+	problem, ok := errors.AsType[*ProblemError](err)
 	if !ok || problem.Code != ErrIdempotencyKeyExpired {
 		return false
 	}

@@ -24,13 +24,11 @@ func TestConcurrentConnectionsShareALookup(t *testing.T) {
 
 	var dials sync.WaitGroup
 	for range connections {
-		dials.Add(1)
-		go func() {
-			defer dials.Done()
+		dials.Go(func() {
 			if _, err := book.dial(t.Context(), "nodes.invalid.:7070", new(atomic.Int64)); err == nil {
 				t.Error("the name has resolved")
 			}
-		}()
+		})
 	}
 	dials.Wait()
 

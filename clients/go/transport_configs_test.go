@@ -17,7 +17,7 @@ func TestEveryQueueResponseHasItsFlowControlInConfig(t *testing.T) {
 		equal(t, [3]string{string(c.Dedup), string(c.Order), c.Rate}, [3]string{"while_waiting", "fair", "5/1s"})
 	}
 	check(*must(client.API().QueuesPut(ctx, t.Name(), &api.QueueConfigRequest{
-		Burst: api.Ptr[int64](2), GroupConcurrency: api.Ptr[int64](3), MaxInFlight: api.Ptr[int64](4),
+		Burst: new(int64(2)), GroupConcurrency: new(int64(3)), MaxInFlight: new(int64(4)),
 		Dedup: "while_waiting", Order: "fair", Rate: "5/1s",
 	}, nil)))
 	check(must(client.API().QueuesList(ctx, &api.QueuesListParams{Prefix: t.Name()})).Items[0])

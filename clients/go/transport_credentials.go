@@ -47,7 +47,7 @@ func newCredentials(config *Config) *credentials {
 		tokenFile:    config.TokenFile,
 		user:         config.User,
 		passwordFile: config.PasswordFile,
-		password:     api.Ptr(config.Password),
+		password:     new(config.Password),
 		refreshing:   make(chan struct{}, 1),
 	}
 	c.set(strings.TrimSpace(string(config.Token)))
@@ -120,7 +120,7 @@ func (t *transport) logIn(ctx context.Context, route *route) (string, *failure) 
 
 	password := *c.password
 	if last := c.rejected; last != nil && last.password == password && time.Since(last.at) < loginPause {
-		return "", &failure{err: api.Ptr(last.problem)}
+		return "", &failure{err: new(last.problem)}
 	}
 
 	request := wire.New("POST", "/v1/auth/login").Anonymous().JSON(api.Login{User: c.user, Password: password})

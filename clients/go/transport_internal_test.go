@@ -35,13 +35,11 @@ func TestASlowNodeDoesNotGetEveryRenewalTwice(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for range renewals {
-		renewing.Add(1)
-		go func() {
-			defer renewing.Done()
+		renewing.Go(func() {
 			for ctx.Err() == nil {
 				client.transport.renew(ctx, wire.New("POST", "/renew"), 9*time.Second, time.Now().Add(9*time.Second), false)
 			}
-		}()
+		})
 	}
 	// Without a limit, the count passes this value on its way to twice the renewals, but does not stay there.
 	for steady := 0; steady < 20; steady++ {

@@ -155,14 +155,12 @@ func (t *transport) judge(suspect *route) (next *route) {
 		}
 	}()
 
-	probes.Add(1)
-	go func() {
-		defer probes.Done()
+	probes.Go(func() {
 		if t.probe(ctx, suspect) != nil {
 			suspect.liveness.noteHeard()
 			cancel()
 		}
-	}()
+	})
 	if !sleep(ctx, probeInterval) || suspect.liveness.wasHeardSince(started) {
 		return nil
 	}
@@ -181,9 +179,7 @@ func (t *transport) judge(suspect *route) (next *route) {
 	}
 
 	for step, other := range others {
-		probes.Add(1)
-		go func() {
-			defer probes.Done()
+		probes.Go(func() {
 			if !sleep(ctx, time.Duration(step)*interval) {
 				return
 			}
@@ -194,7 +190,7 @@ func (t *transport) judge(suspect *route) (next *route) {
 				!t.routes.affinity.hasLeft(clusterOf(head.Header)) && sleep(ctx, t.verdictDelayAfter(time.Since(sent))) {
 				responsive <- other
 			}
-		}()
+		})
 	}
 
 	select {

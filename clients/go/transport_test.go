@@ -125,13 +125,13 @@ func TestPlainCallsSendZeroValuesAndReportEmptyResponses(t *testing.T) {
 	ctx, client := connect(t)
 	calls := client.API()
 	instance := must(calls.ServicesInstancesPut(ctx, "plain/a b", "1",
-		api.Registration{Address: "h", Weight: api.Ptr[int64](0), Meta: map[string]string{"k&": "v="}},
-		&api.ServicesInstancesPutParams{TTL: api.Ptr(api.Duration(90 * time.Second))}))
+		api.Registration{Address: "h", Weight: new(int64(0)), Meta: map[string]string{"k&": "v="}},
+		&api.ServicesInstancesPutParams{TTL: new(api.Duration(90 * time.Second))}))
 	equal(t, instance.Weight, 0)
 	equal(t, time.Duration(instance.TTL), 90*time.Second)
 	found := must(calls.ServicesGet(ctx, "plain/a b", &api.ServicesGetParams{Meta: map[string]string{"k&": "v="}}))
 	equal(t, len(found.Items), 1)
-	unchanged := &api.ServicesGetParams{After: &found.Revision, Wait: api.Ptr(api.Duration(time.Microsecond))}
+	unchanged := &api.ServicesGetParams{After: &found.Revision, Wait: new(api.Duration(time.Microsecond))}
 	equal(t, must(calls.ServicesGet(ctx, "plain/a b", unchanged)), nil)
 }
 

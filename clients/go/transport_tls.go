@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
 	"strings"
 	"sync"
@@ -87,15 +88,15 @@ func (s *tlsSettings) hasReplaced(old *tls.Certificate) bool {
 
 // tlsAdvice returns what to do about a rejected handshake, or "" if err is not one.
 func tlsAdvice(err error) string {
-	if _, ok := as[*tls.CertificateVerificationError](err); ok {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return "check the host name, and set CORACLE_CACERT or Config.CAFile to the node's CA"
 	}
-	if _, ok := as[tls.RecordHeaderError](err); ok {
+	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		return "the port does not use TLS, so use http://"
 	}
 	// With TLS 1.3, the alert about a client certificate arrives after the request was written. The node has not read
 	// that request. Other alerts prove nothing.
-	if alert, ok := as[*net.OpError](err); ok && alert.Op == "remote error" {
+	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
 		for _, reason := range []string{"certificate", "handshake failure", "access denied"} {
 			if strings.Contains(alert.Err.Error(), reason) {
 				return "set CORACLE_CERT and CORACLE_KEY to a client certificate that the node accepts"

@@ -103,7 +103,7 @@ func TestASlowOnGapDoesNotDelayTheOtherReceivesOfItsRound(t *testing.T) {
 	var running atomic.Int64
 	othersHaveStarted := make(chan struct{})
 	dropOldest := sync.OnceFunc(func() {
-		config := api.TopicConfigRequest{MaxMessages: api.Ptr[int64](500)}
+		config := api.TopicConfigRequest{MaxMessages: new(int64(500))}
 		if err := node.Client.Topic("overtaken").Configure(t.Context(), config); err != nil {
 			t.Error(err)
 		}

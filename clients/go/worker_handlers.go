@@ -218,10 +218,10 @@ func (w *worker[M]) isCuttingOff() bool {
 func (w *worker[M]) requeueFailed(lease *lease, cause error) *wire.Request {
 	reason := strings.Join(strings.Fields(cause.Error()), " ")
 	request := w.request("/nack").Param("reason", strings.ToValidUTF8(reason[:min(len(reason), maxReasonBytes)], ""))
-	if _, isPermanent := as[permanentError](cause); isPermanent {
+	if _, isPermanent := errors.AsType[permanentError](cause); isPermanent {
 		return request.Param("fatal", true)
 	}
-	if delay, isPostponed := as[postponedError](cause); isPostponed {
+	if delay, isPostponed := errors.AsType[postponedError](cause); isPostponed {
 		return request.Param("count", false).Param("delay", max(time.Duration(delay), 0))
 	}
 

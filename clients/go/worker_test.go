@@ -16,7 +16,7 @@ import (
 func TestAHandlerCanFailInAnyWay(t *testing.T) {
 	ctx, client := connect(t)
 	queue := client.Queue("failures")
-	expect(t, queue.Configure(ctx, api.QueueConfigRequest{MaxDeliveries: api.Ptr[int64](1)}))
+	expect(t, queue.Configure(ctx, api.QueueConfigRequest{MaxDeliveries: new(int64(1))}))
 	must(queue.SendAll(ctx, []coracle.Message{{Value: coracle.Text("panic")}, {Value: coracle.Text("Goexit")}, {Value: coracle.Text("long")}}))
 	working, stop := context.WithCancel(ctx)
 	result := background(func() error {
@@ -106,7 +106,7 @@ func TestAWorkerReportsAMissingSubscriptionAndGaps(t *testing.T) {
 			return nil
 		}, coracle.OnGap(func(g api.Gap) { gap = g }))
 	}
-	expect(t, topic.Configure(ctx, api.TopicConfigRequest{MaxMessages: api.Ptr[int64](1)}))
+	expect(t, topic.Configure(ctx, api.TopicConfigRequest{MaxMessages: new(int64(1))}))
 	expect(t, work(), coracle.ErrSubscriptionNotFound)
 	expect(t, topic.Subscription("s").Configure(ctx, api.SubscriptionConfig{}))
 	must(topic.Publish(ctx, coracle.Text("1")))
@@ -135,7 +135,7 @@ func TestABarrierQueueBroadcastsAfterItsSignal(t *testing.T) {
 func TestClosingAWorkersSessionWaitsForItsHandler(t *testing.T) {
 	ctx, client := connect(t)
 	queue := client.Queue("single")
-	expect(t, queue.Configure(ctx, api.QueueConfigRequest{SingleActive: api.Ptr(true)}))
+	expect(t, queue.Configure(ctx, api.QueueConfigRequest{SingleActive: new(true)}))
 	must(queue.Send(ctx, coracle.Text("1")))
 	session := must(client.Session(ctx, time.Minute))
 	err := queue.Work(ctx, func(handling context.Context, _ *coracle.Job) error {

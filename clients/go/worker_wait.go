@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"coracle.invalid/client/internal/wire"
@@ -107,7 +108,7 @@ func (w *worker[M]) waitUntil(stop context.Context, request *wire.Request) (*res
 func (w *worker[M]) sendReceive(stop context.Context, request *wire.Request, plan *callPlan) (*response, error) {
 	transport := w.client.transport
 	response, err := transport.sendPlanned(stop, request, plan)
-	if failed, ok := as[Error](err); !ok || failed.Effect() != EffectUnknown || w.receiving.Err() == nil {
+	if failed, ok := errors.AsType[Error](err); !ok || failed.Effect() != EffectUnknown || w.receiving.Err() == nil {
 		return response, err
 	}
 

@@ -25,15 +25,13 @@ type load struct {
 func startLoad(ctx context.Context, client *http.Client) *load {
 	l := &load{tookOrder: map[string]bool{}, pricedForPeer: map[string]bool{}}
 	for caller := range 8 {
-		l.callers.Add(1)
-		go func() {
-			defer l.callers.Done()
+		l.callers.Go(func() {
 			for n := 0; !l.isStopped.Load() && ctx.Err() == nil; n++ {
 				item := fmt.Sprintf("item-%d-%d", caller, n)
 				response, err := post(ctx, client, "http://web/order", item)
 				l.record(item, strings.Fields(response), err)
 			}
-		}()
+		})
 	}
 	return l
 }

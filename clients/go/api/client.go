@@ -23,9 +23,11 @@ func NewClient(send wire.Sender) *Client {
 	return &Client{send: send}
 }
 
-// Ptr returns a pointer to value, for setting an optional field.
+// Ptr returns a pointer to value, like the built-in new.
+//
+//go:fix inline
 func Ptr[T any](value T) *T {
-	return &value
+	return new(value)
 }
 
 func call[T any](ctx context.Context, c *Client, request *wire.Request) (*T, error) {

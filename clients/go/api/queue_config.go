@@ -14,11 +14,11 @@ func (x Queue) ConfigRequest() (QueueConfigRequest, error) {
 		return request, err
 	}
 
-	request.MaxDeliveries = Ptr(x.Config.MaxDeliveries)
+	request.MaxDeliveries = new(x.Config.MaxDeliveries)
 	// A server without flow control rejects even the default.
 	request.GroupConcurrency = nil
 	if x.GroupConcurrency != nil {
-		request.GroupConcurrency = Ptr(*x.GroupConcurrency)
+		request.GroupConcurrency = new(*x.GroupConcurrency)
 	}
 	if barrier := x.Config.Barrier; barrier != nil && barrier.Finalizer != nil {
 		request.Barrier.Finalizer.Value = barrier.Finalizer.Value

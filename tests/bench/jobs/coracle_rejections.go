@@ -24,8 +24,7 @@ func (q *coracleRejections) send(ctx context.Context, bodies [][]byte) error {
 	if q.lastInterval.Swap(interval) < interval {
 		// The delay exceeds the queue's retention, which only the cluster knows.
 		_, err := q.producer.Queue(q.name).Send(ctx, coracle.Bytes(bodies[0]), coracle.Delay(30*24*time.Hour))
-		var problem *coracle.ProblemError
-		if !errors.As(err, &problem) {
+		if _, ok := errors.AsType[*coracle.ProblemError](err); !ok {
 			return fmt.Errorf("the cluster has not rejected an invalid message error=%v", err)
 		}
 	}

@@ -12,7 +12,7 @@ const coracleSubscriptionName = "workers"
 // createTopic creates the topic and the subscription that the scenario of q needs.
 func createTopic(ctx context.Context, q *coracleQueue) (queue, error) {
 	topic := q.consumer.Topic(q.name)
-	if err := topic.Configure(ctx, api.TopicConfigRequest{MaxMessages: api.Ptr[int64](retainedMessages)}); err != nil {
+	if err := topic.Configure(ctx, api.TopicConfigRequest{MaxMessages: new(int64(retainedMessages))}); err != nil {
 		return nil, err
 	}
 

@@ -27,7 +27,7 @@ func TestHandlerSpanIsChildOfPublishingSpan(t *testing.T) {
 	check(t, err)
 	defer client.Close()
 
-	forwarding := api.SubscriptionConfig{ForwardTo: api.Ptr("mail")}
+	forwarding := api.SubscriptionConfig{ForwardTo: new("mail")}
 	check(t, client.Topic("orders").Subscription("mail").Declare(context.Background(), forwarding))
 
 	requests := map[string]trace.SpanID{}

@@ -21,12 +21,12 @@ const visibility = 3 * time.Second
 
 // outlastVisibility returns when the server has twice timed out a delivery that nothing renews.
 func outlastVisibility(t *testing.T, client *coracle.Client) {
-	config := api.SubscriptionConfig{From: "first", Visibility: api.Ptr(api.Duration(visibility))}
+	config := api.SubscriptionConfig{From: "first", Visibility: new(api.Duration(visibility))}
 	require.NoError(t, client.Topic(topic).Subscription("unrenewed").Configure(t.Context(), config))
 	deliveries := int64(0)
 	testnode.Eventually(t, "an unrenewed message has timed out twice", func() bool {
 		for _, item := range must(client.API().TopicsSubscriptionsReceive(t.Context(), topic, "unrenewed",
-			&api.TopicsSubscriptionsReceiveParams{Wait: api.Ptr(api.Duration(time.Second))})).Items {
+			&api.TopicsSubscriptionsReceiveParams{Wait: new(api.Duration(time.Second))})).Items {
 			deliveries = item.Deliveries
 		}
 		return deliveries >= 3
@@ -83,7 +83,7 @@ func TestANackedMessageReturnsBeforeLaterOnesWithoutALimit(t *testing.T) {
 
 func TestAGroupThatLimitsDeliveriesHasDeadLetters(t *testing.T) {
 	client := coracletest.Start(t).Client
-	limited := api.SubscriptionConfig{MaxDeliveries: api.Ptr[int64](2)}
+	limited := api.SubscriptionConfig{MaxDeliveries: new(int64(2))}
 	require.NoError(t, client.Topic(topic).Subscription(group).Configure(t.Context(), limited))
 	publish(t, client, "poison", "good")
 	subscriber := newSubscriber(t, coraclewatermill.SubscriberConfig{Client: client, ConsumerGroup: group})
@@ -96,7 +96,7 @@ func TestAGroupThatLimitsDeliveriesHasDeadLetters(t *testing.T) {
 
 func TestCloseReturnsUnsettledMessagesWithoutCountingAFailure(t *testing.T) {
 	client := coracletest.Start(t).Client
-	once := api.SubscriptionConfig{MaxDeliveries: api.Ptr[int64](1), Visibility: api.Ptr(api.Duration(time.Hour))}
+	once := api.SubscriptionConfig{MaxDeliveries: new(int64(1)), Visibility: new(api.Duration(time.Hour))}
 	require.NoError(t, client.Topic(topic).Subscription(group).Configure(t.Context(), once))
 	publish(t, client, "1", "2", "3")
 	config := coraclewatermill.SubscriberConfig{Client: client, ConsumerGroup: group, Concurrency: 3, CloseTimeout: time.Millisecond}

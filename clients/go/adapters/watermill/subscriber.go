@@ -111,7 +111,7 @@ func (s *Subscriber) initialize(ctx context.Context, topic string) error {
 	existing, err := subscription.Get(ctx)
 	if errors.Is(err, coracle.ErrSubscriptionNotFound) {
 		// Watermill expects a message to return until it is acknowledged, so there are no dead letters by default.
-		err = subscription.Configure(ctx, api.SubscriptionConfig{From: s.config.From, MaxDeliveries: api.Ptr[int64](0)})
+		err = subscription.Configure(ctx, api.SubscriptionConfig{From: s.config.From, MaxDeliveries: new(int64(0))})
 	} else if err == nil && existing.Mode == api.SubscriptionModeExclusive {
 		err = errors.New("the subscription is exclusive, which is not supported: set its mode to shared")
 	}

@@ -41,7 +41,7 @@ func TestAPatternDeliversSeveralTopicsWithTheValuesOfTheContext(t *testing.T) {
 func TestLostMessagesAndADeletedGroupAreLoggedAsErrors(t *testing.T) {
 	client, logger := coracletest.Start(t).Client, watermill.NewCaptureLogger()
 	subscriber := must(coraclewatermill.NewSubscriber(coraclewatermill.SubscriberConfig{Client: client, ConsumerGroup: group}, logger))
-	require.NoError(t, client.Topic(topic).Configure(t.Context(), api.TopicConfigRequest{MaxMessages: api.Ptr[int64](1)}))
+	require.NoError(t, client.Topic(topic).Configure(t.Context(), api.TopicConfigRequest{MaxMessages: new(int64(1))}))
 	require.NoError(t, subscriber.SubscribeInitialize(topic))
 	publish(t, client, "dropped", "kept")
 	messages := must(subscriber.Subscribe(t.Context(), topic))

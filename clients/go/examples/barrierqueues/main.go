@@ -40,7 +40,7 @@ func run(ctx context.Context, client *coracle.Client) error {
 	}
 	// docs:begin
 	squares := client.Queue("squares")
-	ten := api.QueueBarrierRequest{Size: api.Ptr[int64](10), Delivery: api.QueueDeliveryBatch}
+	ten := api.QueueBarrierRequest{Size: new(int64(10)), Delivery: api.QueueDeliveryBatch}
 	if err := squares.Configure(ctx, api.QueueConfigRequest{Kind: api.QueueKindBarrier, Barrier: &ten}); err != nil {
 		return err
 	}

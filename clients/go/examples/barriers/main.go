@@ -25,7 +25,7 @@ func main() {
 }
 
 func run(ctx context.Context, client *coracle.Client) error {
-	if err := client.Barrier("step").Create(ctx, api.NewBarrier{Kind: api.BarrierKindCyclic, Parties: api.Ptr[int64](2)}); err != nil {
+	if err := client.Barrier("step").Create(ctx, api.NewBarrier{Kind: api.BarrierKindCyclic, Parties: new(int64(2))}); err != nil {
 		return err
 	}
 	if err := client.Latch("done").Create(ctx, api.LatchConfig{Members: []string{"w1", "w2"}}); err != nil {

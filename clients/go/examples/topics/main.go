@@ -35,7 +35,7 @@ func run(ctx context.Context, client *coracle.Client) error {
 
 	// docs:begin
 	// The queue gets every order, also while no worker runs. Declare keeps all other settings.
-	forwarding := api.SubscriptionConfig{ForwardTo: api.Ptr("invoices")}
+	forwarding := api.SubscriptionConfig{ForwardTo: new("invoices")}
 	if err := client.Topic("orders.*").Subscription("invoices").Declare(ctx, forwarding); err != nil {
 		return err
 	}

@@ -88,7 +88,7 @@ func secretError(kind, path string, err error) error {
 }
 
 func withoutPath(err error) error {
-	if failed := new(fs.PathError); errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*fs.PathError](err); ok {
 		return failed.Err
 	}
 	return err
