@@ -71,7 +71,9 @@ test('a rejected certificate is replaced, and unusable files leave the old one i
   await kv.get('a');
   const logged = warnings(t);
   write('identity', '');
+  // Node replaces a closed idle connection by itself, so the next one must fail to cause a failover.
   listener.closeAllConnections();
+  listener.once('secureConnection', (socket) => socket.destroy());
   await kv.get('a');
   assert.match(logged.join(), /earlier TLS files stay in use/);
   write('identity', read('bob.pem') + read('bob.key'));

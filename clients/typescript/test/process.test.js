@@ -19,7 +19,8 @@ const OPEN_EVERYTHING = `
   await coracle.service(name).resolver();
   await coracle.group(name).join('m', { ttl: '1h' });
   await coracle.queue(name).send('x');
-  await coracle.queue(name).receive({ visibility: '1h' });
+  // A delivery that is garbage collected is requeued.
+  globalThis.delivery = await coracle.queue(name).receive({ visibility: '1h' });
   await new Promise((resolve) => setTimeout(resolve, 700));`;
 
 for (const keepAlive of ['event-loop', 'thread']) {
