@@ -1,7 +1,5 @@
 """Writes the generated files of the client libraries, or checks that they are up to date."""
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import json

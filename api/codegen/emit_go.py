@@ -1,7 +1,5 @@
 """Generates the Go client's types, plain calls and error codes, formatted as gofmt would."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Sequence
@@ -46,7 +44,7 @@ def comment(text: str, indent: str = "") -> list[str]:
 
 def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["\t" + " ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    return ["\t" + " ".join(map(str.ljust, row, widths, strict=True)).rstrip() for row in rows]
 
 
 def go_type(of: Type, optional: bool = False, sent: bool = False) -> str:

@@ -1,7 +1,5 @@
 """Generates the Java client's response types, request bodies, error codes and plain calls."""
 
-from __future__ import annotations
-
 import html
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Generates the Python client's response types, request types, error codes and plain calls."""
 
-from __future__ import annotations
-
 import keyword
 import re
 import textwrap
@@ -28,8 +26,6 @@ SENT = SCALARS | {
 
 MODELS_HEAD = '''"""The objects in the API's responses."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 {typing}
 from ..model import Model
@@ -37,8 +33,6 @@ from ..value import Value
 '''
 
 BODIES_HEAD = '''"""The JSON bodies of the API's requests, including the settings of each recipe."""
-
-from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -49,8 +43,6 @@ from ..value import ValueLike
 '''
 
 CALLS_HEAD = '''"""One plain call for each operation of the HTTP API that is not a stream."""
-
-from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 {typing}

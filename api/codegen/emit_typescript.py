@@ -1,7 +1,5 @@
 """Generates the types, error codes and plain calls of the TypeScript client."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The language-neutral description of the HTTP API that each emitter turns into source code."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

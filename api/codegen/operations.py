@@ -1,7 +1,5 @@
 """Builds the model from the OpenAPI document: one plain call for each JSON operation."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

@@ -5,19 +5,14 @@ that is newer than its type or call is marked as `added`, and each emitter offer
 leaves the first shape alone. Any other change is rejected.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TypeVar
 
 from .model import Api, Field, Operation, Param, Struct, Type
 
 FOLDER = Path(__file__).resolve().parent / "released"
-
-Member = TypeVar("Member", Field, Param)
 
 
 class BreakingChangeError(Exception):
@@ -109,7 +104,9 @@ def _require_same(name: str, old: str, new: str | None) -> None:
         raise BreakingChangeError(f"{name} no longer has the values {', '.join(removed)}")
 
 
-def _grown(owner: str, members: Sequence[Member], old: Shape, is_sent: bool) -> tuple[Member, ...]:
+def _grown[Member: (Field, Param)](
+    owner: str, members: Sequence[Member], old: Shape, is_sent: bool
+) -> tuple[Member, ...]:
     added = [member for member in members if member.name not in old.members]
     for member in added:
         if member.required and is_sent:

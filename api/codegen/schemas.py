@@ -1,7 +1,5 @@
 """Reduces the JSON Schemas of the OpenAPI document to the types of the model."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests which changes to the document the generator accepts and rejects."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import tempfile

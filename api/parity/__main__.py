@@ -1,7 +1,5 @@
 """Checks that the table of operations matches the OpenAPI document and the client libraries."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

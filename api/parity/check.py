@@ -1,7 +1,5 @@
 """Compares the table with the OpenAPI document and with each client's source."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Finds methods and parameter names in the clients' source text, without compiling it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reads the table from its Markdown pages."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Changes the document, the table or a client in memory, and expects the check to report it."""
 
-from __future__ import annotations
-
 import json
 import unittest
 from dataclasses import replace

@@ -73,5 +73,5 @@ def request(
             connection.request("GET" if put is None else "PUT", path, put, headers)
             response = connection.getresponse()
             return response.status, response.read().decode()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None, ""

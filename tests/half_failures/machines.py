@@ -25,7 +25,7 @@ class Machine:
 
     number: int
     disk: Path
-    process: "subprocess.Popen[bytes] | None" = None
+    process: subprocess.Popen[bytes] | None = None
 
     @property
     def name(self) -> str:

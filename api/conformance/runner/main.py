@@ -67,7 +67,7 @@ def main() -> int:
     except (ScenarioError, Failure) as error:
         print(f"error: {error}", file=sys.stderr)
         return 2
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         return 130
 
 

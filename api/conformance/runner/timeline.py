@@ -3,11 +3,8 @@
 import asyncio
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from .matching import Failure
-
-T = TypeVar("T")
 
 # Longer than a client's default call timeout. Only a failing scenario waits this long.
 DEADLINE = 40.0
@@ -36,7 +33,9 @@ class Timeline:
         self.fatal = self.fatal or reason
         self.notify()
 
-    async def wait(self, probe: Callable[[], T | None], what: str, within: float = DEADLINE) -> T:
+    async def wait[T](
+        self, probe: Callable[[], T | None], what: str, within: float = DEADLINE
+    ) -> T:
         """Returns the first result of `probe` that is not `None`."""
         end = self.now() + within
         while (found := probe()) is None:

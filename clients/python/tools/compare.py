@@ -1,7 +1,5 @@
 """Prints the changes that break the public API, given the old and the new source folder."""
 
-from __future__ import annotations
-
 import sys
 
 import griffe

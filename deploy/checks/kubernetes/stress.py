@@ -70,7 +70,7 @@ def send(site: Installation, target: str, body: str, count: int) -> list[int | N
                 response = connection.getresponse()
                 response.read()
                 statuses.append(response.status)
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 connection.close()
                 statuses.append(None)
     return statuses

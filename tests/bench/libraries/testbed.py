@@ -7,7 +7,7 @@ import random
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from company.application import Application
 from runner import names
@@ -21,8 +21,6 @@ from runner.timeline import Timeline
 
 from .distance import DistantBalancer
 from .relay import Relay
-
-T = TypeVar("T")
 
 DRIVERS = {
     "python": ["clients/python/driver"],
@@ -149,7 +147,7 @@ async def register(client: Application, service: str, instance: str) -> Command:
     return command
 
 
-async def create_many(count: int, create: Callable[[int], Awaitable[T]]) -> list[T]:
+async def create_many[T](count: int, create: Callable[[int], Awaitable[T]]) -> list[T]:
     """Creates eight objects at a time. A larger burst would open a connection for each."""
     slots = asyncio.Semaphore(8)
 

@@ -11,18 +11,15 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import requests
 from runner.nodes import Node, initial_cluster
-
-T = TypeVar("T")
 
 # The timeout in seconds for any expected event. Only a failing test waits this long.
 PATIENCE = 240
 
 
-def soon(what: str, look: Callable[[], T | None], despite: type[Exception] = OSError) -> T:
+def soon[T](what: str, look: Callable[[], T | None], despite: type[Exception] = OSError) -> T:
     """Polls `look` and returns its first truthy result."""
     began = time.monotonic()
     last: object = None

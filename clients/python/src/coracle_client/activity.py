@@ -1,7 +1,5 @@
 """Activity across the cluster: its summary, the names that change, and past events."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypedDict, Unpack

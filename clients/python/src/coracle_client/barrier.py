@@ -1,7 +1,5 @@
 """Gates, and barriers at which parties wait until all have arrived or left."""
 
-from __future__ import annotations
-
 from typing import Self, Unpack
 
 from .claim import Claim, ClaimTarget

@@ -3,14 +3,9 @@
 The thread cannot tell, because frameworks such as FastAPI resume a generator on any thread.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 from types import FrameType
-from typing import TypeVar
-
-T = TypeVar("T")
 
 Scopes = list[object]
 """The frames of a call, innermost first. An `ExitStack` ends them with its list of callbacks."""
@@ -33,7 +28,7 @@ def scopes_of(caller: FrameType) -> Scopes:
     return scopes
 
 
-def find_block(blocks: Mapping[T, Scopes], leaving: Scopes) -> T | None:
+def find_block[T](blocks: Mapping[T, Scopes], leaving: Scopes) -> T | None:
     """Returns the block that ends, or `None` if it could be another caller's."""
     if own := [block for block, entered in blocks.items() if entered[0] is leaving[0]]:
         return own[-1]

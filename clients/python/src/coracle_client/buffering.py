@@ -3,8 +3,6 @@
 A slow response looks the same, so polling lasts only until the next attempt to stream.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

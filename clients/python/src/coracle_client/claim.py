@@ -1,7 +1,5 @@
 """The life of a claim, from before its first request until its release is confirmed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The sync client."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Self, Unpack
 

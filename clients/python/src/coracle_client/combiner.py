@@ -216,7 +216,7 @@ def _split(shared: Response, route: Route, count: int) -> list[Response | Coracl
                 outcomes.append(response)
             else:
                 outcomes.append(None if response.status == 401 else response.error(route.endpoint))
-    except (AttributeError, KeyError, TypeError):
+    except AttributeError, KeyError, TypeError:
         raise shared.unexpected() from None
 
     if len(outcomes) != count:

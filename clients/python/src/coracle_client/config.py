@@ -1,7 +1,5 @@
 """The client's settings, from arguments and from the `CORACLE_*` environment variables."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Atomic counters with optional bounds."""
 
-from __future__ import annotations
-
 from .errors import InvalidError
 from .fence import Fencing, fenced
 from .generated import models

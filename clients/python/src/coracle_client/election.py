@@ -1,7 +1,5 @@
 """Leader election: one leader at a time, with a value that other clients can read."""
 
-from __future__ import annotations
-
 from .claim import ClaimTarget
 from .duration import Duration
 from .generated import models

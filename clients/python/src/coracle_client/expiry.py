@@ -1,7 +1,5 @@
 """The parameters that give a key a deadline."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from .duration import Duration, milliseconds

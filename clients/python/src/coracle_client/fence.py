@@ -1,7 +1,5 @@
 """Fencing tokens for writes to Coracle, and fences that record tokens for other stores."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Groups: live members, and a division of slots among them."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import replace
 from typing import Literal, Self

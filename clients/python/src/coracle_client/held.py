@@ -1,13 +1,11 @@
 """What locks, semaphores and elections share: acquiring, and the block that holds the grant."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from types import FrameType
-from typing import Any, Generic, ParamSpec, Self, TypeVar
+from typing import Any, Self
 
 from .block_scope import Scopes, find_block, scopes_of
 from .claim import BRIEF_WAIT, Claim, ClaimTarget
@@ -179,13 +177,7 @@ class Held(BaseHeld):
             raise
 
 
-H = TypeVar("H", bound=Held)
-A = TypeVar("A", bound=AsyncHeld)
-T = TypeVar("T")
-P = ParamSpec("P")
-
-
-class _Claimable(Generic[T]):
+class _Claimable[T]:
     def __init__(self, core: Core, target: ClaimTarget, options: ClaimOptions) -> None:
         self._core, self._target, self._options = core, target, options
         self._entered: dict[T, Scopes] = {}
@@ -211,7 +203,7 @@ def _is_lazy(function: Callable[..., object]) -> bool:
     return any(test(it) for it in (function, inspect.unwrap(function)) for test in tests)
 
 
-def _finished(result: T) -> T:
+def _finished[T](result: T) -> T:
     """Rejects the result of a decorated function if its code has yet to run."""
     if inspect.iscoroutine(result):
         result.close()
@@ -223,7 +215,7 @@ def _finished(result: T) -> T:
     )
 
 
-class AsyncClaimable(_Claimable[A]):
+class AsyncClaimable[A: AsyncHeld](_Claimable[A]):
     """Something to acquire with `async with`, or with `acquire()`. Each use is a new claim."""
 
     _held: type[A]
@@ -232,7 +224,9 @@ class AsyncClaimable(_Claimable[A]):
         """Waits for the grant. Raises `NotAcquiredError` at the end of the wait."""
         return self._held(await self._options.acquire(self._core, self._target))
 
-    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+    def __call__[**P, T](
+        self, function: Callable[P, Awaitable[T]]
+    ) -> Callable[P, Coroutine[Any, Any, T]]:
         """As a decorator, it holds a claim during each call of an async function."""
         if not inspect.iscoroutinefunction(function):
             raise InvalidError(f"only an async function can be decorated, not {function!r}")
@@ -256,7 +250,7 @@ class AsyncClaimable(_Claimable[A]):
         await self._pop(sys._getframe(1)).__aexit__(kind, error, trace)
 
 
-class Claimable(_Claimable[H]):
+class Claimable[H: Held](_Claimable[H]):
     """Something to acquire with `with`, or with `acquire()`. Each use is a new claim."""
 
     _held: type[H]
@@ -265,7 +259,7 @@ class Claimable(_Claimable[H]):
         """Waits for the grant. Raises `NotAcquiredError` at the end of the wait."""
         return self._acquire(None)
 
-    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+    def __call__[**P, T](self, function: Callable[P, T]) -> Callable[P, T]:
         """As a decorator, it holds a claim during each call of a function."""
         if not callable(function) or _is_lazy(function):
             raise InvalidError(

@@ -1,7 +1,5 @@
 """Renews a session on the keep-alive thread, and decides when it is lost."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable, Mapping, Sequence

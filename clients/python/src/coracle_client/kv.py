@@ -1,12 +1,10 @@
 """The key-value store."""
 
-from __future__ import annotations
-
 import builtins
 import re
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 from urllib.parse import quote_from_bytes
 
 from .duration import Duration, milliseconds, seconds
@@ -38,7 +36,6 @@ from .watch import Update, open_watch
 Key = str | bytes
 """Keys are bytes. Responses use `str`, with surrogates for any bytes that are not UTF-8."""
 Consistency = Literal["linearizable", "stale"]
-P = TypeVar("P", KvList, KvHistory)
 
 _PAGE_SIZE = 1000
 _POLICIES = "/v1/versions/policies"
@@ -67,7 +64,9 @@ class _Kv:
     def __init__(self, core: Core) -> None:
         self._core = core
 
-    async def _pages(self, target: str, model: type[P], query: Mapping[str, object]) -> list[P]:
+    async def _pages[P: (KvList, KvHistory)](
+        self, target: str, model: type[P], query: Mapping[str, object]
+    ) -> list[P]:
         pages: list[P] = []
         position = {"revision": query.get("revision")}
         while True:

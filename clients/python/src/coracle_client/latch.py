@@ -1,7 +1,5 @@
 """Latches: one-time countdowns that release all waiters when they reach zero."""
 
-from __future__ import annotations
-
 from typing import Unpack
 
 from .duration import Duration, wait_seconds

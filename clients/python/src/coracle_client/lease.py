@@ -1,7 +1,5 @@
 """What sessions, claims and deliveries have in common: they can be lost, and that is final."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from abc import ABC, abstractmethod

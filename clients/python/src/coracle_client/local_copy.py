@@ -1,11 +1,9 @@
 """A copy of cluster state that the keep-alive thread keeps current, for mirrors and resolvers."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from .call_timeout import current_timeout
 from .clock import now
@@ -16,8 +14,6 @@ from .runtime.engine import Core, Engine
 from .runtime.signal import Signal, any_set, wait_blocking
 from .runtime.threads import Mutex
 from .transport.wire import ATTEMPT_TIMEOUT
-
-T = TypeVar("T")
 
 _CATCH_UP_TIMEOUT = ATTEMPT_TIMEOUT + 2
 """How long a forked child waits for the current state. It is enough to pass one frozen node."""
@@ -37,7 +33,7 @@ class _Following:
         self.first_route = engine.keepalive.routes.current.number
 
 
-class LocalCopy(ABC, Generic[T]):
+class LocalCopy[T](ABC):
     def __init__(self, core: Core, description: str) -> None:
         self._core, self._description = core, description
         self._state: T

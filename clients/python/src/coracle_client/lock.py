@@ -1,7 +1,5 @@
 """Exclusive and shared locks, alone or several at once."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Literal, Unpack
 

@@ -4,8 +4,6 @@ It only brings renewals forward. They decide what was lost, so a stream that fai
 time but no safety.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A read-only mapping of the keys under a prefix that stays current."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 
 from .duration import Duration, wait_seconds

@@ -1,7 +1,5 @@
 """The base class of the generated response types, which decodes JSON by their annotations."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
@@ -48,7 +46,7 @@ class Model:
                     found = exact.decode(errors="surrogateescape")
                 if found is not None:
                     found = decoder(found)
-            except (TypeError, ValueError, AttributeError):
+            except TypeError, ValueError, AttributeError:
                 raise ProtocolError(f"the response has an invalid {cls.__name__}.{name}") from None
             if found is not None or optional:
                 fields[name] = found

@@ -1,6 +1,6 @@
 """Sends the generated calls of `client.api`."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 from .duration import seconds
 from .model import Model
@@ -9,19 +9,17 @@ from .transport.request import Request, with_query
 from .transport.response import Response
 from .value import ValueLike
 
-M = TypeVar("M", bound=Model)
-
 
 class PlainCalls:
     def __init__(self, core: Core) -> None:
         self._core = core
 
-    async def _call(
+    async def _call[M: Model](
         self, method: str, path: str, model: type[M], query: dict[str, object], **options: Any
     ) -> M:
         return (await self._send(method, path, query, **options)).decode(model)
 
-    async def _call_optional(
+    async def _call_optional[M: Model](
         self, method: str, path: str, model: type[M], query: dict[str, object], **options: Any
     ) -> M | None:
         response = await self._send(method, path, query, **options)

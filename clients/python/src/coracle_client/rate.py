@@ -1,7 +1,5 @@
 """Rate limits: token buckets that all clients share."""
 
-from __future__ import annotations
-
 from .duration import Duration, seconds
 from .generated import models
 from .resource import AsyncResource, Named, Resource

@@ -1,8 +1,6 @@
 """What the handles of all named objects share: a path, `show()` and `watch()`."""
 
-from __future__ import annotations
-
-from typing import ClassVar, Generic, TypeVar
+from typing import ClassVar
 
 from .duration import Duration
 from .model import Model
@@ -11,8 +9,6 @@ from .runtime.engine import Core
 from .stream import AsyncStream, Stream
 from .transport.request import read, segment
 from .watch import Update, open_watch
-
-M = TypeVar("M", bound=Model)
 
 
 class Named:
@@ -29,14 +25,14 @@ class Named:
         return f"<{type(self).__name__} {self.name!r}>"
 
 
-class _Resource(Named, Generic[M]):
+class _Resource[M: Model](Named):
     _model: type[M]
 
     async def _show(self) -> M:
         return (await self._core.send(read(self._path, {"format": "json"}))).decode(self._model)
 
 
-class AsyncResource(_Resource[M]):
+class AsyncResource[M: Model](_Resource[M]):
     async def show(self) -> M:
         """Returns the object's current state."""
         return await self._show()
@@ -48,7 +44,7 @@ class AsyncResource(_Resource[M]):
         return AsyncStream(open_watch(self._core, self._path, self._model, after, heartbeat))
 
 
-class Resource(_Resource[M]):
+class Resource[M: Model](_Resource[M]):
     def show(self) -> M:
         """Returns the object's current state."""
         return run(self._show())

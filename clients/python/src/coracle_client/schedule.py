@@ -1,7 +1,5 @@
 """Schedules, which send a message to a queue or a topic at set times, once per cluster."""
 
-from __future__ import annotations
-
 from typing import Unpack
 
 from .errors import InvalidError

@@ -1,7 +1,5 @@
 """Semaphores: a limited number of permits, granted in order of arrival."""
 
-from __future__ import annotations
-
 from .claim import ClaimTarget
 from .generated import models
 from .held import AsyncClaimable, AsyncHeld, Claimable, ClaimOptions, Held

@@ -1,7 +1,5 @@
 """Sessions: lifetimes that several keys and claims can share."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Literal, Self
 

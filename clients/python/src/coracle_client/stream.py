@@ -1,12 +1,10 @@
 """Reads a stream of JSON lines, and resumes it on any node when its connection fails."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections import deque
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from .buffering import Buffering
 from .clock import now
@@ -31,27 +29,24 @@ from .transport.request import read
 from .transport.retry import Backoff, Transport, is_transient
 from .transport.wire import ATTEMPT_TIMEOUT, Body
 
-U = TypeVar("U")
-U_co = TypeVar("U_co", covariant=True)
 
-
-class FrameHandler(Protocol[U_co]):
+class FrameHandler[U](Protocol):
     """Converts the frames of one kind of stream to updates, and tracks where to resume."""
 
     def resume(self) -> Mapping[str, object]:
         """Returns the query parameters for a new connection."""
 
-    def handle(self, frame: Mapping[str, Any]) -> Sequence[U_co]: ...
+    def handle(self, frame: Mapping[str, Any]) -> Sequence[U]: ...
 
     def recover_from_restore(self) -> bool:
         """Prepares to resume from a position before a restore, if that is possible."""
         return False
 
-    def start_over(self) -> Sequence[U_co]:
+    def start_over(self) -> Sequence[U]:
         """Forgets a position in another cluster, and returns the gap to report."""
 
 
-class Reader(Generic[U]):
+class Reader[U]:
     def __init__(
         self,
         engine: Engine,
@@ -254,7 +249,7 @@ class Reader(Generic[U]):
             if kind == "error":
                 return self._handle_problem(ProblemError(frame["problem"]))
             self._updates.extend(self._handler.handle(frame))
-        except (ValueError, KeyError, TypeError, RecursionError):
+        except ValueError, KeyError, TypeError, RecursionError:
             raise ProtocolError(f"the stream {self._target} has an invalid frame") from None
         self._is_established = True
         if self._buffering.ends_poll(frame):
@@ -272,7 +267,7 @@ class Reader(Generic[U]):
         raise problem
 
 
-class AsyncStream(Generic[U]):
+class AsyncStream[U]:
     """An endless iterator that resumes after failures without skipping or repeating an update.
 
     It ends only when it is closed or cancelled, or with an error. It connects on first use.
@@ -306,7 +301,7 @@ class AsyncStream(Generic[U]):
             self._reader.disconnect()
 
 
-class Stream(Generic[U]):
+class Stream[U]:
     """The blocking form of `AsyncStream`. Another thread may call `close()`."""
 
     def __init__(self, reader: Reader[U]) -> None:

@@ -1,7 +1,5 @@
 """Topics: publishing, live streams and durable subscriptions."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, Unpack

@@ -1,7 +1,5 @@
 """Transactions: conditions, and operations that are applied together or not at all."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from datetime import datetime

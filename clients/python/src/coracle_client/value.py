@@ -1,7 +1,5 @@
 """Stored values: exact bytes with a content type."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json

@@ -1,7 +1,5 @@
 """The versions that keys keep under a versioned prefix."""
 
-from __future__ import annotations
-
 import builtins
 
 from .errors import InvalidError

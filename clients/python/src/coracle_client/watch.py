@@ -1,10 +1,8 @@
 """Watches: a snapshot, then every change once and in order, with gaps reported."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from .duration import Duration
 from .generated.models import Event
@@ -12,11 +10,9 @@ from .model import Model
 from .runtime.engine import Core
 from .stream import Reader
 
-M = TypeVar("M", bound=Model)
-
 
 @dataclass(frozen=True)
-class Snapshot(Generic[M]):
+class Snapshot[M: Model]:
     """The complete state at a revision. It replaces any local copy."""
 
     revision: int
@@ -43,10 +39,12 @@ class Gap:
     end: int
 
 
-Update = Snapshot[M] | Change | Gap
+# A `type` statement would hide the members of this public union from `typing.get_args`.
+_M = TypeVar("_M", bound=Model)
+Update = Snapshot[_M] | Change | Gap
 
 
-class WatchFrames(Generic[M]):
+class WatchFrames[M: Model]:
     def __init__(self, model: type[M], after: int | None) -> None:
         self._model, self._after = model, after
         self._parts: list[M] = []
@@ -90,7 +88,7 @@ class WatchFrames(Generic[M]):
         return ()
 
 
-def open_watch(
+def open_watch[M: Model](
     core: Core, target: str, model: type[M], after: int | None, heartbeat: Duration | None
 ) -> Reader[Update[M]]:
     engine = core.engine

@@ -1,7 +1,5 @@
 """Warns of settings that do not mean what they do with Redis."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

@@ -4,12 +4,10 @@ Each task of a chord's header stores one *part*, however often it runs. The task
 completes the header sends the callback, and does so again if it crashes and is redelivered.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from celery import states
@@ -27,8 +25,6 @@ from .callers import on_behalf_of
 from .outages import publish_deadline
 from .results import Results, needs_upgrade, too_large
 from .tally import complete_size
-
-T = TypeVar("T")
 
 _MIN_CHORD_TTL = 7 * 86400
 """Parts are not renewed while a header runs, and are deleted when it ends."""
@@ -130,7 +126,7 @@ class Backend(Results):
         expires = getattr(self, "chord_expires", self.expires)  # Celery 5.7
         return max(float(expires), _MIN_CHORD_TTL) if expires else None
 
-    def _retry(self, call: Callable[[], T]) -> T:
+    def _retry[T](self, call: Callable[[], T]) -> T:
         """Applies the `result_backend_*` retry settings, for which Celery 5.6 has no method."""
         failures = 0
         while True:

@@ -1,7 +1,5 @@
 """Stores queues, bindings and broadcasts in the cluster, under the names of one namespace."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Celery passes no such context. A flag per process would not do, because an appli
 worker in a thread. These functions walk the stack, so they belong on rare paths.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 from collections.abc import Iterator

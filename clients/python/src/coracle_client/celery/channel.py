@@ -1,7 +1,5 @@
 """The half of a kombu channel that consumes and settles messages."""
 
-from __future__ import annotations
-
 import os
 import weakref
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Chunks never change, and are complete before their *reference* `DEADLINE+ID+SIZE
 expires by itself at that deadline, so nothing needs to follow references to free them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import secrets

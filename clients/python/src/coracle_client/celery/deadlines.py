@@ -5,12 +5,9 @@ value. That release, and a server without key deadlines, need one entry in an in
 instead, which `Store.sweep` acts on.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from ..clock import now
 from ..errors import ProblemError, has_code
@@ -18,8 +15,6 @@ from ..generated import codes
 from ..transport.retry import is_unsupported
 from ..txn import Txn
 from ..value import Value
-
-T = TypeVar("T")
 
 Put = Callable[[Txn, str, str, bytes], Txn]
 """Adds the write of a key, with its header and data, to a transaction."""
@@ -73,7 +68,7 @@ class Expiry:
     def index_key(self, header: str, key: str) -> str:
         return f"{self.index}{header}/{key}"
 
-    def write(self, commit: Callable[[Put], T]) -> T:
+    def write[T](self, commit: Callable[[Put], T]) -> T:
         """Every key that expires is written here. `commit` runs again if the server is too old."""
         if now() >= self._indexes_until:
             try:

@@ -3,11 +3,8 @@
 The worker must not wait for them, because only its consuming may free that space.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from ..errors import ClosedError, CoracleError, ProblemError
 from ..runtime.signal import wait_blocking
@@ -16,12 +13,10 @@ from .callers import is_consumer_setup
 from .headroom import Headroom
 from .space import is_full, wait_for_space, warn_full
 
-T = TypeVar("T")
-
 _POSTPONED = "the worker declares a queue or binding later"
 
 
-def declare(write: Callable[[], T], headroom: Headroom) -> T | None:
+def declare[T](write: Callable[[], T], headroom: Headroom) -> T | None:
     """Returns `None` if a thread repeats the write, until it succeeds or its client is closed."""
 
     def write_or_postpone() -> T | None:

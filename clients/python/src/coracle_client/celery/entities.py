@@ -1,7 +1,5 @@
 """AMQP's queue declarations and bindings, and the rules by which a binding matches."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ and would never drain it. One key holds that space. A worker deletes the key whe
 space, and a producer that was rejected sends again only once it has restored the key.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 from ..client import Coracle

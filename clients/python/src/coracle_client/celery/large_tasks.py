@@ -4,8 +4,6 @@ The queue has only the reference. That is no kombu message, so a worker of 0.1.4
 instead of running the task without its arguments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ..errors import ProblemError

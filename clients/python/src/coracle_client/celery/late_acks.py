@@ -5,8 +5,6 @@ result would wait for space, and each ack for its result. Celery's own ack then 
 receipt, which is only logged.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ..errors import ProblemError

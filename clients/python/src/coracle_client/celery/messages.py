@@ -1,7 +1,5 @@
 """Translates between Celery's task messages and the features of a Coracle queue."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -71,7 +69,7 @@ def _delay(task: dict[str, Any]) -> float:
         return 0
     try:
         times = [datetime.fromisoformat(it) for it in (task["eta"], task.get("expires")) if it]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return 0  # The worker reports it.
     due = min(it.replace(tzinfo=it.tzinfo or UTC).timestamp() for it in times)
     return max(due - time.time(), 0)

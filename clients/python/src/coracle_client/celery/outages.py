@@ -4,13 +4,11 @@ kombu nests several retry loops around connecting, declaring and publishing, and
 neither where they start nor who calls. So one deadline for all is kept in the frame of `send_task`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from amqp.exceptions import RecoverableConnectionError
 from celery import current_task
@@ -23,8 +21,6 @@ from ..errors import ClosedError, CoracleError
 from ..transport.retry import is_transient
 from ..transport.wire import ATTEMPT_TIMEOUT
 from .settings import Settings
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _PUBLISH_TIMEOUT = ATTEMPT_TIMEOUT + 2
 """Outlasts an election, and one attempt at a frozen node."""
@@ -85,7 +81,7 @@ def _callers_deadline(settings: Settings) -> contextlib.AbstractContextManager[N
     return contextlib.nullcontext()
 
 
-def reports_outages(method: F) -> F:
+def reports_outages[F: Callable[..., Any]](method: F) -> F:
     """Wraps a method of an object with `settings`. Other errors, such as a wrong token, pass."""
 
     @functools.wraps(method)

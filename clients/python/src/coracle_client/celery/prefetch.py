@@ -7,13 +7,11 @@ Nothing here may refer to the channel or to a callback. The keep-alive thread wo
 dropped connection from being collected.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 from uuid import uuid4
 
 from amqp.exceptions import RecoverableConnectionError
@@ -29,8 +27,6 @@ from ..runtime.threads import Mutex
 from ..transport.request import write
 from ..value import Value
 from .wakeup import Wakeup
-
-T = TypeVar("T")
 
 _LINGER = 0.1
 """How many seconds the unread messages of a `no_ack` consumer wait for another `drain_events`."""
@@ -217,7 +213,7 @@ class Prefetch:
         for done in list(self._settling):
             self._wait(done)
 
-    def call(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def call[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Runs `work` on the keep-alive thread, and returns its result."""
         return run(self.engine.join(self.engine.background.spawn(work)))
 

@@ -1,7 +1,5 @@
 """Fills a channel's `Prefetch` from queues and topics, on the keep-alive thread."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Coroutine

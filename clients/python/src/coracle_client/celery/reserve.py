@@ -6,8 +6,6 @@ another process. So a key takes the space from the reserve, and one transaction 
 message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from uuid import uuid4
 

@@ -1,7 +1,5 @@
 """The half of the result backend that stores results and waits for them."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import weakref

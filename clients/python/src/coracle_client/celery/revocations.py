@@ -1,7 +1,5 @@
 """Stores revocations, which Celery only broadcasts to the workers that are running."""
 
-from __future__ import annotations
-
 import hashlib
 import sys
 import time

@@ -1,7 +1,5 @@
 """Reads the URLs and the transport options of the broker and the result backend."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Any, cast

@@ -1,10 +1,7 @@
 """Makes a worker wait when a full quota, a full disk or a role's limit rejects its write."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
-from typing import TypeVar
 
 from celery._state import get_current_worker_task
 from celery.exceptions import SoftTimeLimitExceeded
@@ -17,8 +14,6 @@ from ..runtime.signal import wait_blocking
 from ..transport.retry import Backoff
 from .callers import has_task_returned, is_event, is_worker
 from .headroom import Headroom, byte_limit
-
-T = TypeVar("T")
 
 _FULL = (codes.QUOTA_EXCEEDED, codes.DISK_FULL, codes.LIMIT_REACHED, codes.RATE_LIMITED)
 _RETRIED_BYTES_PER_SECOND = 512 * 1024
@@ -46,7 +41,7 @@ def check_size(size: int, most: int, limit: str) -> None:
         raise ProblemError(problem)
 
 
-def wait_for_space(write: Callable[[], T], headroom: Headroom, size: int = 0) -> T:
+def wait_for_space[T](write: Callable[[], T], headroom: Headroom, size: int = 0) -> T:
     """Repeats a worker's write of `size` bytes until it fits. Other callers get the rejection.
 
     It raises `too_large` if the write would not fit even beside no other data.

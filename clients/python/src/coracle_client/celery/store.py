@@ -5,8 +5,6 @@ to a server without deadlines, are in an index. Every worker, and every process 
 keys, deletes the expired ones.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import threading
@@ -14,7 +12,6 @@ import time
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import TypeVar
 
 from ..client import Coracle
 from ..errors import ClosedError, CoracleError, ProblemError
@@ -27,14 +24,12 @@ from .deadlines import Expiry, Put, deadline_after, header_of, timestamp, unexpi
 from .headroom import Headroom
 from .space import wait_for_space
 
-T = TypeVar("T")
-
 _BATCH = 30
 """Keys per transaction. That many of the largest values fit into its response."""
 _SWEEP_INTERVAL = 60.0
 
 
-def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
+def _batches[T](items: Sequence[T]) -> Iterator[Sequence[T]]:
     return (items[at : at + _BATCH] for at in range(0, len(items), _BATCH))
 
 

@@ -6,8 +6,6 @@ A counter would miss the parts that workers of 0.1.4 store. But each part takes 
 workers. The number of counts then grows with the logarithm of the header's size.
 """
 
-from __future__ import annotations
-
 from ..errors import ProblemError
 from .space import is_full
 from .store import Store

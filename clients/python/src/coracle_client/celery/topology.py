@@ -1,7 +1,5 @@
 """The half of a kombu channel that declares exchanges, queues and bindings, and publishes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import Any

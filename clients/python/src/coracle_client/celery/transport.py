@@ -1,7 +1,5 @@
 """The kombu transport: one client, and the channels that share it."""
 
-from __future__ import annotations
-
 import math
 import os
 import sys

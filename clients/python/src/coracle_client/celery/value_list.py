@@ -3,8 +3,6 @@
 Release 0.1.4 returned a dict, so the list can also be read by key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

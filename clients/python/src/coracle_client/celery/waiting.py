@@ -1,7 +1,5 @@
 """Follows the stored results that a caller waits for, with watches."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator
 from functools import partial
@@ -38,7 +36,7 @@ Values = dict[str, bytes | None]
 
 def follow(
     store: Store, prefix: str, keys: set[str], end: float, interval: float
-) -> Generator[Values, None, None]:
+) -> Generator[Values]:
     """Yields the values, then each change, and no values after an `interval` without one.
 
     It outlasts an outage, and raises Celery's `TimeoutError` at the time `end`. The caller removes

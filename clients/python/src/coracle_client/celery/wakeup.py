@@ -1,7 +1,5 @@
 """Tells other threads, and kombu's event loop, that something has changed."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Callable

@@ -5,8 +5,6 @@ ends or they fill another. A busy worker holds them back instead, and takes them
 receive. Messages that are requeued without a failure are batched in the same way.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

@@ -1,9 +1,6 @@
 """The ways to consume messages that queues and subscriptions share."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import TypeVar
 
 from ..claim import BRIEF_WAIT
 from ..duration import Duration, seconds, wait_seconds
@@ -20,10 +17,8 @@ from .job import AsyncJob, BaseJob, Job
 from .source import Source
 from .worker import StopFlag, Worker
 
-J = TypeVar("J", bound=BaseJob)
 
-
-class Jobs(list[J]):
+class Jobs[J: BaseJob](list[J]):
     """The jobs of one receive."""
 
     def __init__(self, jobs: Iterable[J], gap: Gap | None) -> None:

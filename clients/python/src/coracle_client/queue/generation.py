@@ -1,7 +1,5 @@
 """Completes a batch or broadcast, of which a server before 0.1.6 sends only the first items."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from ..errors import ProtocolError

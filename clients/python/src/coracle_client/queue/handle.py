@@ -1,7 +1,5 @@
 """Sends to a queue, and manages it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Literal, Unpack
 
@@ -36,7 +34,7 @@ def _only_item(response: Response) -> models.QueueSent:
     try:
         (item,) = document["items"]
         return models.QueueSent.decode({**item, "revision": document["revision"]})
-    except (KeyError, TypeError, ValueError, ProtocolError):
+    except KeyError, TypeError, ValueError, ProtocolError:
         raise response.unexpected() from None
 
 

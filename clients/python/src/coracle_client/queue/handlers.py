@@ -1,7 +1,5 @@
 """Runs a worker's handler for each delivery, in threads or tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import inspect

@@ -1,7 +1,5 @@
 """Receives, renews and settles deliveries. All its requests run on the keep-alive thread."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """A received message, and the ways to settle it."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import traceback

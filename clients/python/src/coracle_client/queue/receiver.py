@@ -4,8 +4,6 @@ An idle receiver then writes nothing to the log. The session is short, so delive
 from it unless the server requires otherwise. It runs on the keep-alive thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Mapping

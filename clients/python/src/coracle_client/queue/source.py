@@ -1,7 +1,5 @@
 """Describes the queue or subscription that messages are received from."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

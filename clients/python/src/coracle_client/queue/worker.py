@@ -1,7 +1,5 @@
 """Receives messages for the free handlers, and settles them, until it is stopped."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

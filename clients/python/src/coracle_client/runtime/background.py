@@ -1,7 +1,5 @@
 """The keep-alive thread: an event loop that application code cannot block or cancel."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import logging
@@ -10,7 +8,7 @@ import selectors
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ..clock import TICK, now
 from ..errors import ClosedError, CoracleError
@@ -18,14 +16,13 @@ from .signal import Signal, wait_in_os_thread
 from .starvation import Starvation
 from .threads import Mutex, start_os_thread, unpatched
 
-T = TypeVar("T")
 log = logging.getLogger("coracle_client")
 
 IDLE_TIMEOUT = 5.0
 """The thread ends after this many seconds without work, so an unclosed client leaves none."""
 
 
-class Task(Generic[T]):
+class Task[T]:
     """Work on the background thread. Any thread can wait for `done` and then read the result."""
 
     def __init__(self, purpose: str | None) -> None:
@@ -98,7 +95,7 @@ class Background:
         self._idle_since = 0.0
         self._deadline = math.inf
 
-    def spawn(
+    def spawn[T](
         self, work: Callable[[], Coroutine[Any, Any, T]], purpose: str | None = None
     ) -> Task[T]:
         """Starts `work`. Any thread may call this.
@@ -153,7 +150,7 @@ class Background:
             loop.close()
             stopped.set()
 
-    def _start(self, work: Callable[[], Coroutine[Any, Any, T]], task: Task[T]) -> None:
+    def _start[T](self, work: Callable[[], Coroutine[Any, Any, T]], task: Task[T]) -> None:
         def finished(future: asyncio.Task[T]) -> None:
             self._running.discard(future)
             task.finish(future)

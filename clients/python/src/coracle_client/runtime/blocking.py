@@ -2,14 +2,10 @@
 
 import functools
 from collections.abc import Callable, Coroutine
-from typing import Any, Concatenate, ParamSpec, TypeVar, cast
-
-P = ParamSpec("P")
-R = TypeVar("R")
-S = TypeVar("S")
+from typing import Any, Concatenate, cast
 
 
-def run(coroutine: Coroutine[Any, Any, R]) -> R:
+def run[R](coroutine: Coroutine[Any, Any, R]) -> R:
     """Runs a coroutine whose waits all block the thread, so that it never suspends."""
     try:
         coroutine.send(None)
@@ -19,7 +15,7 @@ def run(coroutine: Coroutine[Any, Any, R]) -> R:
     raise RuntimeError("a call of the sync client tried to use an event loop")
 
 
-def blocking(
+def blocking[**P, R](
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate[Any, P], R]:
     """Returns a blocking method with the same signature and documentation.
@@ -35,7 +31,7 @@ def blocking(
     return call
 
 
-def blocking_as(
+def blocking_as[**P, R, S](
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], convert: Callable[[R], S]
 ) -> Callable[Concatenate[Any, P], S]:
     """Like `blocking`, for a method whose result must be converted to its sync counterpart."""

@@ -6,7 +6,7 @@ import math
 import os
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from ..combiner import Combiner
 from ..config import Config
@@ -28,7 +28,6 @@ from .signal import Signal
 if TYPE_CHECKING:
     from ..loss_channel import LossChannel
 
-T = TypeVar("T")
 
 CLOSE_TIMEOUT = 5.0
 """How many seconds `close()` spends on releasing what the client holds."""
@@ -99,7 +98,7 @@ class Engine:
         """Waits in the application's thread or task."""
         await self.caller.wire.wait(signals, timeout)
 
-    async def join(self, task: Task[T]) -> T:
+    async def join[T](self, task: Task[T]) -> T:
         """Returns the result of a background task, which continues if the caller is cancelled."""
         await self.wait(task.done)
         if isinstance(task.error, ClosedError):

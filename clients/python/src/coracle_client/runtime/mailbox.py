@@ -1,15 +1,12 @@
 """A queue from the keep-alive thread to worker threads, which may be greenlets."""
 
 from collections import deque
-from typing import Generic, TypeVar
 
 from .signal import Signal, wait_blocking
 from .threads import Mutex
 
-T = TypeVar("T")
 
-
-class Mailbox(Generic[T]):
+class Mailbox[T]:
     def __init__(self) -> None:
         self._mutex = Mutex()
         self._items: deque[T] = deque()

@@ -3,13 +3,10 @@
 import functools
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Concatenate, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T", bound=AbstractAsyncContextManager[Any, None])
+from typing import Any, Concatenate
 
 
-class Opening(Coroutine[Any, Any, T]):
+class Opening[T: AbstractAsyncContextManager[Any, None]](Coroutine[Any, Any, T]):
     """A coroutine that opens something. `async with` awaits it, and then enters the result."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
@@ -36,7 +33,7 @@ class Opening(Coroutine[Any, Any, T]):
         await self._opened.__aexit__(*exc_info)
 
 
-def opening(
+def opening[**P, T: AbstractAsyncContextManager[Any, None]](
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Any, P], Opening[T]]:
     @functools.wraps(method)

@@ -6,8 +6,6 @@ can take longer than their TTL. A keep-alive thread that wakes up late therefore
 switch interval of the process, but only until it sleeps again.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import sys

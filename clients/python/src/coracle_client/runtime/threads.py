@@ -4,8 +4,6 @@ The keep-alive thread is always an OS thread. As a greenlet, its event loop woul
 every other greenlet, it would stop whenever one of them computes, and it would survive a fork.
 """
 
-from __future__ import annotations
-
 import _thread
 import importlib
 import sys

@@ -1,7 +1,5 @@
 """The handle of one service."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Runs an instance's health check, and turns the results of its probes into a status."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import random

@@ -1,7 +1,5 @@
 """Keeps a resolver's instances current, by applying the changes of a watch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

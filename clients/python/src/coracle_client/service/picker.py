@@ -1,7 +1,5 @@
 """Chooses among instances without scanning them. A change affects only its own instance."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import Counter, OrderedDict

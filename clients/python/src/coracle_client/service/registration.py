@@ -1,7 +1,5 @@
 """Keeps a service instance registered, and registers it again when the cluster has lost it."""
 
-from __future__ import annotations
-
 import math
 from typing import Literal, Self, get_args
 

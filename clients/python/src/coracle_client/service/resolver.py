@@ -1,7 +1,5 @@
 """Picks instances from a local copy, which outlasts an outage of the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Literal, get_args
 

@@ -1,7 +1,5 @@
 """Starts a single node on a free port, which stops when this process ends in any way."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import json

@@ -5,8 +5,6 @@ them without executing them. The client switches to that cluster immediately if 
 epoch, and otherwise only if it has replaced the chosen one at all endpoints.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

@@ -1,14 +1,12 @@
 """The asyncio client's wire. This is the only module that needs aiohttp."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import io
 import math
 import socket
 from collections.abc import Awaitable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
@@ -21,15 +19,13 @@ from .endpoints import Route
 from .response import Response
 from .wire import Attempt, Reminder, failure
 
-T = TypeVar("T")
-
 _FAILURES = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
 _LARGE_BODY = 1 << 20
 """aiohttp warns about larger bodies unless it can send them in parts."""
 _NOT_CONNECTED = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
 
 
-async def _within(
+async def _within[T](
     work: Awaitable[T],
     scope: asyncio.Timeout,
     aborts: Sequence[Signal],

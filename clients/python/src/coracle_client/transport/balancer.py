@@ -5,8 +5,6 @@ repeats all open attempts. For a while, it then uses connections that have respo
 cannot lead to that member. Each belongs to a *pinned* route, which one request uses at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,22 +1,18 @@
 """A TCP or TLS connection on a non-blocking socket. Its `Waiter` decides how it waits."""
 
-from __future__ import annotations
-
 import contextlib
 import operator
 import os
 import socket
 import ssl
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ..clock import now
 from ..runtime.signal import Signal, any_set
 from ..runtime.threads import unpatched
 from .endpoints import Address, Route
 from .wire import Reminder
-
-T = TypeVar("T")
 
 _READ_SIZE = 1 << 16
 _ADDRESS_TIMEOUT = 1.5
@@ -109,7 +105,7 @@ class Connection:
             return await self._receive_raw()
         try:
             return await self._with_tls(lambda: tls.read(_READ_SIZE))
-        except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+        except ssl.SSLEOFError, ssl.SSLZeroReturnError:
             return b""
 
     def shut_down(self) -> None:
@@ -135,7 +131,7 @@ class Connection:
         if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             raise OSError(code, os.strerror(code))
 
-    async def _with_tls(self, operation: Callable[[], T]) -> T:
+    async def _with_tls[T](self, operation: Callable[[], T]) -> T:
         while True:
             try:
                 return operation()

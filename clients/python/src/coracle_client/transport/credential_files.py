@@ -1,7 +1,5 @@
 """Reads token and password files as the CLI does, and keeps secrets out of error messages."""
 
-from __future__ import annotations
-
 import os
 import re
 

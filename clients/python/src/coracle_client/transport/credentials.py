@@ -1,7 +1,5 @@
 """Provides the bearer token, and replaces it by reading its file or logging in again."""
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Sequence

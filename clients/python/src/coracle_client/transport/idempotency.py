@@ -23,7 +23,7 @@ class IdempotencyKeys:
         """Dates all later keys after the rejection's `forgotten_until`, if it has one."""
         try:
             until = datetime.fromisoformat(rejection.members["forgotten_until"]).timestamp()
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             return False
         # The margin keeps a key valid for its retries while the cluster forgets older ones.
         needed = int((until - time.time() + 60) * 1000)

@@ -4,8 +4,6 @@ Silence alone is no reason to move. If every node is slow, or this process is, r
 requests elsewhere would only add load. So they move only to a node that responds meanwhile.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

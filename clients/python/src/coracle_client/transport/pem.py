@@ -3,8 +3,6 @@
 The functions raise `ValueError` with the reason why a file is unusable.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from typing import NamedTuple

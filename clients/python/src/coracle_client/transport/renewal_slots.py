@@ -1,7 +1,5 @@
 """Keeps renewals that are due together from opening a connection each."""
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Builds requests, so that names, keys and other user text stay text in URLs and headers."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

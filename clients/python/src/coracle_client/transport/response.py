@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from ..duration import seconds
 from ..errors import (
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from .endpoints import Endpoint
     from .wire import Body
 
-M = TypeVar("M", bound=Model)
 
 _PROXY_CODES = {401: "unauthenticated", 403: "permission_denied", 429: "rate_limited"}
 _TOO_LARGE = (413, 414, 431)
@@ -60,11 +59,11 @@ class Response:
     def json(self) -> Any:
         try:
             return json.loads(self.body.decode(errors="surrogatepass"))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass
         raise self.unexpected()
 
-    def decode(self, model: type[M]) -> M:
+    def decode[M: Model](self, model: type[M]) -> M:
         try:
             return model.decode(self.json())
         except ProtocolError as error:
@@ -89,7 +88,7 @@ class Response:
                 int(text) if is_number else parsedate_to_datetime(text).timestamp() - time.time()
             )
             error.retry_after = max(float(delay), 0.0)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             pass
         return error
 

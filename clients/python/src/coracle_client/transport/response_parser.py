@@ -4,8 +4,6 @@
 repeats the interrupted step when more bytes have arrived.
 """
 
-from __future__ import annotations
-
 import http.client
 from typing import Any, Self
 

@@ -1,7 +1,5 @@
 """Sends a call: retries it with one idempotency key, and fails over between the endpoints."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections import defaultdict

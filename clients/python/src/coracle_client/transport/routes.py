@@ -1,7 +1,5 @@
 """Chooses the endpoint for each request, and accepts responses from only one cluster."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ The two differ only in how they wait: the sync client blocks its thread or green
 keep-alive thread, which renews thousands of sessions even while a node is silent, suspends a task.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

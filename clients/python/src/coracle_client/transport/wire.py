@@ -1,7 +1,5 @@
 """The interface to an HTTP library. It is all that differs between sync and asyncio."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
