@@ -4,7 +4,7 @@ import json
 import math
 from collections import deque
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from typing import Any, Protocol, Self
+from typing import Any, Generic, Protocol, Self, TypeVar
 
 from .buffering import Buffering
 from .clock import now
@@ -28,6 +28,8 @@ from .transport.endpoints import Route
 from .transport.request import read
 from .transport.retry import Backoff, Transport, is_transient
 from .transport.wire import ATTEMPT_TIMEOUT, Body
+
+U = TypeVar("U")
 
 
 class FrameHandler[U](Protocol):
@@ -267,7 +269,7 @@ class Reader[U]:
         raise problem
 
 
-class AsyncStream[U]:
+class AsyncStream(Generic[U]):  # noqa: UP046 (released with this base class)
     """An endless iterator that resumes after failures without skipping or repeating an update.
 
     It ends only when it is closed or cancelled, or with an error. It connects on first use.
@@ -301,7 +303,7 @@ class AsyncStream[U]:
             self._reader.disconnect()
 
 
-class Stream[U]:
+class Stream(Generic[U]):  # noqa: UP046 (released with this base class)
     """The blocking form of `AsyncStream`. Another thread may call `close()`."""
 
     def __init__(self, reader: Reader[U]) -> None:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 from .duration import Duration
 from .generated.models import Event
@@ -10,9 +10,11 @@ from .model import Model
 from .runtime.engine import Core
 from .stream import Reader
 
+M = TypeVar("M", bound=Model)
+
 
 @dataclass(frozen=True)
-class Snapshot[M: Model]:
+class Snapshot(Generic[M]):  # noqa: UP046 (released with this base class)
     """The complete state at a revision. It replaces any local copy."""
 
     revision: int
@@ -39,9 +41,7 @@ class Gap:
     end: int
 
 
-# A `type` statement would hide the members of this public union from `typing.get_args`.
-_M = TypeVar("_M", bound=Model)
-Update = Snapshot[_M] | Change | Gap
+Update = Snapshot[M] | Change | Gap
 
 
 class WatchFrames[M: Model]:

@@ -10,8 +10,9 @@ import random
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import batched
 
 from ..client import Coracle
 from ..errors import ClosedError, CoracleError, ProblemError
@@ -27,10 +28,6 @@ from .space import wait_for_space
 _BATCH = 30
 """Keys per transaction. That many of the largest values fit into its response."""
 _SWEEP_INTERVAL = 60.0
-
-
-def _batches[T](items: Sequence[T]) -> Iterator[Sequence[T]]:
-    return (items[at : at + _BATCH] for at in range(0, len(items), _BATCH))
 
 
 def is_chunked(value: Value | None) -> bool:
@@ -68,7 +65,7 @@ class Store:
         if len(keys) == 1 and (page := self.client.api.kv_list(start=keys[0], end=f"{keys[0]}\0")):
             return {keys[0]: self.read(page.items[0]) if page.items else None}, page.revision
         values, revisions = {}, []
-        for batch in _batches(keys):
+        for batch in batched(keys, _BATCH, strict=False):
             txn = self.client.txn()
             for key in batch:
                 txn.get(key)
@@ -109,7 +106,7 @@ class Store:
                 put(txn.when_exists(key, False), key, deadline_after(ttl), data)
             return txn.commit()
 
-        for batch in _batches(keys):
+        for batch in batched(keys, _BATCH, strict=False):
             write = partial(self.expiry.write, partial(create, batch))
             if not wait_for_space(write, self.headroom).succeeded:
                 for key in batch:
@@ -129,7 +126,7 @@ class Store:
 
     def delete_entries(self, entries: Sequence[Entry]) -> bool:
         """Returns `False` if some remain, because one has changed since it was read."""
-        for batch in _batches(entries):
+        for batch in batched(entries, _BATCH, strict=False):
             if not self._delete([(it.key, it.mod_revision, self._index_key(it)) for it in batch]):
                 return False
             for entry in batch:

@@ -102,7 +102,7 @@ class Background:
 
         Give a `purpose` unless the caller reports the task's error. The failure is then logged.
         """
-        if sys.is_finalizing():  # Starting a thread now would block forever.
+        if sys.is_finalizing():  # No other thread runs any more.
             raise ClosedError("the interpreter is exiting")
         task = Task[T](purpose)
         with self._mutex:

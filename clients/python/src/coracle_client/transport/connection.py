@@ -14,6 +14,9 @@ from ..runtime.threads import unpatched
 from .endpoints import Address, Route
 from .wire import Reminder
 
+type _Socket = socket.socket
+"""Annotations in `Connection` need this, because `socket` is its property there."""
+
 _READ_SIZE = 1 << 16
 _ADDRESS_TIMEOUT = 1.5
 """The next address is tried before the endpoint could be judged silent."""
@@ -46,7 +49,7 @@ class Connection:
         return self._socket is not None
 
     @property
-    def socket(self) -> socket.socket:
+    def socket(self) -> _Socket:
         assert self._socket
         return self._socket
 

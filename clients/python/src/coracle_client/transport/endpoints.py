@@ -7,7 +7,6 @@ import ipaddress
 import math
 import re
 import socket
-import sys
 from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -76,11 +75,9 @@ class Lookup:
         try:
             ipaddress.ip_address(endpoint.host)
         except ValueError:
-            # No thread can start while the interpreter exits, or from Python 3.12 in `atexit`.
-            if not sys.is_finalizing():
-                with contextlib.suppress(RuntimeError):
-                    start_os_thread(self._resolve, "coracle-dns")
-                    return
+            with contextlib.suppress(RuntimeError):  # The interpreter is exiting.
+                start_os_thread(self._resolve, "coracle-dns")
+                return
         self._resolve()
 
     def _resolve(self) -> None:
