@@ -13,8 +13,18 @@ from typing import Any
 
 ThreadStarter = Callable[[Callable[[], object]], object]
 
-Mutex = _thread.RLock
-"""Excludes OS threads but not greenlets, so its holder must never wait."""
+
+class Mutex(_thread.RLock):  # type: ignore[misc]
+    """Excludes OS threads but not greenlets, so its holder must never wait.
+
+    Python 3.14 runs signal handlers after a built-in `__enter__` and before the block is guarded,
+    so a `KeyboardInterrupt` could leave a plain lock held. It runs none after reading a property.
+    """
+
+    _acquired = property(_thread.RLock.acquire)
+
+    def __enter__(self) -> Any:  # type: ignore[override]
+        return self._acquired
 
 
 def patching_gevent() -> Any:
