@@ -1,7 +1,5 @@
 """Watches: a snapshot, then every change once and in order, with gaps reported."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -16,7 +14,7 @@ M = TypeVar("M", bound=Model)
 
 
 @dataclass(frozen=True)
-class Snapshot(Generic[M]):
+class Snapshot(Generic[M]):  # noqa: UP046 (released with this base class)
     """The complete state at a revision. It replaces any local copy."""
 
     revision: int
@@ -46,7 +44,7 @@ class Gap:
 Update = Snapshot[M] | Change | Gap
 
 
-class WatchFrames(Generic[M]):
+class WatchFrames[M: Model]:
     def __init__(self, model: type[M], after: int | None) -> None:
         self._model, self._after = model, after
         self._parts: list[M] = []
@@ -90,7 +88,7 @@ class WatchFrames(Generic[M]):
         return ()
 
 
-def open_watch(
+def open_watch[M: Model](
     core: Core, target: str, model: type[M], after: int | None, heartbeat: Duration | None
 ) -> Reader[Update[M]]:
     engine = core.engine
