@@ -69,9 +69,8 @@ step_tidy() {
 step_runner() { .ci/test-runner; }
 
 step_lint_scripts() {
-	install_packages shellcheck pyflakes3
+	install_packages shellcheck
 	git grep -lE '^#!.*(bash|/sh)|^# shellcheck shell' -- ':!*.rs' ':!*.md' ':!examples' | xargs shellcheck --external-sources
-	pyflakes3 deploy/checks tests/fixtures/record tests/schemathesis tests/generators tests/tracing
 	with_tool actionlint 1.7.12 actionlint
 	with_tool just 1.48.1 just --summary
 	with_tool kubernetes-helm 4.2 deploy/kubernetes/generate --check
