@@ -22,8 +22,25 @@ pub(super) fn parse(text: &str) -> Result<Cron, String> {
     // Vixie cron, also if it has several of them.
     let parser = CronParser::builder().sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard).build();
     check(text)
-        .and_then(|()| parser.parse(text).map_err(|error| explain(&error)))
+        .and_then(|()| parser.parse(&end_weekday_steps(text)).map_err(|error| explain(&error)))
         .map_err(|cause| format!("cron: {cause}"))
+}
+
+/// Writes a step from a weekday, such as `MON/2`, as `MON-7/2`. The parser would end it on Saturday, and a stored schedule
+/// would lose its Sundays.
+fn end_weekday_steps(text: &str) -> String {
+    let mut fields: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
+    let position = if fields.len() == 5 { 4 } else { 5 };
+    let is_one_day = |start: &str| start.ends_with(char::is_alphanumeric) && !start.contains('-');
+    let with_end = |part: &str| match part.split_once('/') {
+        Some((start, step)) if is_one_day(start) => format!("{start}-7/{step}"),
+        _ => part.to_owned(),
+    };
+
+    if let Some(weekday) = fields.get_mut(position) {
+        *weekday = weekday.split(',').map(with_end).collect::<Vec<_>>().join(",");
+    }
+    fields.join(" ")
 }
 
 fn explain(error: &CronError) -> String {
