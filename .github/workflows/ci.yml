@@ -94,6 +94,8 @@ jobs:
       - name: Install Python
         run: |
           micromamba create --yes --prefix /opt/python --override-channels --channel conda-forge python=3.15
+          micromamba create --yes --prefix /opt/airflow-python --override-channels --channel conda-forge python=3.14
+          ln -s /opt/airflow-python/bin/python3.14 /usr/local/bin
           echo /opt/python/bin >>"$GITHUB_PATH"
       - name: Run the checks
         env:
