@@ -38,8 +38,11 @@ async fn the_dry_run_covers_v3_v2_and_clients_that_have_a_password() {
     team.put("/v2/keys/dir?value=1", "").expect(201).await;
     node.audits(&["dry run", "token:team", "write kv/b/put"]).await;
 
-    // It is told to continue without credentials, on the same connection.
-    let ann = coracle_tests::http::HttpClient::new(node.nobody().base());
+    // It is told to continue without credentials, on the same connection. With HTTP/1, the client may open another.
+    let ann = coracle_tests::http::HttpClient::with(
+        node.nobody().base(),
+        reqwest::ClientBuilder::http2_prior_knowledge,
+    );
     refused(&ann, "auth/authenticate", json!({"name": "ann", "password": "p"}), 400).await;
     v3(&ann, "kv/put", json!({"key": b64("a/x")})).await;
     v3(&ann, "kv/range", json!({"key": b64("b/ann")})).await;
