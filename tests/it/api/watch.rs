@@ -72,11 +72,11 @@ async fn watch_resumed_across_crashes_delivers_every_change_once() {
     let all = tokio::spawn(follow(cluster.clients(), "load/", until.clone()));
     let some = tokio::spawn(follow(cluster.clients().split_off(1), "load/0", until));
     let load = Workload::start(cluster.clients(), WorkloadConfig { lockers: 0, ..WorkloadConfig::default() });
-    for index in 0..3 {
+    for node in &mut cluster.nodes {
         load.wait_for_writes(80).await;
-        cluster.nodes[index].kill9();
+        node.kill9();
         load.wait_for_writes(40).await;
-        cluster.nodes[index].restart().await;
+        node.restart().await;
     }
     load.stop().await;
     let log = cluster.agreed_event_log().await;

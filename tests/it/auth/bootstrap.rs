@@ -27,7 +27,7 @@ fn file(node: &Node) -> PathBuf {
 
 /// Returns the status of a write that uses the token in `file`, or no token.
 async fn write(node: &Node, file: Option<&Path>) -> u16 {
-    let token = file.map(|file| fs::read_to_string(file).expect("a token")).unwrap_or_default();
+    let token = file.map_or_default(|file| fs::read_to_string(file).expect("a token"));
     let call = node.http().put("/v1/kv/c", "1");
     let call = if token.is_empty() {
         call

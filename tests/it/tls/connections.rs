@@ -129,9 +129,9 @@ async fn peers_trust_only_their_own_ca() {
     let mut cluster = Cluster::prepare(3);
     let ours = TestCa::new(&cluster.folder().join("ca"), "ours");
     let theirs = TestCa::new(&cluster.folder().join("ca"), "theirs");
-    for index in 0..3 {
+    for (index, node) in cluster.nodes.iter_mut().enumerate() {
         let flags = peers(&ours.issue(&format!("n{}", index + 1)), &ours);
-        cluster.nodes[index].add_args(&flags);
+        node.add_args(&flags);
     }
     for node in &mut cluster.nodes {
         node.start();

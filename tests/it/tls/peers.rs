@@ -155,12 +155,12 @@ async fn old_release_stays_a_member_while_plaintext_is_allowed() {
     let secret = secret(&cluster, "first");
     let mut cluster = started(|node| node.program = Some(old.clone()), cluster).await;
     let load = load(&cluster);
-    for index in 0..3 {
-        cluster.nodes[index].kill9();
-        cluster.nodes[index].program = None;
-        give_secret(&mut cluster.nodes[index], &secret);
-        cluster.nodes[index].add_args(&[ALLOW_PLAIN]);
-        cluster.nodes[index].restart().await;
+    for node in &mut cluster.nodes {
+        node.kill9();
+        node.program = None;
+        give_secret(node, &secret);
+        node.add_args(&[ALLOW_PLAIN]);
+        node.restart().await;
         load.wait_for_writes(10).await;
     }
     all_meet(&cluster).await;

@@ -123,7 +123,7 @@ async fn converse(release: Release, old: Version<'_>, title: &str, conversation:
                 for (name, value) in headers.iter().filter_map(|line| line.split_once(": ")) {
                     call = call.header(name, value);
                 }
-                sessions.learn(&call.send().await.map(|reply| reply.text()).unwrap_or_default());
+                sessions.learn(&call.send().await.map_or_default(|reply| reply.text()));
                 if word == "GET" {
                     continue;
                 }

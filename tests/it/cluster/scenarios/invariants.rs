@@ -141,7 +141,7 @@ pub async fn wait_for_cause(node: &mut Node) {
     wait::within(&format!("{} reports why it is not ready", node.name), LONG, || async {
         let ready = node.http().get("/readyz?verbose").timeout(Duration::from_secs(4)).send().await;
         assert!(!ready.as_ref().is_ok_and(|reply| reply.status == 200), "{} must not serve", node.name);
-        let output = node.log_since_start() + &ready.map(|reply| reply.text()).unwrap_or_default();
+        let output = node.log_since_start() + &ready.map_or_default(|reply| reply.text());
         ensure!(CAUSES.iter().any(|cause| output.contains(cause)), "{output}");
         Ok(())
     })

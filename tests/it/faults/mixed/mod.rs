@@ -65,7 +65,7 @@ async fn stretch(seed: u64, rounds: &mut Rounds, totals: &mut Totals) {
         }
         let leader = victims.cluster.leader().await;
         let further = random.random_range(0..=2);
-        for &fault in [first].into_iter().chain(Fault::FURTHER.choose_multiple(&mut random, further)) {
+        for &fault in [first].into_iter().chain(Fault::FURTHER.sample(&mut random, further)) {
             // Pick the leader half of the time.
             let node = (leader + random.random_range(0..=NODES)) % NODES;
             if victims.is_up(node) && !(matches!(fault, Fault::Transfer) && node == leader) {
