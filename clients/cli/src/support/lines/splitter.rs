@@ -1,7 +1,7 @@
 //! Splits input that arrives in chunks into lines, whichever program wrote it.
 //!
-//! UTF-16 is detected as in [`text::decode`], and converted to UTF-8. Other text is passed on unchanged. A line in
-//! another encoding than those before it, as `>>` can append it, is rejected.
+//! UTF-16 is detected as in [`text::decode`], and converted to UTF-8. Other text is passed on unchanged. `>>` can append
+//! a line in another encoding. It is rejected if it cannot be text in the input's encoding, and gets a warning if it can.
 
 use coracle_client::api::text::{self, NotText};
 
@@ -15,15 +15,16 @@ const NOT_TEXT: &str = "a line is not text in the encoding of the input; save al
 pub struct Line {
     pub number: u64,
     pub bytes: Vec<u8>,
+    /// Why this may not be the text that was meant.
+    pub warning: Option<&'static str>,
 }
 
 #[derive(Clone, Copy)]
 enum Encoding {
-    /// The first line that is not ASCII decides between the next two.
-    Ascii,
+    /// Any encoding that extends ASCII. Valid UTF-8 in one line proves nothing, because a line of GBK can be valid too.
+    Unmarked,
+    /// With a byte-order mark.
     Utf8,
-    /// Another encoding that extends ASCII, such as Latin-1.
-    Legacy,
     Utf16Little,
     Utf16Big,
 }
@@ -34,29 +35,24 @@ impl Encoding {
         Ok(match start {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(NotText::Utf32),
             [_] | [0xff, 0xfe, ..] | [0, 0, ..] if start.len() < 4 && !is_complete => None,
+            [0xef, 0xbb] if !is_complete => None,
+            [0xef, 0xbb, 0xbf, ..] => Some(Self::Utf8),
             [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(Self::Utf16Little),
             [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => Some(Self::Utf16Big),
-            _ => Some(Self::Ascii),
+            _ => Some(Self::Unmarked),
         })
     }
 
     /// Returns the encodings of CR and LF.
     fn line_endings(self) -> [&'static [u8]; 2] {
         match self {
-            Self::Ascii | Self::Utf8 | Self::Legacy => [b"\r", b"\n"],
+            Self::Unmarked | Self::Utf8 => [b"\r", b"\n"],
             Self::Utf16Little => [b"\r\0", b"\n\0"],
             Self::Utf16Big => [b"\0\r", b"\0\n"],
         }
     }
 
-    fn line(&mut self, number: u64, encoded: &[u8]) -> Result<Option<Line>, String> {
-        if matches!(self, Self::Ascii) && !encoded.is_ascii() {
-            *self = if str::from_utf8(encoded).is_ok() { Self::Utf8 } else { Self::Legacy };
-            if matches!(self, Self::Legacy) && self.decode(encoded).is_some() {
-                report!("coracle: warning: the input is not UTF-8, and is sent unchanged line={number}");
-            }
-        }
-
+    fn line(self, number: u64, encoded: &[u8]) -> Result<Option<Line>, String> {
         let decoded = self.decode(encoded).ok_or(NOT_TEXT)?;
         // Concatenated files have byte-order marks on later lines too.
         let bytes = decoded.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&decoded);
@@ -64,16 +60,32 @@ impl Encoding {
             return Err(too_long());
         }
 
-        Ok((!bytes.trim_ascii().is_empty()).then(|| Line { number, bytes: bytes.to_vec() }))
+        let warning = self.warning(encoded);
+        Ok((!bytes.trim_ascii().is_empty()).then(|| Line { number, bytes: bytes.to_vec(), warning }))
+    }
+
+    fn warning(self, line: &[u8]) -> Option<&'static str> {
+        match self {
+            Self::Unmarked if str::from_utf8(line).is_err() => {
+                Some("a line is not UTF-8, and is sent unchanged")
+            }
+            // In this byte order, common Chinese characters end with the byte of a newline.
+            Self::Utf16Big
+                if line.split_inclusive(|byte| *byte == b'\n').next().is_some_and(is_utf8_lines) =>
+            {
+                Some("a line is read as UTF-16, but may be appended UTF-8")
+            }
+            _ => None,
+        }
     }
 
     /// Returns `None` if the line is not text in this encoding.
     fn decode(self, line: &[u8]) -> Option<Vec<u8>> {
         let from_utf16 = |mark: &[u8]| Some(text::decode(&[mark, line].concat()).ok()?.as_bytes().to_vec());
         let decoded = match self {
-            Self::Ascii | Self::Utf8 => str::from_utf8(line).ok()?.into(),
-            Self::Legacy if matches!(line, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => return None,
-            Self::Legacy => line.to_vec(),
+            Self::Utf8 => str::from_utf8(line).ok()?.into(),
+            Self::Unmarked if matches!(line, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => return None,
+            Self::Unmarked => line.to_vec(),
             // Lines of UTF-8 would decode too, as one line of unrelated characters.
             Self::Utf16Little if starts_with_utf8_line(line) => return None,
             Self::Utf16Little => from_utf16(b"\xff\xfe")?,
@@ -93,9 +105,9 @@ fn starts_with_utf8_line(line: &[u8]) -> bool {
     end.is_some_and(|unit| is_utf8_text(&line[..=2 * unit]))
 }
 
-/// Whether what follows the last newline of UTF-16 ends with a newline of UTF-8.
-fn is_appended_utf8(rest: &[u8]) -> bool {
-    rest.ends_with(b"\n") && rest.get(1) != Some(&b'\n') && is_utf8_text(rest)
+/// Whether bytes that should be UTF-16 look like complete lines of UTF-8.
+fn is_utf8_lines(bytes: &[u8]) -> bool {
+    bytes.ends_with(b"\n") && bytes.get(1) != Some(&b'\n') && is_utf8_text(bytes)
 }
 
 fn is_utf8_text(bytes: &[u8]) -> bool {
@@ -126,7 +138,7 @@ impl LineSplitter {
             self.encoding =
                 Encoding::detect(&self.pending, chunk.is_empty()).map_err(|why| why.to_string())?;
         }
-        let Some(encoding) = &mut self.encoding else { return Ok(()) };
+        let Some(encoding) = self.encoding else { return Ok(()) };
 
         let [carriage_return, newline] = encoding.line_endings();
         let mut start = 0;
@@ -144,7 +156,7 @@ impl LineSplitter {
         self.pending.drain(..start);
         self.scanned -= start;
 
-        if chunk.is_empty() && is_appended_utf8(&self.pending) {
+        if chunk.is_empty() && matches!(encoding, Encoding::Utf16Little) && is_utf8_lines(&self.pending) {
             return Err(NOT_TEXT.into());
         }
         if chunk.is_empty() {
@@ -162,13 +174,18 @@ fn too_long() -> String {
 mod tests {
     use super::*;
 
-    fn split(input: &[u8], chunk_bytes: usize) -> Result<Vec<String>, String> {
+    fn lines(input: &[u8], chunk_bytes: usize) -> Result<Vec<Line>, String> {
         let mut splitter = LineSplitter::default();
         let mut lines = Vec::new();
         for chunk in input.chunks(chunk_bytes) {
             splitter.push(chunk, &mut lines)?;
         }
         splitter.push(&[], &mut lines)?;
+        Ok(lines)
+    }
+
+    fn split(input: &[u8], chunk_bytes: usize) -> Result<Vec<String>, String> {
+        let lines = lines(input, chunk_bytes)?;
         Ok(lines.iter().map(|it| format!("{}:{}", it.number, String::from_utf8_lossy(&it.bytes))).collect())
     }
 
@@ -208,7 +225,6 @@ mod tests {
             b"a\nb\0\r\0\n\0",
             b"a\n\0b\0\n",
             b"a\n\xff\xfe\x2d\x4e\r\0\n\0",
-            b"caf\xc3\xa9\ncaf\xe9\n",
             b"\xef\xbb\xbfa\ncaf\xe9\n",
             b"\xff\xfea\0\n\0bc\r\n",
             b"\xff\xfea\0\n\0bc\n",
@@ -216,7 +232,7 @@ mod tests {
             b"\xff\xfea\0\n\0two\nthree\n",
             b"\xff\xfea\0\n\x00101\n102\nt\0\n\0",
             b"\xff\xfea\0\n\0order\nt\0w\0o\0\n\0",
-            b"\xfe\xff\0a\0\nbcd\nefg\n",
+            b"\xfe\xff\0a\0\nbc\n",
         ] {
             assert!(split(input, 1).unwrap_err().ends_with("line=2"), "{input:?}");
         }
@@ -236,8 +252,20 @@ mod tests {
     }
 
     #[test]
-    fn latin_1_is_passed_on() {
-        assert_eq!(split(b"a\ncaf\xe9\n\xe9\n", 1).unwrap().len(), 3);
+    fn a_line_that_may_be_in_another_encoding_is_passed_on_with_a_warning() {
+        for (input, second) in [
+            (&b"a\ncaf\xe9\n"[..], &b"caf\xe9"[..]),
+            (b"caf\xc3\xa9\ncaf\xe9\n", b"caf\xe9"),
+            // Both lines are GBK, and the first is also valid UTF-8.
+            (b"\xd2\xbb\n\xb6\xfe\n", b"\xb6\xfe"),
+            (b"\xfe\xff\0a\0\nfZN\n", "晚上".as_bytes()),
+            (b"\xfe\xff\0a\0\nfZN\n\0b\0\n", "晚上b".as_bytes()),
+        ] {
+            let lines = lines(input, 1).unwrap();
+            assert_eq!(lines[0].warning, None, "{input:?}");
+            assert_eq!(lines[1].bytes, second);
+            assert!(lines[1].warning.is_some(), "{input:?}");
+        }
     }
 
     #[test]
