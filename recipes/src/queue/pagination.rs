@@ -1,13 +1,17 @@
 //! Lists a queue's messages in pages, optionally filtered by state.
 
+use std::ops::RangeInclusive;
+
 use coracle_store::{Key, Revision, View};
 
 use super::barrier::DeliveryMode;
 use super::barrier::rerun::{FIRST_RERUN_SLOT, first_unordered_slot};
 use super::keys::{MessageId, QueueKeys, ReadyPosition};
+use super::operation::Kind;
 use super::read;
 use super::read::{MessageDetails, MessageHandle, MessageStateKind, head, message_handle};
 use super::state::BarrierMessageRole;
+use super::turns::Turns;
 
 /// Which messages to list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -102,13 +106,8 @@ fn blocked(view: View<'_>, keys: &QueueKeys) -> Vec<KeyStretch> {
 /// finalizers of generations that are not drained in order.
 fn ready(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
     let head = head(view, keys).unwrap_or_default();
-    let Some(barrier) = read::config(view, keys, queue).barrier else {
-        let without_turn = (0..=9).map(|order| KeyStretch::by_id(view, keys.order(0, order)));
-        let slots = head.turns.into_iter().flat_map(|turns| (0..=9).map(move |order| turns.slots(order)));
-        let with_turn =
-            slots.map(|it| KeyStretch { from: keys.slot(it.start), end: Some(keys.slot(it.end)) });
-        return without_turn.chain(with_turn).collect();
-    };
+    let config = read::config(view, keys, queue);
+    let Some(barrier) = config.barrier else { return by_priority(view, keys, config.kind, head.turns) };
 
     let front = if head.front == head.filling {
         Vec::new()
@@ -121,6 +120,26 @@ fn ready(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
 
     let unordered = KeyStretch::within(&keys.all_ready(), keys.slot(first_unordered_slot(barrier.delivery)));
     front.iter().map(|prefix| KeyStretch::within(prefix, prefix.clone())).chain([unordered]).collect()
+}
+
+/// Returns the ranges of the ready messages without a turn, and then of those with one.
+///
+/// A past view looks each range up in all later history, but must skip the later messages of each priority. A FIFO queue adds
+/// only to the last priority, so one range covers that and whatever remains from its time as a priority queue.
+fn by_priority(view: View<'_>, keys: &QueueKeys, kind: Kind, turns: Option<Turns>) -> Vec<KeyStretch> {
+    let orders: Vec<RangeInclusive<u8>> =
+        if kind == Kind::Fifo { vec![0..=9] } else { (0..=9).map(|order| order..=order).collect() };
+
+    let without_turn = orders.iter().map(|orders| KeyStretch {
+        from: keys.order(0, *orders.start()),
+        ..KeyStretch::by_id(view, keys.order(0, *orders.end()))
+    });
+    let with_turn = orders.iter().filter_map(|orders| {
+        let from = keys.slot(turns?.slots(*orders.start()).start);
+        let end = keys.slot(turns?.slots(*orders.end()).end);
+        Some(KeyStretch { from, end: Some(end) })
+    });
+    without_turn.chain(with_turn).collect()
 }
 
 /// Returns the ranges of the items of all generations except those being delivered.

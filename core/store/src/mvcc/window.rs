@@ -38,8 +38,8 @@ pub struct Window {
     attached: BTreeMap<SessionId, BTreeSet<Key>>,
     attached_bytes: usize,
     time: Option<Timestamp>,
-    /// The number of row loads so far. Each reads further ahead than the one before.
-    loads: u32,
+    /// How often the number of rows that a load reads ahead has doubled.
+    doublings: u32,
     max_load_rows: usize,
     /// How many of the rows that the reader has announced are not loaded yet.
     expected_rows: usize,
@@ -104,7 +104,7 @@ impl Window {
             attached,
             attached_bytes: 0,
             time: None,
-            loads: 0,
+            doublings: 0,
             max_load_rows,
             expected_rows: 0,
         }

@@ -223,6 +223,26 @@ fn a_point_read_loads_only_its_key_and_a_scan_needs_few_loads() {
 }
 
 #[test]
+fn short_ranges_do_not_make_a_later_load_read_further_ahead() {
+    let bytes_after = |ranges: usize| {
+        let (mut stores, mut window) = overwritten(2_000, 1_000);
+        for number in 0..ranges {
+            let prefix = kv(&format!("missing/{number}/"));
+            let count = stores.read(&mut window, |view| view.forward_from_prefix(prefix.clone()).count());
+            assert_eq!(count, Ok(0));
+        }
+        assert_eq!(stores.loads, ranges);
+
+        assert_eq!(stores.read(&mut window, |view| view.get(&kv("00000")).is_some()), Ok(true));
+        window.bytes()
+    };
+
+    let one = bytes_after(1);
+    let ten = bytes_after(10);
+    assert!(ten < 2 * one, "{ten} bytes after ten ranges, and {one} after one");
+}
+
+#[test]
 fn a_compaction_between_two_reads_is_reported_although_the_rows_are_loaded() {
     let (mut stores, mut window) = overwritten(3, 1);
     assert_eq!(stores.read(&mut window, |view| view.seek(&kv("")).count()), Ok(3));

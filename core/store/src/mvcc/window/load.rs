@@ -15,7 +15,7 @@ use crate::store::{HistoryError, Order, Store};
 use crate::testing::injected_bug::InjectedBug;
 use crate::view::View;
 
-/// The number of rows in a window's first load of a range. It doubles with each further load.
+/// The number of rows in a window's first load of a range. It doubles after that load, and after each full one.
 const FIRST_ROWS: usize = 32;
 /// A load stops copying rows once their values have this many bytes.
 const COPY_BYTES: usize = 16 << 20;
@@ -81,12 +81,12 @@ impl AttachedLoad {
 impl Window {
     pub(super) fn begin_load(&self, store: &Store, lacking: Lacking) -> Result<Load, HistoryError> {
         let base = store.view_at(store.tail_start())?;
-        let ahead = (FIRST_ROWS << self.loads.min(16)).max(self.expected_rows).min(self.max_load_rows);
+        let ahead = (FIRST_ROWS << self.doublings.min(16)).max(self.expected_rows).min(self.max_load_rows);
         // Rows that are read ahead may never be used, so a large window loads only what was asked for.
         let is_large = self.bytes() > RETAINED_BYTES;
 
         Ok(match lacking {
-            Lacking::Key(key) if self.loads == 0 || is_large => {
+            Lacking::Key(key) if self.doublings == 0 || is_large => {
                 copy_rows(base, Span { end: End::after(&key), start: key }, Order::Ascending, 1)
             }
             Lacking::Key(key) => {
@@ -126,7 +126,12 @@ impl Window {
     /// # Panics
     /// If `more` is set and `changed` is empty.
     pub fn add_rows(&mut self, load: RowLoad, mut changed: Vec<(Key, Option<Arc<Record>>)>, more: bool) {
-        let RowLoad { order, mut span, rows, .. } = load;
+        let RowLoad { order, limit, mut span, rows, .. } = load;
+        // Short ranges must not make a later load read far ahead.
+        if self.doublings == 0 || more || rows.len() == limit {
+            self.doublings = self.doublings.saturating_add(1);
+        }
+
         if more {
             span.stop_at(&changed.last().expect("an incomplete result has a key").0, order);
         }
@@ -151,7 +156,6 @@ impl Window {
         }
 
         self.rows.cover(span);
-        self.loads = self.loads.saturating_add(1);
     }
 
     /// Completes a load of attached keys, after [`AttachedLoad::undo`] has seen all changes.
