@@ -55,6 +55,40 @@ async fn the_stopped_jobs_of_a_feed_are_requeued_together() {
 }
 
 #[tokio::test]
+async fn a_stalled_request_does_not_keep_a_stopping_feed_from_settling_other_jobs() {
+    let stop = Nack { uncounted: true, reason: Some(JobFeed::STOPPED.into()), ..Nack::default() };
+    for nack in [None, Some(&stop)] {
+        let mut ids = ["7-0", "8-0"].into_iter();
+        let fake = Fake::start(move |request| match request.method.as_str() {
+            "GET" => Reply::problem(ErrorCode::QueueNotFound),
+            _ if request.target == "/v1/sessions" => Reply::json(201, SESSION),
+            _ if request.target.contains("/receive") => {
+                Reply::json(200, MESSAGE.replace("7-0", ids.next().unwrap()))
+            }
+            _ if String::from_utf8_lossy(&request.body).contains("7-0") => Reply::Hang,
+            _ => Reply::json(200, "{}"),
+        })
+        .await;
+        let queue = Coracle::builder().endpoints([&fake.url]).build().unwrap().queue("mail");
+        let feed = JobFeed::start(queue.clone(), queue.worker()).await.unwrap();
+        let stalled = feed.receive(1, Duration::ZERO).await.unwrap().remove(0);
+        let other = feed.receive(1, Duration::ZERO).await.unwrap().remove(0);
+        feed.send_acks_separately();
+
+        let settle_other = async {
+            wait::until("the stalled request", async || !settled(&fake).is_empty()).await;
+            other.settle(nack).await.unwrap();
+        };
+        tokio::select! {
+            biased;
+            result = stalled.settle(nack) => panic!("the stalled request ended first: {result:?}"),
+            () = settle_other => {}
+        }
+        assert_eq!(settled(&fake).len(), 2);
+    }
+}
+
+#[tokio::test]
 async fn a_panic_is_a_counted_failure() {
     let expected = ["nack?delay=4s&reason=the%20handler%20panicked"];
     let (fake, queue) = one_message(denied).await;

@@ -6,10 +6,11 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use coracle_api::{Effect, ErrorCode, Problem, ReceiptResult, ReceiptResults};
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{SetOnce, oneshot, watch};
 
 use super::MAX_BATCH;
 use crate::cleanup::CleanupTask;
@@ -17,7 +18,11 @@ use crate::client::CloseGuard;
 use crate::recipes::receive::DeliverySource;
 use crate::{Error, Nack, Session};
 
+/// How long a request in flight delays the next batch of a stopping worker, whose time is limited.
+const MAX_SHUTDOWN_HOLD: Duration = Duration::from_millis(100);
+
 type Reply = oneshot::Sender<Result<(), Error>>;
+type Results = Vec<(Reply, Result<(), Error>)>;
 
 /// The acknowledgements of one worker. They are sent even if the worker is dropped.
 #[derive(Clone)]
@@ -29,6 +34,7 @@ struct AckShared {
     nack: Option<Nack>,
     runtime: Handle,
     state: Mutex<State>,
+    stopping: SetOnce<()>,
 }
 
 #[derive(Default)]
@@ -38,16 +44,8 @@ struct State {
     carried: Vec<PendingAck>,
     /// Whether a task is sending the waiting ones.
     is_sending: bool,
-    mode: Mode,
-}
-
-#[derive(Default, Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    #[default]
-    Separate,
-    Held,
-    /// Separate for good, because the worker is stopping.
-    Closed,
+    /// Whether the waiting ones are kept for a receive.
+    is_held: bool,
 }
 
 struct PendingAck {
@@ -67,7 +65,8 @@ pub(super) struct CarriedAcks<'a> {
 
 impl AckSender {
     pub fn new(source: DeliverySource, nack: Option<Nack>) -> Self {
-        Self(Arc::new(AckShared { source, nack, runtime: Handle::current(), state: Mutex::default() }))
+        let runtime = Handle::current();
+        Self(Arc::new(AckShared { source, nack, runtime, state: Mutex::default(), stopping: SetOnce::new() }))
     }
 
     /// Acknowledges a delivery. If no node responds, that continues in the background.
@@ -89,23 +88,25 @@ impl AckSender {
 
     /// Keeps acknowledgements for [`Self::carry`], unless the worker is stopping.
     pub fn hold(&self) {
-        self.update(|state| state.switch(Mode::Separate, Mode::Held));
+        self.update(|state| state.is_held = !self.0.stopping.initialized());
     }
 
     /// Sends the waiting acknowledgements, and later ones, in requests of their own.
     pub fn release(&self) {
-        self.update(|state| state.switch(Mode::Held, Mode::Separate));
+        self.update(|state| state.is_held = false);
     }
 
     /// Releases the acknowledgements for good.
     pub fn close(&self) {
-        self.update(|state| state.mode = Mode::Closed);
+        let _ = self.0.stopping.set(());
+        self.release();
     }
 
     /// Like [`Self::close`], and also sends the carried ones, because nothing will read their receive's response.
     pub fn abandon(&self) {
+        let _ = self.0.stopping.set(());
         self.update(|state| {
-            state.mode = Mode::Closed;
+            state.is_held = false;
             state.resend_carried(true);
         });
     }
@@ -134,7 +135,7 @@ impl AckSender {
     fn update(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
-        if state.is_sending || state.mode == Mode::Held || state.waiting.is_empty() {
+        if state.is_sending || state.is_held || state.waiting.is_empty() {
             return;
         }
 
@@ -151,7 +152,7 @@ impl AckSender {
 
     fn next_batch(&self) -> Vec<PendingAck> {
         let mut state = self.state();
-        let batch = if state.mode == Mode::Held { Vec::new() } else { state.take_batch() };
+        let batch = if state.is_held { Vec::new() } else { state.take_batch() };
         state.is_sending = !batch.is_empty();
         batch
     }
@@ -161,20 +162,37 @@ impl AckSender {
         let mut results = Vec::new();
         while !batch.is_empty() {
             let has_waited = !results.is_empty();
-            results.extend(self.send(batch).await);
+            results.extend(self.send_in_turn(batch).await);
             batch = self.next_batch();
             // If more acknowledgements are waiting, the handlers wait for that one request, so that one receive serves both.
             if batch.is_empty() || has_waited {
-                for (reply, result) in results.drain(..) {
-                    let _ = reply.send(result);
-                }
+                reply_to_all(std::mem::take(&mut results));
+            }
+        }
+    }
+
+    /// Returns when the next batch may follow. If the request is still in flight then, it replies by itself.
+    async fn send_in_turn(&self, batch: Vec<PendingAck>) -> Results {
+        let sender = self.clone();
+        let mut request = Box::pin(async move { sender.send(batch).await });
+        let shutdown_hold = async {
+            self.0.stopping.wait().await;
+            tokio::time::sleep(MAX_SHUTDOWN_HOLD).await;
+        };
+
+        tokio::select! {
+            biased;
+            results = &mut request => results,
+            () = shutdown_hold => {
+                self.0.runtime.spawn(async move { reply_to_all(request.await) });
+                Vec::new()
             }
         }
     }
 
     /// Sends one request. A failure of the whole request becomes the result of its first delivery only, so that it is
     /// reported once.
-    async fn send(&self, batch: Vec<PendingAck>) -> Vec<(Reply, Result<(), Error>)> {
+    async fn send(&self, batch: Vec<PendingAck>) -> Results {
         let Some(task) = self.0.task_for(&batch) else { return Vec::new() };
 
         let (items, mut failure) = match task.run_for_response().await {
@@ -228,14 +246,8 @@ impl Drop for CarriedAcks<'_> {
 }
 
 impl State {
-    fn switch(&mut self, from: Mode, to: Mode) {
-        if self.mode == from {
-            self.mode = to;
-        }
-    }
-
     fn has_held(&self) -> bool {
-        self.mode == Mode::Held && !self.waiting.is_empty()
+        self.is_held && !self.waiting.is_empty()
     }
 
     fn take_batch(&mut self) -> Vec<PendingAck> {
@@ -246,7 +258,7 @@ impl State {
         while let Some(mut ack) = self.carried.pop() {
             ack.may_be_applied |= may_be_applied;
             self.waiting.push_front(ack);
-            self.switch(Mode::Held, Mode::Separate);
+            self.is_held = false;
         }
     }
 }
@@ -279,6 +291,12 @@ impl Drop for AckShared {
             let task = self.task_for(&state.take_batch());
             drop(task.map(|task| task.on_runtime(&self.runtime)));
         }
+    }
+}
+
+fn reply_to_all(results: Results) {
+    for (reply, result) in results {
+        let _ = reply.send(result);
     }
 }
 

@@ -61,6 +61,7 @@ impl JobFeed {
         let reason = Some(Self::STOPPED.to_owned());
         let nack = Nack { uncounted: true, delay: Some(Duration::ZERO), reason, ..Nack::default() };
         let stop_requeues = AckSender::new(worker.source.clone(), Some(nack));
+        stop_requeues.close();
 
         let position = WorkerPosition::new(&worker.source);
         Ok(Self { queue, position, worker: Arc::new(worker), state, stop_requeues })
