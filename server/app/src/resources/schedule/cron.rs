@@ -109,6 +109,12 @@ fn check_days(day: &str, weekday: &str, has_seconds: bool) -> Result<(), String>
         );
     }
 
+    // A leader with 0.1.6 could not read the stored schedule.
+    if weekday.split(',').any(|part| part.ends_with('l') && part.contains(['-', '/']) && !part.contains('#'))
+    {
+        return Err("after several weekdays, write #L for the last of the month, as in MON-FRI#L".into());
+    }
+
     let is_restricted = |field: &str| !matches!(field, "*" | "?");
     let has_number = weekday.split(',').any(|part| {
         part.split(['#', '/']).next().is_some_and(|days| days.contains(|it: char| it.is_ascii_digit()))

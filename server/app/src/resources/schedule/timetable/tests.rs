@@ -62,6 +62,8 @@ fn invalid_and_ambiguous_expressions_are_rejected_with_the_reason() {
         ("0 22-2 * * *", "wrap around"),
         ("0 0 * * FRI-MON", "wrap around"),
         ("0 0 0 L-3 * ?", "last day"),
+        ("0 0 * * MON-FRIL", "write #L"),
+        ("0 0 * * 0,5/2L", "write #L"),
         ("*/0 * * * *", "zero"),
         ("H * * * *", "illegal character"),
         ("@reboot", "not a time"),
