@@ -148,7 +148,8 @@ func (w *worker[M]) process(message *M, lease *lease) {
 			return
 		}
 		if nack != nil {
-			w.requeue(lease, nack)
+			// Each failure has its own reason and delay, so these nacks are not combined.
+			w.settle(nack, lease)
 		}
 		w.finish(lease)
 		w.free(1)

@@ -4,10 +4,14 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"coracle.invalid/client/api"
 	"coracle.invalid/client/internal/wire"
 )
+
+// maxShutdownHold is how long a request in flight delays the next batch of a stopping worker, whose time is limited.
+const maxShutdownHold = 100 * time.Millisecond
 
 // settlements are the acks, or the uncounted nacks, that wait for a request in flight until they fill another. Acks can
 // also wait for the next receive.
@@ -121,12 +125,9 @@ func (w *worker[M]) startSettling(pending *settlements, request *wire.Request) {
 
 // settleAll sends batches until none is pending.
 func (w *worker[M]) settleAll(pending *settlements, request *wire.Request) {
-	ctx, cancel := outlasting(w.client.cleanup, w.receiving, closeTimeout)
-	defer cancel()
 	settled := 0
 	for batch := pending.take(); len(batch) > 0; {
-		w.settle(ctx, request, slices.Clone(batch))
-		w.finish(batch...)
+		w.settleInTurn(request, batch)
 		hasWaited := settled > 0
 		settled += len(batch)
 		// If more acks have finished, the handlers wait for that one request, so that one receive serves both batches.
@@ -137,15 +138,22 @@ func (w *worker[M]) settleAll(pending *settlements, request *wire.Request) {
 	}
 }
 
-// requeue sends the nack of a failed message. Each has its own reason and delay, so they are not combined.
-func (w *worker[M]) requeue(failed *lease, nack *wire.Request) {
-	ctx, cancel := outlasting(w.client.cleanup, w.receiving, closeTimeout)
-	defer cancel()
-	w.settle(ctx, nack, []*lease{failed})
+// settleInTurn settles a batch in the background, and returns when the next one may follow.
+func (w *worker[M]) settleInTurn(request *wire.Request, batch []*lease) {
+	turn, endTurn := outlasting(context.Background(), w.receiving, maxShutdownHold)
+	w.client.tasks.start(func() {
+		defer endTurn()
+		w.settle(request, slices.Clone(batch)...)
+		w.finish(batch...)
+	})
+	<-turn.Done()
 }
 
 // settle sends an ack or nack, and repeats it for each delivery for as long as that lasts. It modifies open.
-func (w *worker[M]) settle(ctx context.Context, request *wire.Request, open []*lease) {
+func (w *worker[M]) settle(request *wire.Request, open ...*lease) {
+	ctx, cancel := outlasting(w.client.cleanup, w.receiving, closeTimeout)
+	defer cancel()
+
 	for delays := (backoff{}); len(open) > 0; {
 		_, err := decoded[struct{}](w.client.transport.send(ctx, withReceipts(request, open)))
 		// A receipt is also stale if the handler acknowledged it in a transaction. Among several, a stale one is an item
