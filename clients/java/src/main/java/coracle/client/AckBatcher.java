@@ -3,9 +3,11 @@ package coracle.client;
 import coracle.client.errors.ClaimLostException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
+import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
+import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Deque;
@@ -28,6 +30,9 @@ import org.jspecify.annotations.Nullable;
  * <p>A stopping worker requeues its messages in the same way.
  */
 final class AckBatcher {
+    /** How long a request in flight delays the next batch of a stopping worker, whose time is limited. */
+    private static final Duration MAX_SHUTDOWN_HOLD = Duration.ofMillis(100);
+
     /** {@code mayBeApplied} is true after a receive with an unknown effect, which can itself have made the receipt stale. */
     record Ack(Delivery delivery, CompletableFuture<Void> result, boolean mayBeApplied) {
         private void end(@Nullable RuntimeException error) {
@@ -45,19 +50,21 @@ final class AckBatcher {
     }
 
     private final Source<?> source;
+    private final Cancellation stopping;
     private final Function<List<String>, Call> request;
     private final IntConsumer freeHandlers;
     private final Deque<Ack> waiting = new ArrayDeque<>();
     private boolean isSending;
     private boolean isHeld;
-    private boolean isClosed;
 
     /**
      * {@code request} builds the call that settles receipts. {@code freeHandlers} receives the number of acknowledgements
      * that have ended in any way, or 0 when there is a new one to {@link #take}.
      */
-    AckBatcher(Source<?> source, Function<List<String>, Call> request, IntConsumer freeHandlers) {
+    AckBatcher(
+            Source<?> source, Cancellation stopping, Function<List<String>, Call> request, IntConsumer freeHandlers) {
         this.source = source;
+        this.stopping = stopping;
         this.request = request;
         this.freeHandlers = freeHandlers;
     }
@@ -80,9 +87,9 @@ final class AckBatcher {
         return ack.result();
     }
 
-    /** Keeps acknowledgements for {@link #take}, unless this is closed. */
+    /** Keeps acknowledgements for {@link #take}, unless the worker is stopping. */
     synchronized void hold() {
-        isHeld = !isClosed;
+        isHeld = !stopping.isCancelled();
     }
 
     /** Sends the waiting acknowledgements, and later ones, in requests of their own. */
@@ -91,14 +98,6 @@ final class AckBatcher {
             isHeld = false;
         }
         startSending();
-    }
-
-    /** Releases the acknowledgements for good. */
-    void close() {
-        synchronized (this) {
-            isClosed = true;
-        }
-        release();
     }
 
     /** Returns held acknowledgements for one receive. Pass them to {@link #settle} afterwards. */
@@ -147,7 +146,11 @@ final class AckBatcher {
             return;
         }
 
-        send(batch).thenRun(() -> {
+        var turn = send(batch).copy();
+        Runnable detach = stopping.onCancel(
+                _ -> source.context().scheduler().after(MAX_SHUTDOWN_HOLD, () -> turn.complete(null)));
+        turn.thenRun(() -> {
+            detach.run();
             List<Ack> next = nextBatch();
             // If more acks are waiting, the handlers wait for that one request, so that one receive serves both
             // batches.

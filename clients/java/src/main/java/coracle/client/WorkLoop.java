@@ -87,8 +87,8 @@ final class WorkLoop<M> {
         this.handler = handler;
         context = source.context();
         waits = new WorkerWait<>(source, stopReceiving, drained);
-        acks = new AckBatcher(source, receipts -> source.settle("ack", receipts), this::free);
-        requeues = new AckBatcher(source, source::requeue, count -> {});
+        acks = new AckBatcher(source, stopReceiving, receipts -> source.settle("ack", receipts), this::free);
+        requeues = new AckBatcher(source, stopReceiving, source::requeue, count -> {});
         settingsExpire = context.scheduler().now();
     }
 
@@ -122,7 +122,7 @@ final class WorkLoop<M> {
                         () -> Futures.recover(Futures.again(Futures.attempt(this::step)), this::afterFailure))
                 .whenComplete((value, error) -> stopReceiving.cancel(Futures.cause(error)));
         stopReceiving.onCancel(reason -> {
-            acks.close();
+            acks.release();
             finish(receiving, reason);
         });
     }
