@@ -9,13 +9,11 @@ import java.net.Proxy;
 import java.net.ProxySelector;
 import java.net.URI;
 import java.net.UnknownHostException;
-import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Function;
-import org.jspecify.annotations.Nullable;
 
 /**
  * Reaches the further addresses of a host name, although the JDK connects only to the first one.
@@ -30,35 +28,18 @@ final class Addresses {
     private record Position(String endpoint, long number) {}
 
     private final Scheduler scheduler;
-    private final List<String> hosts;
     private final Map<Position, CompletableFuture<String>> urls = new ConcurrentHashMap<>();
-    private final Map<String, String> names = new ConcurrentHashMap<>();
 
     /** A name is resolved only for its second position, so that one is always worth trying. */
     private final AtomicInteger most = new AtomicInteger(2);
 
-    Addresses(Scheduler scheduler, List<String> endpoints) {
+    Addresses(Scheduler scheduler) {
         this.scheduler = scheduler;
-        hosts = endpoints.stream()
-                .map(url -> URI.create(url).getHost())
-                .distinct()
-                .toList();
-    }
-
-    /** Returns the host that all endpoints share, if they do. */
-    @Nullable
-    String soleHost() {
-        return hosts.size() == 1 ? hosts.getFirst() : null;
     }
 
     /** Returns the greatest number of addresses that a host name has had. */
     int most() {
         return most.get();
-    }
-
-    /** Returns the host name that an address stands for, or else {@code host}. */
-    String nameOf(String host, int port) {
-        return names.getOrDefault(host + " " + port, host);
     }
 
     /** Returns the base URL for the lease's address, or its endpoint if that URL does not {@code work}. */
@@ -105,8 +86,6 @@ final class Addresses {
         int port = url.getPort() < 0 ? defaultPort : url.getPort();
         String host = address.contains(":") ? "[" + address + "]" : address;
         String direct = url.getScheme() + "://" + host + ":" + port + url.getRawPath();
-
-        names.put(address + " " + port, url.getHost());
         return isProxied(URI.create(direct)) ? endpoint : direct;
     }
 

@@ -2,17 +2,23 @@ package coracle.client.internal.transport;
 
 import coracle.client.internal.concurrent.Scheduler;
 import java.io.IOException;
+import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
 import java.util.regex.Pattern;
+import javax.net.ssl.SNIHostName;
+import javax.net.ssl.SNIServerName;
 import javax.net.ssl.SSLContext;
 
 /**
  * One {@link HttpClient} with its connections and its selector thread, which can be retired and closed.
+ *
+ * <p>A pool serves one endpoint. At any of its addresses, TLS requests and verifies that endpoint's host name.
  *
  * <p>Responses are processed on the selector thread, which saves a thread switch for each. Only the client's own
  * non-blocking code runs there.
@@ -28,24 +34,34 @@ final class ConnectionPool {
     private boolean isRetired;
     private volatile boolean hasConnected;
 
-    ConnectionPool(Scheduler scheduler, SSLContext tls, Addresses addresses) {
+    ConnectionPool(Scheduler scheduler, SSLContext tls, String endpoint) {
         this.tls = tls;
         this.scheduler = scheduler;
 
-        // For a URL with an address, the JDK sends no SNI name but the one in these parameters.
+        String host = URI.create(endpoint).getHost();
         var parameters = tls.getDefaultSSLParameters();
-        var byName = tls.createSSLEngine(addresses.soleHost(), -1).getSSLParameters();
-        parameters.setServerNames(byName.getServerNames());
+        // For a URL with an address, the JDK sends no SNI name but the one in these parameters.
+        parameters.setServerNames(serverNames(host));
 
         http = HttpClient.newBuilder()
                 .version(HttpClient.Version.HTTP_1_1)
                 .followRedirects(HttpClient.Redirect.NEVER)
                 // This includes the TLS handshake.
                 .connectTimeout(Transport.ATTEMPT_TIMEOUT)
-                .sslContext(new NamedTlsContext(tls, addresses::nameOf))
+                .sslContext(new NamedTlsContext(tls, host))
                 .sslParameters(parameters)
                 .executor(this::execute)
                 .build();
+    }
+
+    private static List<SNIServerName> serverNames(String host) {
+        try {
+            return IP_ADDRESS.matcher(host).matches()
+                    ? List.of()
+                    : List.of(new SNIHostName(host.replaceFirst("\\.$", "")));
+        } catch (IllegalArgumentException reportedByTheRequest) {
+            return List.of();
+        }
     }
 
     private void execute(Runnable task) {

@@ -2,7 +2,6 @@ package coracle.client.internal.transport;
 
 import java.security.KeyManagementException;
 import java.security.SecureRandom;
-import java.util.function.BiFunction;
 import javax.net.ssl.KeyManager;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLContextSpi;
@@ -18,23 +17,22 @@ import javax.net.ssl.TrustManager;
  * enough, because the JDK then also accepts a certificate for the address.
  */
 final class NamedTlsContext extends SSLContext {
-    /** {@code nameOf} takes the host and port of a URL. */
-    NamedTlsContext(SSLContext inner, BiFunction<String, Integer, String> nameOf) {
-        super(new Engines(inner, nameOf), inner.getProvider(), inner.getProtocol());
+    NamedTlsContext(SSLContext inner, String name) {
+        super(new Engines(inner, name), inner.getProvider(), inner.getProtocol());
     }
 
     private static final class Engines extends SSLContextSpi {
         private final SSLContext inner;
-        private final BiFunction<String, Integer, String> nameOf;
+        private final String name;
 
-        Engines(SSLContext inner, BiFunction<String, Integer, String> nameOf) {
+        Engines(SSLContext inner, String name) {
             this.inner = inner;
-            this.nameOf = nameOf;
+            this.name = name;
         }
 
         @Override
         protected SSLEngine engineCreateSSLEngine(String host, int port) {
-            return inner.createSSLEngine(nameOf.apply(host, port), port);
+            return inner.createSSLEngine(name, port);
         }
 
         @Override

@@ -8,6 +8,7 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -25,6 +26,9 @@ public final class Routes {
      */
     record Lease(Route route, ConnectionPool pool, Liveness liveness, long responses, long address) {}
 
+    /** Renewals have their own pool, so that a large response to another call cannot delay them. */
+    private record PoolKey(String endpoint, boolean isRenewal) {}
+
     /** How long an endpoint may respond to nothing after a request that its caller abandoned. */
     private static final Duration SILENCE_LIMIT = Duration.ofSeconds(1);
 
@@ -34,9 +38,8 @@ public final class Routes {
     private final List<String> endpoints;
     private final Supplier<Liveness> newLiveness;
     private final Map<String, Long> judgedSilentNanos = new HashMap<>();
-    private final Supplier<ConnectionPool> newPool;
-    /** Renewals have their own pool, so that a large response to another call cannot delay them. */
-    private final Map<Boolean, ConnectionPool> poolsByIsRenewal = new HashMap<>();
+    private final Function<String, ConnectionPool> newPool;
+    private final Map<PoolKey, ConnectionPool> sharedPools = new HashMap<>();
 
     private final ProvenConnections proven;
 
@@ -50,12 +53,16 @@ public final class Routes {
 
     private boolean isClosed;
 
-    Routes(Scheduler timers, List<String> endpoints, Supplier<ConnectionPool> newPool, Supplier<Liveness> newLiveness) {
+    Routes(
+            Scheduler timers,
+            List<String> endpoints,
+            Function<String, ConnectionPool> newPool,
+            Supplier<Liveness> newLiveness) {
         this.newLiveness = newLiveness;
         liveness = newLiveness.get();
         this.endpoints = endpoints;
         this.newPool = newPool;
-        proven = new ProvenConnections(timers, newPool);
+        proven = new ProvenConnections(timers, () -> newPool.apply(endpoints.getFirst()));
     }
 
     int size() {
@@ -79,20 +86,22 @@ public final class Routes {
             throw new ClosedException("the client is closed", Effect.NONE);
         }
         Route route = current();
-        ConnectionPool pool = poolsByIsRenewal.computeIfAbsent(isRenewal, _ -> newPool.get());
+        var key = new PoolKey(route.endpoint(), isRenewal);
+        ConnectionPool pool = sharedPools.computeIfAbsent(key, _ -> newPool.apply(route.endpoint()));
         pool.acquire();
         return new Lease(route, pool, liveness, responses, address);
     }
 
     /** Leases a new connection to a later endpoint. A single URL is its own alternative, as it may be a load balancer. */
     Lease leaseAlternative(Lease suspect, int steps) {
-        ConnectionPool pool = newPool.get();
-        pool.acquire();
-        pool.retire();
-
         long number = suspect.route().generation() + steps;
         long position = size() == 1 ? suspect.address() + steps : number / size();
-        return new Lease(routeAt(number), pool, newLiveness.get(), 0, position);
+        Route route = routeAt(number);
+
+        ConnectionPool pool = newPool.apply(route.endpoint());
+        pool.acquire();
+        pool.retire();
+        return new Lease(route, pool, newLiveness.get(), 0, position);
     }
 
     ProvenConnections proven() {
@@ -186,8 +195,8 @@ public final class Routes {
     }
 
     private void retireShared(Predicate<ConnectionPool> which) {
-        var retired = poolsByIsRenewal.values().stream().filter(which).toList();
-        poolsByIsRenewal.values().removeAll(retired);
+        var retired = sharedPools.values().stream().filter(which).toList();
+        sharedPools.values().removeAll(retired);
         retired.forEach(ConnectionPool::retire);
     }
 }

@@ -80,11 +80,11 @@ public final class Transport {
                 || (credentials instanceof Credentials.None && tls.certFile() != null));
 
         firstContact = new FirstContact(scheduler, endpoints);
-        addresses = new Addresses(scheduler, endpoints);
+        addresses = new Addresses(scheduler);
         routes = new Routes(
                 scheduler,
                 endpoints,
-                () -> new ConnectionPool(scheduler, this.tls.context(), addresses),
+                endpoint -> new ConnectionPool(scheduler, this.tls.context(), endpoint),
                 () -> new Liveness(scheduler, endpoints.size() == 1, this::probe));
 
         balancer = new Balancer(routes);

@@ -13,6 +13,7 @@ import java.net.ConnectException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.net.URI;
 import java.net.http.HttpResponse.BodyHandlers;
 import java.time.InstantSource;
 import java.util.List;
@@ -27,9 +28,11 @@ class ConnectionPoolTest {
     private final Scheduler scheduler = new Scheduler(InstantSource.system());
     private final Call write = Call.post("/v1/counters/c");
     private final SendGate gate = new SendGate();
+    private Routes routes;
 
     @AfterEach
     void stop() {
+        routes.close();
         scheduler.shutdown();
     }
 
@@ -37,7 +40,8 @@ class ConnectionPoolTest {
     @Test
     void aConnectErrorAfterSendingLeavesTheEffectUnknown() throws Exception {
         String endpoint = "http://a.coracle.test";
-        try (var connection = send("http", endpoint)) {
+        useEndpoints(endpoint);
+        try (var connection = send(routes.lease(false))) {
             assertEquals('P', connection.getInputStream().read());
             var failure = AttemptFailure.ofNetwork(write, endpoint, new ConnectException(), gate);
             assertEquals(Effect.UNKNOWN, failure.effect());
@@ -47,40 +51,62 @@ class ConnectionPoolTest {
     @Test
     void aClosedGateLetsNoByteOut() throws Exception {
         assertTrue(gate.close());
-        try (var connection = send("http", "http://a.coracle.test")) {
+        useEndpoints("http://a.coracle.test");
+        try (var connection = send(routes.lease(false))) {
             assertEquals(-1, connection.getInputStream().read());
         }
     }
 
     @Test
-    void aFurtherAddressGetsTheHostNameForSni() throws Exception {
-        assertTrue(clientHello("https://a.coracle.test:1", "https://a.coracle.test:2")
-                .contains("a.coracle.test"));
+    void aFurtherAddressGetsTheHostNameOfItsUrlForSni() throws Exception {
+        useEndpoints("https://a.coracle.test", "https://b.coracle.test.", "https://coracle-node");
+        for (String name : List.of("a.coracle.test", "b.coracle.test", "coracle-node")) {
+            assertTrue(clientHello(routes.lease(false)).contains(name), name);
+            routes.failOver(routes.current());
+        }
+    }
+
+    @Test
+    void aProbeOfAnotherUrlGetsThatHostNameForSni() throws Exception {
+        useEndpoints("https://a.coracle.test", "https://b.coracle.test");
+        var suspect = routes.lease(false);
+        suspect.pool().release();
+        assertTrue(clientHello(routes.leaseAlternative(suspect, 1)).contains("b.coracle.test"));
     }
 
     /** The JDK would accept a certificate for the SNI name. */
     @Test
     void anAddressDoesNotGetTheNameOfAnotherUrl() throws Exception {
-        assertFalse(clientHello("https://a.coracle.test", "https://127.0.0.1").contains("coracle.test"));
+        useEndpoints("https://a.coracle.test", "https://127.0.0.1");
+        assertTrue(clientHello(routes.lease(false)).contains("a.coracle.test"));
+        routes.failOver(routes.current());
+        assertFalse(clientHello(routes.lease(false)).contains("coracle.test"));
     }
 
-    private String clientHello(String... endpoints) throws Exception {
-        try (var connection = send("https", endpoints)) {
+    private void useEndpoints(String... endpoints) throws Exception {
+        var tls = SSLContext.getDefault();
+        routes = new Routes(
+                scheduler,
+                List.of(endpoints),
+                endpoint -> new ConnectionPool(scheduler, tls, endpoint),
+                () -> new Liveness(scheduler, false, null));
+    }
+
+    private String clientHello(Routes.Lease lease) throws Exception {
+        try (var connection = send(lease)) {
             var record = new DataInputStream(connection.getInputStream());
             record.skipNBytes(3); // The type and the version.
             return new String(record.readNBytes(record.readUnsignedShort()), ISO_8859_1);
         }
     }
 
-    /** Sends a write to a local address instead of the first endpoint, and returns the server's end. */
-    private Socket send(String scheme, String... endpoints) throws Exception {
+    /** Sends a write to a local address instead of the lease's endpoint, and returns the server's end. */
+    private Socket send(Routes.Lease lease) throws Exception {
         try (var server = new ServerSocket(0, 1, InetAddress.ofLiteral("127.0.0.1"))) {
-            String url = scheme + "://127.0.0.1:" + server.getLocalPort();
-            var request = write.toRequest(endpoints[0], url, null, ClusterId.UNKNOWN, gate);
-            var addresses = new Addresses(scheduler, List.of(endpoints));
-            var pool = new ConnectionPool(scheduler, SSLContext.getDefault(), addresses);
-            pool.acquire();
-            pool.retire();
+            String endpoint = lease.route().endpoint();
+            String url = URI.create(endpoint).getScheme() + "://127.0.0.1:" + server.getLocalPort();
+            var request = write.toRequest(endpoint, url, null, ClusterId.UNKNOWN, gate);
+            var pool = lease.pool();
             pool.send(request, BodyHandlers.discarding()).whenComplete((_, _) -> pool.release());
 
             server.setSoTimeout(TIMEOUT_MILLIS);
