@@ -5,8 +5,9 @@ ends or they fill another. A busy worker holds them back instead, and takes them
 receive. Messages that are requeued without a failure are batched in the same way.
 """
 
+import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -14,9 +15,12 @@ from ..errors import ClosedError, CoracleError, ProblemError
 from ..generated import codes
 from ..generated.models import Settled, SettledMany
 from ..runtime.engine import Engine
-from ..runtime.signal import OnAny, Signal, wait_async
+from ..runtime.signal import OnAny, Signal, on_loop, wait_async
 from ..transport.request import write
 from .source import MAX_MESSAGES
+
+_MAX_SHUTDOWN_HOLD = 0.1
+"""How many seconds a request delays the next batch during a shutdown, whose time is limited."""
 
 Outcome = bool | Exception
 """Whether the receipt was valid, or why that is not known."""
@@ -58,15 +62,16 @@ class CarriedAcks:
 
 
 class Acks:
-    def __init__(self, engine: Engine, target: str) -> None:
-        """`target` is the path and query that settle the receipts."""
+    def __init__(self, engine: Engine, target: str, stops: Sequence[Signal]) -> None:
+        """`target` is the path and query that settle the receipts. `stops` begin a shutdown."""
         self._engine = engine
         self._target = target
+        self._stops = stops
         self._waiting: deque[Ack] = deque()
         self._awaited = 0
         self._is_held = False
         self.in_flight: Signal | None = None
-        """Is set when the current request has ended."""
+        """Is set when the next batch may follow the current request."""
 
     @property
     def are_held(self) -> bool:
@@ -122,16 +127,22 @@ class Acks:
     def _start(self) -> None:
         if self.in_flight is None and self._waiting and not self.are_held:
             self.in_flight = Signal()
-            self._engine.background.spawn(self._send_all)
+            self._engine.background.spawn(partial(self._send_in_turn, self.in_flight))
 
-    async def _send_all(self) -> None:
+    async def _send_in_turn(self, turn: Signal) -> None:
+        loop = asyncio.get_running_loop()
+        limit_turn = partial(loop.call_later, _MAX_SHUTDOWN_HOLD, self._end_turn, turn)
         try:
-            while done := self.in_flight:
+            with OnAny(self._stops, on_loop(loop, limit_turn)):
                 await self._send_batch(self._next_batch())
-                self.in_flight = Signal() if self._waiting and not self.are_held else None
-                done.set()
         finally:
+            self._end_turn(turn)
+
+    def _end_turn(self, turn: Signal) -> None:
+        if self.in_flight is turn:
             self.in_flight = None
+            self._start()
+            turn.set()
 
     async def _send_batch(self, acks: list[Ack]) -> None:
         live = []

@@ -142,10 +142,12 @@ class Delivery(Lease):
 class Inbox:
     """The open deliveries from one source with one visibility timeout."""
 
-    def __init__(self, engine: Engine, source: Source, visibility: float) -> None:
+    def __init__(self, engine: Engine, source: Source, visibility: float, *stops: Signal) -> None:
+        """`stops` begin a shutdown, as closing the client does."""
         self.engine, self.source, self.visibility = engine, source, visibility
-        self.acks = Acks(engine, f"{source.path}/ack")
-        self._requeues = Acks(engine, with_query(f"{source.path}/nack", GIVE_BACK))
+        stops = (*stops, engine.closed)
+        self.acks = Acks(engine, f"{source.path}/ack", stops)
+        self._requeues = Acks(engine, with_query(f"{source.path}/nack", GIVE_BACK), stops)
         self._open: list[Delivery] = []
         self._changed = Signal()
         self._is_renewing = False

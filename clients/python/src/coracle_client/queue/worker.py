@@ -321,7 +321,7 @@ class Worker:
             await self._source.load_settings(self._engine, aborts)
             visibility = self._source.visibility
         if self._inbox is None or self._inbox.visibility != visibility:
-            self._inbox = Inbox(self._engine, self._source, visibility)
+            self._inbox = Inbox(self._engine, self._source, visibility, self._stop)
 
         free = self.concurrency - len(self._active)
         if free < 1:

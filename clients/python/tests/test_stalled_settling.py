@@ -1,0 +1,133 @@
+"""One stalled request must not use up the time of a shutdown for the other messages."""
+
+import asyncio
+import contextlib
+import threading
+from collections.abc import Callable
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+from conftest import DEADLINE, until
+
+import coracle_client as cc
+from coracle_client.runtime.signal import Signal, wait_async, wait_blocking
+from coracle_client.transport.routes import Routes
+
+JOBS = 20
+HANDLERS = JOBS + 1
+"""A worker with a free handler sends acks in requests of their own, and not in its receives."""
+
+
+class Stall:
+    """Holds the first ack or nack, with its retries, until another has arrived."""
+
+    def __init__(self) -> None:
+        self.began = Signal()
+        self._overtaken = Signal()
+        self._first: str | None = None
+
+    async def hold(self, target: str) -> None:
+        if not urlsplit(target).path.endswith(("/ack", "/nack")):
+            return
+        self._first = self._first or target
+        self.began.set()
+        if target != self._first:
+            self._overtaken.set()
+
+        await wait_async((self._overtaken,), DEADLINE / 4)
+        if not self._overtaken.is_set:
+            raise cc.ClosedError(effect="unknown")
+
+
+@pytest.fixture
+def stall(monkeypatch: pytest.MonkeyPatch) -> Stall:
+    stall = Stall()
+    exchange: Callable[..., Any] = Routes.exchange
+
+    async def intercept(routes: Routes, wire: object, attempt: Any, **options: object) -> object:
+        await stall.hold(attempt.target)
+        return await exchange(routes, wire, attempt, **options)
+
+    monkeypatch.setattr(Routes, "exchange", intercept)
+    return stall
+
+
+def shut_down_threads(stall: Stall, ending: str, verb: str) -> None:
+    running: list[cc.Job] = []
+    stop = threading.Event()
+
+    def handle(job: cc.Job) -> None:
+        running.append(job)
+        if job is not running[0]:
+            wait_blocking((stall.began,), DEADLINE)
+        until(lambda: len(running) == JOBS)
+        if verb == "nack":
+            job.lost.wait(DEADLINE)
+
+    def work() -> None:
+        with contextlib.suppress(cc.ClosedError):
+            client.queue("q").work(handle, concurrency=HANDLERS, stop=stop, grace=0)
+
+    with cc.Coracle() as client:
+        worker = threading.Thread(target=work)
+        worker.start()
+        until(lambda: len(running) == JOBS)
+        if verb == "ack":
+            until(lambda: stall.began.is_set)
+
+        if ending == "close":
+            client.close()
+        stop.set()
+        worker.join()
+
+
+def shut_down_tasks(stall: Stall, ending: str, verb: str) -> None:
+    running: list[cc.AsyncJob] = []
+    stop = asyncio.Event()
+    all_running = Signal()
+
+    async def handle(job: cc.AsyncJob) -> None:
+        running.append(job)
+        if len(running) == JOBS:
+            all_running.set()
+        try:
+            await wait_async((all_running,) if verb == "ack" else ())
+        finally:
+            if job is not running[0]:
+                await wait_async((stall.began,))
+
+    async def main() -> None:
+        async with asyncio.timeout(DEADLINE), cc.AsyncCoracle() as client:
+            grace = DEADLINE if verb == "ack" else 0
+            work = client.queue("q").work(handle, concurrency=HANDLERS, stop=stop, grace=grace)
+            worker = asyncio.create_task(work)
+            await wait_async((stall.began if verb == "ack" else all_running,))
+
+            if ending == "close":
+                await client.close()
+            stop.set()
+            with contextlib.suppress(cc.ClosedError):
+                await worker
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("shut_down", [shut_down_threads, shut_down_tasks])
+@pytest.mark.parametrize("ending", ["stop", "close"])
+@pytest.mark.parametrize(("verb", "left"), [("ack", 0), ("nack", JOBS)])
+def test_a_stalled_request_does_not_hold_back_the_others(
+    coracle: cc.Coracle,
+    stall: Stall,
+    shut_down: Callable[[Stall, str, str], None],
+    ending: str,
+    verb: str,
+    left: int,
+) -> None:
+    queue = coracle.queue("q")
+    queue.configure(visibility=10 * DEADLINE)
+    queue.send_many(["job"] * JOBS)
+
+    shut_down(stall, ending, verb)
+
+    assert [it.state for it in queue.messages()] == ["ready"] * left
