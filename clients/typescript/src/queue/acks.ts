@@ -4,12 +4,17 @@
  * failure are batched in the same way.
  */
 
+import { abortable } from '../abort.js';
 import { jsonBody } from '../body.js';
+import { settlesWithin } from '../clock.js';
 import { ProblemError, ProtocolError, isProblem } from '../errors.js';
 import type { Settled, SettledMany } from '../generated/types.js';
 import type { Call, Reply } from '../transport/call.js';
 import { withQuery } from '../transport/url.js';
 import { MAX_BATCH } from './renewals.js';
+
+/** How long a request in flight delays the next batch during a shutdown, whose time is limited. */
+const MAX_SHUTDOWN_HOLD = 100;
 
 export interface Ack {
   readonly receipt: string;
@@ -32,18 +37,25 @@ function settle(ack: Ack, isAccepted: boolean): void {
 export class Acks {
   readonly #target: string;
   readonly #request: (call: Call) => Promise<Reply>;
+  readonly #stopping: AbortSignal;
   readonly #onFree: ((count: number) => void) | undefined;
   readonly #waiting: Ack[] = [];
   #isSending = false;
   #isHeld = false;
 
   /**
-   * `request` sends the calls to `target`, which settles receipts. `onFree` is called with the number of handlers whose
-   * acknowledgements have ended, or 0 if one is held.
+   * `request` sends the calls to `target`, which settles receipts. `stopping` aborts when a shutdown begins. Until
+   * then, `onFree` is called with the number of handlers whose acknowledgements have ended, or 0 if one is held.
    */
-  constructor(target: string, request: (call: Call) => Promise<Reply>, onFree?: (count: number) => void) {
+  constructor(
+    target: string,
+    request: (call: Call) => Promise<Reply>,
+    stopping: AbortSignal,
+    onFree?: (count: number) => void,
+  ) {
     this.#target = target;
     this.#request = request;
+    this.#stopping = stopping;
     this.#onFree = onFree;
   }
 
@@ -97,12 +109,14 @@ export class Acks {
     this.#isSending = true;
     for (let settled = 0; this.#isSending;) {
       const batch = this.#waiting.splice(0, MAX_BATCH);
-      await this.#sendBatch(batch).catch((error: unknown) => {
+      const sent = this.#sendBatch(batch).catch((error: unknown) => {
         for (const ack of batch) {
           if (ack.mayHaveApplied && isProblem(error, 'receipt_stale')) ack.resolve();
           else ack.reject(error);
         }
       });
+      await abortable(sent, [this.#stopping]).catch(() => settlesWithin(sent, MAX_SHUTDOWN_HOLD));
+
       const hasWaited = settled > 0;
       settled += batch.length;
       this.#isSending = this.#waiting.length > 0 && !this.#isHeld;

@@ -126,7 +126,8 @@ export class Inbox<M extends Message> {
     this.core = core;
     this.path = path;
     this.origin = origin;
-    this.requeues = new Acks(`${path}/nack?count=false&delay=0s`, (call) => core.cleanUp(call));
+    // Nearly every requeue is part of a shutdown: of the client, or of any of the workers that share this inbox.
+    this.requeues = new Acks(`${path}/nack?count=false&delay=0s`, (call) => core.cleanUp(call), AbortSignal.abort());
   }
 
   /** Returns the settings of the queue or subscription, or the defaults if it has none that may be read. */

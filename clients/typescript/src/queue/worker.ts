@@ -81,12 +81,12 @@ class Worker<M extends Message> {
   readonly #running = new Map<Delivery<M>, Promise<void>>();
   readonly #wait: WorkerWait<M>;
   readonly #acks: Acks;
+  readonly #stopping = new AbortController();
   /** How many more deliveries the worker may take. */
   #free = 0;
   #onFreeSlot: (() => void) | undefined;
   /** How many handlers are waiting for their turn. */
   #unstarted = 0;
-  #isStopping = false;
   #lastReceive: Promise<void> | undefined;
 
   constructor(inbox: Inbox<M>, handler: Handler<M>, options: WorkOptions<M>) {
@@ -98,7 +98,7 @@ class Worker<M extends Message> {
     const { core, path } = inbox;
     const request = (call: Call): Promise<Reply> =>
       core.transport.send(core.prepare(call, {}), [core.transport.closed]);
-    this.#acks = new Acks(`${path}/ack`, request, (count) => this.#release(count));
+    this.#acks = new Acks(`${path}/ack`, request, this.#stopping.signal, (count) => this.#release(count));
   }
 
   async run(): Promise<void> {
@@ -116,7 +116,7 @@ class Worker<M extends Message> {
 
   async #shutDown(grace: number): Promise<void> {
     const { core } = this.#inbox;
-    this.#isStopping = true;
+    this.#stopping.abort();
     this.#acks.release();
     const finished = this.#finished();
     // Closing the session can end the open deliveries. Until they are settled, its receive requeues what it gets.
@@ -185,14 +185,14 @@ class Worker<M extends Message> {
   async #receiveAndStart(receive: Receive): Promise<void> {
     let jobs = await this.#inbox.send(receive, this.#options);
     // During a shutdown, a kept position without a receive would delay the next message.
-    while (jobs.length === 0 && this.#isStopping && receive.own && 'queue' in this.#inbox.origin) {
+    while (jobs.length === 0 && this.#stopping.signal.aborted && receive.own && 'queue' in this.#inbox.origin) {
       jobs = await this.#wait.repeat(receive);
     }
     await this.#start(jobs);
   }
 
   async #start(jobs: readonly Delivery<M>[]): Promise<void> {
-    if (jobs.length > 0 && !this.#isStopping) this.#acks.hold();
+    if (jobs.length > 0 && !this.#stopping.signal.aborted) this.#acks.hold();
     else this.#acks.release();
 
     this.#free -= jobs.length;
@@ -220,7 +220,7 @@ class Worker<M extends Message> {
     try {
       await core.turns.take();
       this.#unstarted--;
-      if (this.#isStopping || this.#options.signal?.aborted) state.interrupt(SHUTDOWN);
+      if (this.#stopping.signal.aborted || this.#options.signal?.aborted) state.interrupt(SHUTDOWN);
       job.check();
       if (this.#timeLimit < Infinity) limit.set(now() + this.#timeLimit);
 
