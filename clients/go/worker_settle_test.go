@@ -82,3 +82,28 @@ func TestAStalledRequestDoesNotUseUpTheShutdownForOtherMessages(t *testing.T) {
 		})
 	}
 }
+
+func TestAStoppingWorkerRepeatsARequeueThatGetsNoResponse(t *testing.T) {
+	var nacks atomic.Int64
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if strings.HasSuffix(r.URL.Path, "/nack") && nacks.Add(1) == 1 {
+			<-r.Context().Done()
+			return
+		}
+		forward.ServeHTTP(w, r)
+	})}})
+	queue := fill(ctx, "unanswered-requeue", 1)
+
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	<-background(func() error {
+		return client.Queue("unanswered-requeue").Work(working, func(ctx context.Context, _ *coracle.Job) error {
+			stop()
+			<-ctx.Done()
+			return ctx.Err()
+		}, coracle.Visibility(10*patience))
+	})
+
+	equal(t, nacks.Load(), 2)
+	equal(t, must(queue.Get(ctx)).Ready, 1)
+}

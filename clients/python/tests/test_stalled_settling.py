@@ -13,6 +13,7 @@ from conftest import DEADLINE, until
 import coracle_client as cc
 from coracle_client.runtime.signal import Signal, wait_async, wait_blocking
 from coracle_client.transport.routes import Routes
+from coracle_client.transport.wire import ATTEMPT_TIMEOUT
 
 JOBS = 20
 HANDLERS = JOBS + 1
@@ -131,3 +132,31 @@ def test_a_stalled_request_does_not_hold_back_the_others(
     shut_down(stall, ending, verb)
 
     assert [it.state for it in queue.messages()] == ["ready"] * left
+
+
+def test_a_stopping_worker_outlasts_the_timeout_of_an_attempt(
+    coracle: cc.Coracle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nacks: list[str] = []
+    exchange: Callable[..., Any] = Routes.exchange
+
+    async def intercept(routes: Routes, wire: object, attempt: Any, **options: object) -> object:
+        if urlsplit(attempt.target).path.endswith("/nack"):
+            nacks.append(attempt.target)
+            # A timeout and its retry take this long.
+            await asyncio.sleep(ATTEMPT_TIMEOUT)
+        return await exchange(routes, wire, attempt, **options)
+
+    monkeypatch.setattr(Routes, "exchange", intercept)
+    queue = coracle.queue("q")
+    queue.send("job")
+    stop = threading.Event()
+
+    def handle(job: cc.Job) -> None:
+        stop.set()
+        job.lost.wait(DEADLINE)
+
+    queue.work(handle, stop=stop, grace=0)
+
+    assert len(nacks) == 1
+    assert [it.state for it in queue.messages()] == ["ready"]

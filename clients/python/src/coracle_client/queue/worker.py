@@ -23,6 +23,7 @@ from ..runtime.engine import Engine
 from ..runtime.signal import OnAny, Signal, any_set, on_loop, wait_async
 from ..transport.credentials import ROTATION_POLL, RotationGrace
 from ..transport.retry import Backoff, is_temporary
+from ..transport.wire import ATTEMPT_TIMEOUT
 from ..value import InexactValueError
 from ..watch import Gap
 from .acks import Ack, Outcome
@@ -35,8 +36,8 @@ _STOP_POLL = 0.1
 _ACK_PATIENCE = 1.0
 _START_PATIENCE = 0.01
 """How many seconds a blocked event loop or busy threads can delay the next receive."""
-_SETTLE_TIMEOUT = 5.0
-"""How many seconds a stopped worker retries an `ack` or `nack`. The message then times out."""
+_SETTLE_TIMEOUT = ATTEMPT_TIMEOUT + 2.0
+"""How many seconds a stopped worker retries an `ack` or `nack`, even if an attempt times out."""
 
 Dispatch = Callable[[Sequence[Delivery], Signal], object]
 """Passes deliveries to handlers, and sets the signal once all of them have started."""
