@@ -1,7 +1,5 @@
 //! Lists a queue's messages in pages, optionally filtered by state.
 
-use std::ops::RangeInclusive;
-
 use coracle_store::{Key, Revision, View};
 
 use super::barrier::DeliveryMode;
@@ -127,16 +125,16 @@ fn ready(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
 /// A past view looks each range up in all later history, but must skip the later messages of each priority. A FIFO queue adds
 /// only to the last priority, so one range covers that and whatever remains from its time as a priority queue.
 fn by_priority(view: View<'_>, keys: &QueueKeys, kind: Kind, turns: Option<Turns>) -> Vec<KeyStretch> {
-    let orders: Vec<RangeInclusive<u8>> =
-        if kind == Kind::Fifo { vec![0..=9] } else { (0..=9).map(|order| order..=order).collect() };
+    let orders: Vec<(u8, u8)> =
+        if kind == Kind::Fifo { vec![(0, 9)] } else { (0..=9).map(|order| (order, order)).collect() };
 
-    let without_turn = orders.iter().map(|orders| KeyStretch {
-        from: keys.order(0, *orders.start()),
-        ..KeyStretch::by_id(view, keys.order(0, *orders.end()))
+    let without_turn = orders.iter().map(|&(first, last)| KeyStretch {
+        from: keys.order(0, first),
+        ..KeyStretch::by_id(view, keys.order(0, last))
     });
-    let with_turn = orders.iter().filter_map(|orders| {
-        let from = keys.slot(turns?.slots(*orders.start()).start);
-        let end = keys.slot(turns?.slots(*orders.end()).end);
+    let with_turn = orders.iter().filter_map(|&(first, last)| {
+        let from = keys.slot(turns?.slots(first).start);
+        let end = keys.slot(turns?.slots(last).end);
         Some(KeyStretch { from, end: Some(end) })
     });
     without_turn.chain(with_turn).collect()
