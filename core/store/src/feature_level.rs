@@ -46,7 +46,7 @@ impl FeatureLevel {
     /// Level 11: subscriptions can forward into queues, and no write uses a key after its deadline.
     /// `CHANGELOG.md` marks its changes with (11).
     pub const FORWARDING: Self = Self(11);
-    /// Level 12 (unreleased): the subscriptions of a queue forward together, and a backlog leaves an allowance for short
+    /// Level 12: the subscriptions of a queue forward together, and a backlog leaves an allowance for short
     /// queues. `CHANGELOG.md` marks its changes with (12).
     pub const MERGED_FORWARDING: Self = Self(12);
     /// The highest level that this build supports.
