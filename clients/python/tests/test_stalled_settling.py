@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -160,3 +161,73 @@ def test_a_stopping_worker_outlasts_the_timeout_of_an_attempt(
 
     assert len(nacks) == 1
     assert [it.state for it in queue.messages()] == ["ready"]
+
+
+def test_a_stopping_worker_gives_up_requeuing_a_late_receive(
+    coracle: cc.Coracle, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    stop = threading.Event()
+    exchange: Callable[..., Any] = Routes.exchange
+
+    async def intercept(routes: Routes, wire: object, attempt: Any, **options: object) -> object:
+        path = urlsplit(attempt.target).path
+        if path.endswith("/nack"):
+            raise cc.UnreachableError("the node is down", "none")
+        response = await exchange(routes, wire, attempt, **options)
+        if path.endswith("/receive") and not stop.is_set():
+            stop.set()
+            await wait_async(attempt.aborts)
+        return response
+
+    monkeypatch.setattr(Routes, "exchange", intercept)
+    coracle.queue("q").configure(visibility=10 * DEADLINE)
+    coracle.queue("q").send("job")
+
+    with cc.Coracle(timeout=10 * DEADLINE) as client:
+        work = partial(client.queue("q").work, print, stop=stop, grace=0)
+        worker = threading.Thread(target=work)
+        worker.start()
+        until(lambda: not worker.is_alive())
+
+    assert "were not requeued" in caplog.text
+
+
+@pytest.mark.parametrize("verb", ["ack", "requeue", "nack"])
+def test_closing_names_the_queue_of_a_message_that_it_could_not_settle(
+    coracle: cc.Coracle,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    verb: str,
+) -> None:
+    handling = Signal()
+    settling = Signal()
+    exchange: Callable[..., Any] = Routes.exchange
+
+    async def intercept(routes: Routes, wire: object, attempt: Any, **options: object) -> object:
+        if urlsplit(attempt.target).path.endswith(("/ack", "/nack")):
+            settling.set()
+            await asyncio.sleep(DEADLINE)
+        return await exchange(routes, wire, attempt, **options)
+
+    def handle(job: cc.Job) -> None:
+        handling.set()
+        if verb == "requeue":
+            job.lost.wait(DEADLINE)
+        if verb == "nack":
+            raise RuntimeError
+
+    def work() -> None:
+        with contextlib.suppress(cc.ClosedError):
+            client.queue("orders").work(handle, concurrency=2)
+
+    monkeypatch.setattr(Routes, "exchange", intercept)
+    coracle.queue("orders").send("job")
+
+    with cc.Coracle() as client:
+        worker = threading.Thread(target=work)
+        worker.start()
+        until(lambda: (handling if verb == "requeue" else settling).is_set)
+    worker.join()
+
+    cancelled = [it for it in caplog.messages if it.startswith("closing the client has cancelled")]
+    assert any("orders" in it for it in cancelled)

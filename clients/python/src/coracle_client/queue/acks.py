@@ -17,8 +17,11 @@ from ..generated.models import Settled, SettledMany
 from ..runtime.engine import Engine
 from ..runtime.signal import OnAny, Signal, on_loop, wait_async
 from ..transport.request import write
+from ..transport.wire import ATTEMPT_TIMEOUT
 from .source import MAX_MESSAGES
 
+SETTLE_TIMEOUT = ATTEMPT_TIMEOUT + 2.0
+"""How many seconds a stopped worker retries an `ack` or `nack`, even if an attempt times out."""
 _MAX_SHUTDOWN_HOLD = 0.1
 """How many seconds a request delays the next batch during a shutdown, whose time is limited."""
 
@@ -66,6 +69,7 @@ class Acks:
         """`target` is the path and query that settle the receipts. `stops` begin a shutdown."""
         self._engine = engine
         self._target = target
+        self._purpose = f"a request to {target}"
         self._stops = stops
         self._waiting: deque[Ack] = deque()
         self._awaited = 0
@@ -82,7 +86,9 @@ class Acks:
         self._waiting.append(ack)
         self._awaited += ack.is_awaited
         if self.in_flight and len(self._waiting) >= MAX_MESSAGES and not self.are_held:
-            self._engine.background.spawn(partial(self._send_batch, self._next_batch()))
+            self._engine.background.spawn(
+                partial(self._send_batch, self._next_batch()), self._purpose
+            )
         self._start()
 
     async def send(self, receipt: str, expired: Signal) -> bool:
@@ -127,7 +133,9 @@ class Acks:
     def _start(self) -> None:
         if self.in_flight is None and self._waiting and not self.are_held:
             self.in_flight = Signal()
-            self._engine.background.spawn(partial(self._send_in_turn, self.in_flight))
+            self._engine.background.spawn(
+                partial(self._send_in_turn, self.in_flight), self._purpose
+            )
 
     async def _send_in_turn(self, turn: Signal) -> None:
         loop = asyncio.get_running_loop()

@@ -30,7 +30,7 @@ from ..transport.request import Request, renewal, with_query, write
 from ..transport.response import Response
 from ..transport.retry import Backoff
 from ..watch import Gap
-from .acks import Acks, CarriedAcks, Outcome, is_stale
+from .acks import SETTLE_TIMEOUT, Acks, CarriedAcks, Outcome, is_stale
 from .generation import read_items
 from .source import MAX_MESSAGES, Message, Source
 
@@ -145,9 +145,9 @@ class Inbox:
     def __init__(self, engine: Engine, source: Source, visibility: float, *stops: Signal) -> None:
         """`stops` begin a shutdown, as closing the client does."""
         self.engine, self.source, self.visibility = engine, source, visibility
-        stops = (*stops, engine.closed)
-        self.acks = Acks(engine, f"{source.path}/ack", stops)
-        self._requeues = Acks(engine, with_query(f"{source.path}/nack", GIVE_BACK), stops)
+        self._stops = (*stops, engine.closed)
+        self.acks = Acks(engine, f"{source.path}/ack", self._stops)
+        self._requeues = Acks(engine, with_query(f"{source.path}/nack", GIVE_BACK), self._stops)
         self._open: list[Delivery] = []
         self._changed = Signal()
         self._is_renewing = False
@@ -293,11 +293,14 @@ class Inbox:
         await self._requeue(deliveries)
 
     async def _requeue(self, deliveries: list[Delivery]) -> None:
+        timeout = min(self.visibility, self.engine.config.timeout)
+        if any_set(self._stops):
+            timeout = min(timeout, SETTLE_TIMEOUT)
+
         for batch in _batches(deliveries):
             request = write("POST", f"{self.source.path}/nack", GIVE_BACK)
             request.with_json({"receipts": [it.receipt for it in batch]})
             try:
-                timeout = min(self.visibility, self.engine.config.timeout)
                 await self.engine.keepalive.send(request, timeout=timeout)
             except CoracleError as error:
                 log.warning("messages of the %s were not requeued: %s", self.source, error)

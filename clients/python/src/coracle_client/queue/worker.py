@@ -23,10 +23,9 @@ from ..runtime.engine import Engine
 from ..runtime.signal import OnAny, Signal, any_set, on_loop, wait_async
 from ..transport.credentials import ROTATION_POLL, RotationGrace
 from ..transport.retry import Backoff, is_temporary
-from ..transport.wire import ATTEMPT_TIMEOUT
 from ..value import InexactValueError
 from ..watch import Gap
-from .acks import Ack, Outcome
+from .acks import SETTLE_TIMEOUT, Ack, Outcome
 from .inbox import Delivery, Inbox
 from .job import conclude
 from .receiver import Receiver
@@ -36,8 +35,6 @@ _STOP_POLL = 0.1
 _ACK_PATIENCE = 1.0
 _START_PATIENCE = 0.01
 """How many seconds a blocked event loop or busy threads can delay the next receive."""
-_SETTLE_TIMEOUT = ATTEMPT_TIMEOUT + 2.0
-"""How many seconds a stopped worker retries an `ack` or `nack`, even if an attempt times out."""
 
 Dispatch = Callable[[Sequence[Delivery], Signal], object]
 """Passes deliveries to handlers, and sets the signal once all of them have started."""
@@ -134,7 +131,7 @@ class Worker:
         if self._engine.closed.is_set and delivery.finished.is_set:
             delivery.leave_handler()
         elif error is not None:
-            self._engine.background.spawn(lambda: self._conclude(delivery, error))
+            self._start_concluding(delivery, error)
         else:
             self._returned.append(delivery)
             if not self._is_collecting:
@@ -148,7 +145,7 @@ class Worker:
             delivery = self._returned.popleft()
             is_interrupted = self._interrupted.is_set or self._engine.closed.is_set
             if is_interrupted or delivery.loss() or delivery.is_settling:
-                self._engine.background.spawn(partial(self._conclude, delivery, None))
+                self._start_concluding(delivery, None)
                 continue
 
             delivery.is_settling = True
@@ -208,9 +205,13 @@ class Worker:
             delivery.is_renewed = False
             delivery.end("time_limit")
 
+    def _start_concluding(self, delivery: Delivery, error: BaseException | None) -> None:
+        purpose = f"the ack or nack of a message of the {self._source}"
+        self._engine.background.spawn(partial(self._conclude, delivery, error), purpose)
+
     async def _conclude(self, delivery: Delivery, error: BaseException | None) -> None:
         loop = asyncio.get_running_loop()
-        give_up = on_loop(loop, lambda: loop.call_later(_SETTLE_TIMEOUT, delivery.finish, "closed"))
+        give_up = on_loop(loop, lambda: loop.call_later(SETTLE_TIMEOUT, delivery.finish, "closed"))
         try:
             with OnAny((self._interrupted,), give_up):
                 await conclude(delivery, error)
@@ -224,7 +225,7 @@ class Worker:
         loop = asyncio.get_running_loop()
         withdrawal = asyncio.create_task(self._withdraw())
         self._interrupted.subscribe(
-            on_loop(loop, lambda: loop.call_later(_SETTLE_TIMEOUT, self._give_up_acks))
+            on_loop(loop, lambda: loop.call_later(SETTLE_TIMEOUT, self._give_up_acks))
         )
 
         try:
