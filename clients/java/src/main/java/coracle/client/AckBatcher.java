@@ -73,6 +73,9 @@ final class AckBatcher {
     CompletableFuture<Void> add(Delivery delivery) {
         var ack = new Ack(delivery, new CompletableFuture<>(), false);
         delivery.beginSettling();
+        // Closing the client must not end between two batches.
+        source.context().engine().track(ack.result());
+
         boolean isForReceive;
         synchronized (this) {
             waiting.add(ack);

@@ -22,6 +22,7 @@ import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Rotation;
+import coracle.client.internal.transport.Transport;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.HashSet;
@@ -29,6 +30,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -39,7 +41,11 @@ import org.jspecify.annotations.Nullable;
 
 /** Receives as many jobs as there are free handlers, runs them, and settles each according to its outcome. */
 final class WorkLoop<M> {
+    /** How long a stopping worker waits for the handlers that it has cancelled. */
     private static final Duration CANCEL_TIMEOUT = Duration.ofSeconds(3);
+    /** How long it waits for acks and nacks, from the same moment. That outlasts an attempt without a response. */
+    private static final Duration SETTLE_TIMEOUT = Transport.ATTEMPT_TIMEOUT.plusSeconds(2);
+
     private static final Duration SETTINGS_LIFETIME = Duration.ofMinutes(1);
     private static final Duration MAX_RETRY_DELAY = Duration.ofMinutes(1);
     private static final Duration NO_SPACE_DELAY = Duration.ofSeconds(5);
@@ -69,6 +75,8 @@ final class WorkLoop<M> {
     private final ClosedException stopped = new ClosedException("the worker was stopped", Effect.NONE);
     /** The running jobs, each with a future that completes when it has been settled. */
     private final Map<Job<M>, CompletableFuture<Void>> running = new ConcurrentHashMap<>();
+    /** Those whose handler has not ended. */
+    private final Set<Job<M>> handling = ConcurrentHashMap.newKeySet();
 
     /** The handlers that are not free, because their job is not settled or waits for the next batch of acks. */
     private final AtomicInteger busy = new AtomicInteger();
@@ -237,6 +245,7 @@ final class WorkLoop<M> {
 
     private void handle(Job<M> job) {
         var settled = new CompletableFuture<Void>();
+        handling.add(job);
         running.put(job, settled);
         busy.incrementAndGet();
 
@@ -259,6 +268,7 @@ final class WorkLoop<M> {
                 ? CompletableFuture.failedFuture(stopped)
                 : Futures.attempt(() -> handler.apply(job, stop).thenApply(result -> null));
         work.handle((value, error) -> {
+                    handling.remove(job);
                     cancelLimit.run();
                     // The work is done, so try even after a loss on our clock. The receipt may still be valid.
                     return error == null && !job.delivery().isSettled()
@@ -354,26 +364,50 @@ final class WorkLoop<M> {
         checkDrained();
 
         var overdue = new CompletableFuture<Void>();
-        stopHandlers.onCancel(reason -> context.scheduler()
+        stopHandlers.onCancel(_ -> context.scheduler()
                 .endedWithin(CANCEL_TIMEOUT, settled)
-                .thenRun(() -> {
-                    // Requeuing a job would let another worker overlap with its handler.
-                    running.keySet()
-                            .forEach(job ->
-                                    Engine.LOG.log(Level.WARNING, job + " outlasts its worker, and stays in flight"));
+                .thenCompose(_ -> {
                     waits.abandon(cause);
-                    overdue.complete(null);
-                }));
+                    var remaining = handling.isEmpty() ? settled : leaveHandlers(receiving);
+                    return context.scheduler().endedWithin(SETTLE_TIMEOUT.minus(CANCEL_TIMEOUT), remaining);
+                })
+                .thenRun(() -> overdue.complete(null)));
 
         context.engine()
                 .background()
                 .waitFor(CompletableFuture.anyOf(settled, overdue))
                 .whenComplete((value, error) -> {
+                    warnOfUnsettledJobs();
                     if (cause == stopped) {
                         ended.complete(null);
                     } else {
                         ended.completeExceptionally(cause);
                     }
                 });
+    }
+
+    /** Stops waiting for the handlers that still run. Returns a future that succeeds when the other jobs are settled. */
+    private CompletableFuture<Void> leaveHandlers(CompletableFuture<Void> receiving) {
+        // Requeuing a job would let another worker overlap with its handler.
+        handling.forEach(job -> Engine.LOG.log(Level.WARNING, job + " outlasts its worker, and stays in flight"));
+        return Futures.ended(receiving).thenCompose(_ -> Futures.all(settlements()));
+    }
+
+    private void warnOfUnsettledJobs() {
+        int count = settlements().size();
+        if (count > 0) {
+            Engine.LOG.log(
+                    Level.WARNING,
+                    "the worker for " + source.path() + " has ended before " + count
+                            + " of its jobs were settled, so they may be delivered again");
+        }
+    }
+
+    /** Returns the futures of the jobs that only wait for their ack or nack. */
+    private List<CompletableFuture<Void>> settlements() {
+        return running.entrySet().stream()
+                .filter(entry -> !handling.contains(entry.getKey()))
+                .map(Map.Entry::getValue)
+                .toList();
     }
 }

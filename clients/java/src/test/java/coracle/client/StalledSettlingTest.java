@@ -11,6 +11,7 @@ import coracle.client.testing.TestServer;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
@@ -33,13 +34,60 @@ class StalledSettlingTest {
         assertEquals(0, closeBehindStalledRequest(server, direct, Job::text).length());
     }
 
-    private static Model.Queue closeBehindStalledRequest(
-            TestServer server, Coracle direct, Inbox.Handler<Model.QueueMessage> ending) throws Exception {
-        var queue = direct.queue("q");
+    @Test
+    void closingAWorkerRepeatsARequeueThatGetsNoResponse(TestServer server, Coracle direct) throws Exception {
+        var queue = fill(direct, 1);
+
+        try (var relay = new Relay(server.url());
+                var coracle = relay.newClient()) {
+            relay.hold("POST /v1/queues/q/nack.*");
+            var running = new CountDownLatch(1);
+            var worker = coracle.queue("q").work(1, job -> {
+                running.countDown();
+                new CountDownLatch(1).await();
+            });
+            running.await();
+
+            worker.close();
+            assertEquals(1, queue.show().orElseThrow().ready());
+        }
+    }
+
+    @Test
+    void closingRequeuesTheJobsOfAReceiveThatOutlastsTheWorker(TestServer server, Coracle direct) throws Exception {
+        var queue = fill(direct, 10 * JOBS);
+
+        try (var relay = new Relay(server.url())) {
+            // The acks pile up behind a small receive. The jobs of a large one need several batches of requeues.
+            var small = relay.hold("POST /v1/queues/q/receive.*max=[1-3]&.*acks=.*");
+            var stalled = relay.hold("POST /v1/queues/q/receive.*max=([4-9]|\\d\\d).*acks=.*");
+            try (var coracle = relay.newClient()) {
+                var handled = new AtomicInteger();
+                var worker = coracle.queue("q").work(JOBS, _ -> handled.incrementAndGet());
+                eventually("the first jobs are handled", () -> handled.get() >= JOBS);
+                small.release();
+                result(stalled.arrived());
+
+                // Later than the worker waits for handlers, and earlier than the attempt's timeout.
+                CompletableFuture.delayedExecutor(3500, TimeUnit.MILLISECONDS).execute(stalled::release);
+                worker.close();
+            }
+            assertEquals(0, queue.show().orElseThrow().inFlight());
+        }
+    }
+
+    private static Queue fill(Coracle coracle, int jobs) {
+        var queue = coracle.queue("q");
         queue.configure(new Requests.QueueConfig().visibility(Duration.ofMinutes(10)));
-        for (int i = 0; i < JOBS; i++) {
+        for (int i = 0; i < jobs; i++) {
             queue.send("job");
         }
+        return queue;
+    }
+
+    private static Model.Queue closeBehindStalledRequest(
+            TestServer server, Coracle direct, Inbox.Handler<Model.QueueMessage> ending) throws Exception {
+        var queue = fill(direct, JOBS);
 
         try (var relay = new Relay(server.url())) {
             var stalled = relay.hold("POST /v1/queues/q/n?ack.*");

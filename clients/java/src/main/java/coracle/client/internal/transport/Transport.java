@@ -21,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 /** Sends calls to the cluster, with authentication, retries and failover. */
 public final class Transport {
     /** The time for one attempt, in addition to its {@code wait}. */
-    static final Duration ATTEMPT_TIMEOUT = Duration.ofSeconds(6);
+    public static final Duration ATTEMPT_TIMEOUT = Duration.ofSeconds(6);
 
     /** A waiting request that has lasted this long was accepted, whatever ends it. */
     private static final Duration ACCEPTED_AFTER = Duration.ofSeconds(1);
