@@ -247,7 +247,8 @@ export class Inbox<M extends Message> {
       if (isGone) lease?.end(EXPIRED);
       const mayHaveReceived = error instanceof CoracleError && error.effect === 'unknown';
       if (reply || (mayHaveReceived && isAborted(signals))) {
-        await settlesWithin(core.track(this.#undo(call, reply?.data)), CLEANUP_GRACE);
+        const isUndone = await settlesWithin(core.track(this.#undo(call, reply?.data)), CLEANUP_GRACE);
+        if (!isUndone) this.#warnOfSlowUndo();
       }
       if ((!own || isGone) && !isAborted([core.closing, options.signal])) lease?.check();
       throw error;
@@ -316,6 +317,13 @@ export class Inbox<M extends Message> {
     if (receipt.length === 0) return;
     const target = withQuery(`${this.path}/nack`, { receipt, count: false, delay: '0s' });
     await this.core.cleanUp({ method: 'POST', target });
+  }
+
+  #warnOfSlowUndo(): void {
+    warn(
+      `a cancelled receive from ${this.path} is not undone yet; ` +
+        'if the process ends first, any messages that it took stay in flight until they time out',
+    );
   }
 
   #warnOfLate(count: number): void {

@@ -39,8 +39,10 @@ export interface WorkOptions<M extends Message> extends InboxOptions {
 }
 
 const SHUTDOWN: Loss = { reason: 'closed', detail: 'the worker was shut down' };
-/** How long a shutdown waits for aborted handlers, and for the cluster to take their messages back. */
-const STOP_TIMEOUT = 5000;
+/** How long a shutdown waits for the handlers that it has aborted. */
+const ABORT_TIMEOUT = 5000;
+/** How long it waits for acks and nacks, from the same moment. That outlasts an attempt without a response. */
+const SETTLE_TIMEOUT = 8000;
 /** How long a shutdown waits for the cluster to withdraw the last receive, which then continues in the background. */
 const WITHDRAWAL_TIMEOUT = 2000;
 /** How long acknowledgements wait for the handlers that have just received a message to start. */
@@ -79,6 +81,8 @@ class Worker<M extends Message> {
   readonly #options: WorkOptions<M>;
   readonly #timeLimit: number;
   readonly #running = new Map<Delivery<M>, Promise<void>>();
+  /** The running jobs whose handler has started, and has not ended. */
+  readonly #handling = new Set<Delivery<M>>();
   readonly #wait: WorkerWait<M>;
   readonly #acks: Acks;
   readonly #stopping = new AbortController();
@@ -115,16 +119,31 @@ class Worker<M extends Message> {
   }
 
   async #shutDown(grace: number): Promise<void> {
-    const { core } = this.#inbox;
+    const { core, path } = this.#inbox;
     this.#stopping.abort();
     this.#acks.release();
     const finished = this.#finished();
     // Closing the session can end the open deliveries. Until they are settled, its receive requeues what it gets.
     const closed = core.track(finished.then(() => this.#withdraw()));
     await settlesWithin(abortable(finished, [core.closing]), grace);
+
+    const deadline = now() + SETTLE_TIMEOUT;
     for (const job of this.#running.keys()) job.state.interrupt(SHUTDOWN);
-    if (await settlesWithin(finished, STOP_TIMEOUT)) await settlesWithin(closed, WITHDRAWAL_TIMEOUT);
-    else this.#wait.stopListening();
+    if (await settlesWithin(finished, ABORT_TIMEOUT)) await settlesWithin(closed, WITHDRAWAL_TIMEOUT);
+    this.#wait.stopListening();
+    await settlesWithin(this.#settled(), Math.max(deadline - now(), 0));
+
+    const left = this.#running.size;
+    if (left > 0) {
+      warn(`the worker for ${path} has ended before ${left} of its jobs were settled, so they may be delivered again`);
+    }
+  }
+
+  /** Waits for the last receive, and then for the jobs that only lack their ack or nack. */
+  async #settled(): Promise<void> {
+    await this.#lastReceive?.catch(() => undefined);
+    const settling = [...this.#running].filter(([job]) => !this.#handling.has(job));
+    await Promise.all(settling.map(([, settled]) => settled));
   }
 
   async #withdraw(): Promise<void> {
@@ -225,7 +244,7 @@ class Worker<M extends Message> {
       if (this.#timeLimit < Infinity) limit.set(now() + this.#timeLimit);
 
       try {
-        await this.#handler(job);
+        await this.#handle(job);
       } catch (error) {
         limit.clear();
         if (!state.isSettled) job.check();
@@ -249,6 +268,15 @@ class Worker<M extends Message> {
     } finally {
       this.#running.delete(job);
       if (slot.isHeld) this.#release(1);
+    }
+  }
+
+  async #handle(job: Delivery<M>): Promise<void> {
+    this.#handling.add(job);
+    try {
+      await this.#handler(job);
+    } finally {
+      this.#handling.delete(job);
     }
   }
 
