@@ -97,7 +97,19 @@ final class Receiver<M> {
     }
 
     private CompletableFuture<Void> requeue(List<String> receipts) {
-        return receipts.isEmpty() ? completedFuture(null) : Futures.ended(context.cleanUp(source.requeue(receipts)));
+        if (receipts.isEmpty()) {
+            return completedFuture(null);
+        }
+
+        return Futures.recover(context.cleanUp(source.requeue(receipts)).thenAccept(_ -> {}), error -> {
+            if (!DeliveryRenewer.isStale(error)) {
+                Engine.LOG.log(
+                        Level.WARNING,
+                        receipts.size() + " messages of " + source.path() + " were not requeued: "
+                                + error.getMessage());
+            }
+            return completedFuture(null);
+        });
     }
 
     private CompletableFuture<Received<M>> accept(Response response, Duration visibility, Cancellation cancellation) {

@@ -390,7 +390,8 @@ final class WorkLoop<M> {
     private CompletableFuture<Void> leaveHandlers(CompletableFuture<Void> receiving) {
         // Requeuing a job would let another worker overlap with its handler.
         handling.forEach(job -> Engine.LOG.log(Level.WARNING, job + " outlasts its worker, and stays in flight"));
-        return Futures.ended(receiving).thenCompose(_ -> Futures.all(settlements()));
+        return Futures.ended(receiving)
+                .thenCompose(_ -> CompletableFuture.allOf(Futures.all(settlements()), waits.undone()));
     }
 
     private void warnOfUnsettledJobs() {
@@ -400,6 +401,13 @@ final class WorkLoop<M> {
                     Level.WARNING,
                     "the worker for " + source.path() + " has ended before " + count
                             + " of its jobs were settled, so they may be delivered again");
+        }
+
+        if (waits.isUndoing()) {
+            Engine.LOG.log(
+                    Level.WARNING,
+                    "a cancelled receive from " + source.path() + " is not undone yet; if the process ends first,"
+                            + " any messages that it took stay in flight until they time out");
         }
     }
 

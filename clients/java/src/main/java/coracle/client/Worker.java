@@ -45,7 +45,8 @@ public final class Worker implements AutoCloseable {
     /**
      * Stops receiving, cancels the running handlers and requeues their jobs without counting a failure. It waits up to
      * three seconds for a handler that ignores the cancellation. That job stays in flight until its handler ends, or
-     * times out once the client is closed. It waits up to eight seconds for the cluster to confirm acks and requeues.
+     * times out once the client is closed. It waits up to eight seconds for acks and requeues, and warns of those
+     * that the cluster has not confirmed.
      */
     @Override
     public void close() {

@@ -124,11 +124,19 @@ final class WorkerWait<M> {
 
     /** Waits until the last receive is withdrawn. That can end the open deliveries, so they have to be settled first. */
     CompletableFuture<Void> withdraw() {
-        CompletableFuture<Void> requeued = Futures.ended(receiver.unseenRequeued());
         return ownSession == null
-                ? requeued
-                : context.scheduler()
-                        .endedWithin(WITHDRAWAL_TIMEOUT, CompletableFuture.allOf(closeSession(), requeued));
+                ? Futures.ended(receiver.unseenRequeued())
+                : CompletableFuture.allOf(
+                        context.scheduler().endedWithin(WITHDRAWAL_TIMEOUT, closeSession()), undone());
+    }
+
+    /** Waits briefly until the messages of a cancelled receive are back. Requeuing them continues in the background. */
+    CompletableFuture<Void> undone() {
+        return context.scheduler().endedWithin(WITHDRAWAL_TIMEOUT, receiver.unseenRequeued());
+    }
+
+    boolean isUndoing() {
+        return !receiver.unseenRequeued().isDone();
     }
 
     /** Ends the last receive, but leaves the session to the handlers that still run. */

@@ -3,16 +3,23 @@ package coracle.client;
 import static coracle.client.Conditions.eventually;
 import static coracle.client.Conditions.result;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.logging.Filter;
+import java.util.logging.Logger;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 
@@ -20,6 +27,20 @@ import org.junit.jupiter.api.extension.ExtendWith;
 @ExtendWith(CoracleExtension.class)
 class StalledSettlingTest {
     private static final int JOBS = 20;
+
+    private final Logger log = Logger.getLogger("coracle.client");
+    private final Filter usualFilter = log.getFilter();
+    private final List<String> warnings = new CopyOnWriteArrayList<>();
+
+    @BeforeEach
+    void collectWarnings() {
+        log.setFilter(record -> warnings.add(record.getMessage()));
+    }
+
+    @AfterEach
+    void restoreLog() {
+        log.setFilter(usualFilter);
+    }
 
     @Test
     void closingRequeuesTheOtherJobs(TestServer server, Coracle direct) throws Exception {
@@ -74,6 +95,41 @@ class StalledSettlingTest {
             }
             assertEquals(0, queue.show().orElseThrow().inFlight());
         }
+    }
+
+    @Test
+    void closingAWorkerReportsAReceiveThatItCouldNotUndo(TestServer server) throws Exception {
+        try (var relay = new Relay(server.url());
+                var coracle = relay.newClient()) {
+            var receive = relay.hold("POST /v1/queues/q/receive.*");
+            var replay = relay.hold("POST /v1/queues/q/receive.*");
+            var worker = coracle.queue("q").work(1, Job::text);
+            result(receive.arrived());
+
+            worker.close();
+            replay.release();
+            assertTrue(hasWarned("receive from /v1/queues/q is not undone yet"), warnings::toString);
+        }
+    }
+
+    @Test
+    void aRejectedRequeueOfACancelledReceiveIsReported(TestServer server, Coracle direct) throws Exception {
+        fill(direct, 1);
+
+        try (var relay = new Relay(server.url());
+                var coracle = relay.newClient()) {
+            var receive = relay.hold("POST /v1/queues/q/receive.*");
+            relay.reject("POST /v1/queues/q/nack.*", 400, "invalid_parameter", "never");
+            var receiving = coracle.async().queue("q").receive(1, Receiver.WAIT_STEP);
+            result(receive.arrived());
+
+            receiving.cancel(false);
+            eventually("the client has warned", () -> hasWarned("messages of /v1/queues/q were not requeued"));
+        }
+    }
+
+    private boolean hasWarned(String text) {
+        return warnings.stream().anyMatch(warning -> warning.contains(text));
     }
 
     private static Queue fill(Coracle coracle, int jobs) {
