@@ -19,7 +19,7 @@ use crate::session_status::SessionLiveness;
 use crate::transport::ApiResponse;
 use crate::{Coracle, Error};
 
-pub(crate) use cancelled_call::{LINGER, send_or_undo};
+pub(crate) use cancelled_call::{IfUnanswered, LINGER, send_or_undo};
 pub(crate) use pending::{PendingCleanups, wait_for_pending_cleanups};
 pub(crate) use shutdown::ShutdownCleanup;
 
@@ -47,6 +47,16 @@ struct CleanupRequest {
     call: ApiCall,
     retry_limit: RetryLimit,
     runtime: Option<Handle>,
+    /// Whether the call acknowledges or requeues messages, so that its failure in the background needs a warning.
+    settles_messages: bool,
+}
+
+impl CleanupRequest {
+    fn report_failure(&self, error: &Error) {
+        if self.settles_messages {
+            self.client.warn_if_unsettled(&self.call, error);
+        }
+    }
 }
 
 impl CleanupTask {
@@ -56,7 +66,17 @@ impl CleanupTask {
             RetryLimit::WhileAlive(life) => Some(life.runtime.clone()),
             RetryLimit::For(_) => Handle::try_current().ok(),
         };
-        Self(Some(Box::new(CleanupRequest { client: client.clone(), call, retry_limit, runtime })))
+        let client = client.clone();
+        Self(Some(Box::new(CleanupRequest { client, call, retry_limit, runtime, settles_messages: false })))
+    }
+
+    /// Returns a task that acknowledges or requeues messages. If it fails in the background, the client warns.
+    pub fn settling(client: &Coracle, call: ApiCall) -> Self {
+        let mut task = Self::new(client, call, RetryLimit::For(DEFAULT_CLEANUP_TIMEOUT));
+        if let Some(order) = &mut task.0 {
+            order.settles_messages = true;
+        }
+        task
     }
 
     /// Runs the task on `runtime`.
@@ -84,6 +104,12 @@ impl CleanupTask {
     /// background. [`Coracle::close`] waits for it.
     pub async fn run(self) -> Result<(), Error> {
         self.run_for_response().await.map(drop)
+    }
+
+    /// Like [`Self::run`], for a task that has no caller to return an error to.
+    async fn run_unattended(mut self) {
+        let Some(order) = self.0.take() else { return };
+        RunningCleanup { order, is_done: false }.retry_until_done().await;
     }
 
     /// Like [`Self::run`], but returns the response.
@@ -131,8 +157,11 @@ impl RunningCleanup {
             RetryLimit::WhileAlive(life) => life.is_alive(),
         };
         let mut backoff = Backoff::default();
-        while client.send_cleanup(call.clone()).await.is_err_and(|error| error.is_inconclusive()) && matters()
-        {
+        while let Err(error) = client.send_cleanup(call.clone()).await {
+            if !error.is_inconclusive() || !matters() {
+                self.order.report_failure(&error);
+                break;
+            }
             tokio::time::sleep(backoff.next()).await;
         }
         self.is_done = true;
@@ -141,9 +170,11 @@ impl RunningCleanup {
 
 impl Drop for RunningCleanup {
     fn drop(&mut self) {
-        if !self.is_done {
-            let CleanupRequest { client, call, .. } = &*self.order;
-            client.shutdown_cleanup.send_blocking(client, call);
+        let CleanupRequest { client, call, .. } = &*self.order;
+        if !self.is_done
+            && let Err(error) = client.shutdown_cleanup.send_blocking(client, call)
+        {
+            self.order.report_failure(&error);
         }
     }
 }

@@ -9,7 +9,7 @@ use coracle_api::{
 use reqwest::Method;
 
 use crate::call::ApiCall;
-use crate::cleanup::{CleanupTask, LINGER, RetryLimit, send_or_undo};
+use crate::cleanup::{CleanupTask, IfUnanswered, LINGER, RetryLimit, send_or_undo};
 use crate::client::Meta;
 use crate::keepalive::close_call;
 use crate::transport::ApiResponse;
@@ -96,7 +96,8 @@ async fn open(client: &Coracle, create: &SessionCreate) -> Result<ApiResponse, E
         let SessionCreated { id, ttl, .. } = response.json().ok()?;
         Some(CleanupTask::new(&closer, close_call(id), RetryLimit::For(ttl.as_duration())))
     };
-    send_or_undo(client, ApiCall::write(Method::POST, "/v1/sessions").json(create)?, LINGER, close).await
+    let call = ApiCall::write(Method::POST, "/v1/sessions").json(create)?;
+    send_or_undo(client, call, LINGER, IfUnanswered::Abandon, close).await
 }
 
 /// The API to inspect and manage any client's sessions. All requests can fail with an [`Error`].

@@ -3,10 +3,11 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use coracle_api::Effect;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::CleanupTask;
+use super::{CleanupTask, ROUND_DEADLINE};
 use crate::call::ApiCall;
 use crate::transport::ApiResponse;
 use crate::{Coracle, Error};
@@ -15,15 +16,23 @@ use crate::{Coracle, Error};
 /// late, when it is no longer wanted.
 pub(crate) const LINGER: Duration = Duration::from_secs(2);
 
+/// What happens to a cancelled call that has no response at the end of its time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfUnanswered {
+    /// Whatever the call has created expires with its TTL.
+    Abandon,
+    /// The call is a receive, whose response may be in transit. It is repeated with its idempotency key and almost no wait,
+    /// which returns that response again. If that fails, the client warns.
+    Repeat,
+}
+
 /// Sends a call. If the future is dropped, the call continues until `linger` after its start. If a response arrives by
 /// then, it is passed to `undo`, and the cleanup task that `undo` returns is run. Closing the client has the same effect.
-///
-/// The response to a waiting call can be in transit at any time. Such a call is then repeated with its idempotency key and
-/// almost no wait, which returns that response again. So is a worker's receive that carries acknowledgements.
 pub(crate) async fn send_or_undo(
     client: &Coracle,
     call: ApiCall,
     linger: Duration,
+    if_unanswered: IfUnanswered,
     undo: impl FnOnce(&ApiResponse) -> Option<CleanupTask> + Send + Sync + 'static,
 ) -> Result<ApiResponse, Error> {
     client.lifecycle.check_open()?;
@@ -32,8 +41,9 @@ pub(crate) async fn send_or_undo(
     let sender = client.clone();
     let send = async move {
         let _guard = sender.lifecycle.guard();
+        let runtime = Handle::current();
         let mut unanswered =
-            UndoOnCancel { client: &sender, call: &call, end, runtime: Handle::current(), pending: None };
+            UndoOnCancel { client: &sender, call: &call, end, if_unanswered, runtime, pending: None };
         let client = sender.clone();
         let call = call.clone();
         let (response, _) = unanswered
@@ -56,6 +66,7 @@ struct UndoOnCancel<'a> {
     client: &'a Coracle,
     call: &'a ApiCall,
     end: Instant,
+    if_unanswered: IfUnanswered,
     runtime: Handle,
     pending: Option<(InFlightCall, Undo)>,
 }
@@ -64,22 +75,27 @@ impl Drop for UndoOnCancel<'_> {
     fn drop(&mut self) {
         let Some((response, undo)) = self.pending.take() else { return };
         let end = self.end;
+        let repeats = self.if_unanswered == IfUnanswered::Repeat;
         let mark = self.client.pending_cleanups.register(self.call);
-        let client = self.client.clone();
+        let client = self.client.with_deadline(ROUND_DEADLINE);
         let mut call = self.call.clone();
 
         self.runtime.spawn(async move {
             // Even after `end`, this returns a response that has already arrived.
-            let mut response = tokio::time::timeout_at(end, response).await;
-            if response.is_err() && (!call.wait.is_zero() || call.has_fallback) {
+            let mut response = tokio::time::timeout_at(end, response).await.ok();
+            let is_unknown =
+                |result: &Result<_, Error>| result.as_ref().is_err_and(|it| it.effect() != Effect::None);
+            if repeats && response.as_ref().is_none_or(is_unknown) {
                 call.end_wait();
-                response = tokio::time::timeout(LINGER, client.send_cleanup(call)).await;
+                let repeated = client.send_cleanup(call.clone()).await;
+                response = Some(repeated.inspect_err(|error| client.warn_if_unsettled(&call, error)));
             }
 
-            if let Ok(Ok(response)) = response
+            // The next call waits for this mark, so it cannot overtake the messages that are being requeued.
+            if let Some(Ok(response)) = response
                 && let Some(cleanup) = undo(&response)
             {
-                let _ = cleanup.run().await;
+                cleanup.run_unattended().await;
             }
             drop(mark);
         });

@@ -42,6 +42,13 @@ impl PendingCleanups {
         }
     }
 
+    /// Waits for the tasks that are pending on the path of `call` now.
+    pub(crate) async fn earlier_finished(&self, call: &ApiCall) {
+        for mut cleanup in self.subscribe_to_path(call) {
+            let _ = cleanup.changed().await;
+        }
+    }
+
     fn subscribe_to_path(&self, call: &ApiCall) -> Vec<watch::Receiver<()>> {
         self.marks()
             .get(call.path_without_query())
@@ -69,11 +76,6 @@ impl Drop for PendingCleanupGuard {
 
 /// Waits for the cleanup tasks currently pending on the path of `call`, for at most the timeout of one attempt.
 pub(crate) async fn wait_for_pending_cleanups(client: &Coracle, call: &ApiCall) {
-    let earlier = client.pending_cleanups.subscribe_to_path(call);
-    let all_over = async {
-        for mut cleanup in earlier {
-            let _ = cleanup.changed().await;
-        }
-    };
+    let all_over = client.pending_cleanups.earlier_finished(call);
     let _ = tokio::time::timeout(client.transport.attempt_timeout.min(client.deadline()), all_over).await;
 }

@@ -6,8 +6,10 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::Coracle;
+use coracle_api::Effect;
+
 use crate::call::ApiCall;
+use crate::{Coracle, Error};
 
 /// The total time for which one client's cleanup tasks may delay a runtime's shutdown.
 const SHUTDOWN_BUDGET: Duration = Duration::from_secs(1);
@@ -22,24 +24,28 @@ pub(crate) struct ShutdownCleanup {
 }
 
 impl ShutdownCleanup {
-    /// Sends `call` on a best-effort basis, blocking the current thread.
-    pub(super) fn send_blocking(&self, client: &Coracle, call: &ApiCall) {
+    /// Sends `call` if the budget allows, blocking the current thread.
+    pub(super) fn send_blocking(&self, client: &Coracle, call: &ApiCall) -> Result<(), Error> {
+        let not_sent = || Error::Unreachable {
+            detail: "the runtime has shut down before the call was confirmed".to_owned(),
+            effect: Effect::Unknown,
+        };
         let left = self.time_left();
         if left.is_zero() {
-            return;
+            return Err(not_sent());
         }
+
         let send = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
             let response = runtime.block_on(client.transport.with_new_connections().send(call, left));
             // A DNS lookup may still be blocking a thread.
             runtime.shutdown_background();
-            response.ok()
+            Some(response.map(drop))
         };
-        std::thread::scope(|scope| {
-            if let Ok(thread) = std::thread::Builder::new().spawn_scoped(scope, send) {
-                let _ = thread.join();
-            }
+        let result = std::thread::scope(|scope| {
+            std::thread::Builder::new().spawn_scoped(scope, send).ok()?.join().ok()?
         });
+        result.unwrap_or_else(|| Err(not_sent()))
     }
 
     fn time_left(&self) -> Duration {

@@ -3,7 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::Coracle;
+use coracle_api::Effect;
+
+use crate::call::ApiCall;
+use crate::{Coracle, Error};
 
 type Callback = Arc<dyn Fn(&str) + Send + Sync>;
 
@@ -32,5 +35,20 @@ impl Coracle {
     #[must_use]
     pub fn with_warnings(&self, callback: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { warnings: Warnings(Some(Arc::new(callback))), ..self.clone() }
+    }
+
+    /// Warns that `call` has failed to settle messages, unless their deliveries had ended or [`Self::close`] reports it.
+    pub(crate) fn warn_if_unsettled(&self, call: &ApiCall, error: &Error) {
+        let had_ended = error.effect() == Effect::None
+            && error.problem().is_some_and(|problem| matches!(problem.status, 404 | 409 | 410));
+        if had_ended || matches!(error, Error::Closed { .. }) {
+            return;
+        }
+
+        self.warnings.report(&format!(
+            "messages may stay in flight until their deliveries end, because a call in the background has failed \
+             call={}: {error}",
+            call.path_without_query()
+        ));
     }
 }

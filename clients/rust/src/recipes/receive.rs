@@ -8,9 +8,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::call::{ApiCall, truncate_text};
-use crate::cleanup::{
-    CleanupTask, DEFAULT_CLEANUP_TIMEOUT, LINGER, RetryLimit, send_or_undo, wait_for_pending_cleanups,
-};
+use crate::cleanup::{CleanupTask, IfUnanswered, LINGER, send_or_undo, wait_for_pending_cleanups};
 use crate::clock::BootInstant;
 use crate::transport::ApiResponse;
 use crate::{Coracle, Error};
@@ -115,11 +113,7 @@ impl DeliverySource {
         if receipts.is_empty() {
             return None;
         }
-        Some(CleanupTask::new(
-            &self.client,
-            call.json(&Receipts { receipts }).ok()?,
-            RetryLimit::For(DEFAULT_CLEANUP_TIMEOUT),
-        ))
+        Some(CleanupTask::settling(&self.client, call.json(&Receipts { receipts }).ok()?))
     }
 
     /// Receives until there is a result or the wait ends. Returns the batch and the start of its visibility timeout.
@@ -146,7 +140,7 @@ impl DeliverySource {
                 inbox.requeue(response.json::<T>().inspect(unseen).ok()?.receipts())
             };
             let linger = if left.is_zero() { LINGER } else { WAITING_RECEIVE_LINGER };
-            let response = send_or_undo(&self.client, call, linger, undo).await?;
+            let response = send_or_undo(&self.client, call, linger, IfUnanswered::Repeat, undo).await?;
             let mut batch: T = response.json()?;
 
             // An older server does not report how long it waited, so a delivery may look older than it is.

@@ -21,7 +21,9 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::call::ApiCall;
-use crate::cleanup::{CleanupTask, LINGER, RetryLimit, send_or_undo, wait_for_pending_cleanups};
+use crate::cleanup::{
+    CleanupTask, IfUnanswered, LINGER, RetryLimit, send_or_undo, wait_for_pending_cleanups,
+};
 use crate::clock::BootInstant;
 use crate::recipes::rejections::RejectionTracker;
 use crate::recipes::service::instance_path;
@@ -308,7 +310,7 @@ impl RegistrationShared {
         let remove = move |response: &ApiResponse| {
             Some(shared.deregister_task(response.json::<coracle_api::Instance>().ok()?.generation))
         };
-        let response = send_or_undo(&self.client, call, LINGER, remove).await?;
+        let response = send_or_undo(&self.client, call, LINGER, IfUnanswered::Abandon, remove).await?;
         let instance: coracle_api::Instance = response.json()?;
         debug_assert_eq!(instance.liveness, Liveness::Ttl);
 

@@ -26,6 +26,7 @@ use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 
+use self::acks::AckSender;
 pub use self::feed::{FedJob, JobFeed};
 use self::position::WorkerPosition;
 pub use self::postpone::Postpone;
@@ -33,7 +34,6 @@ use self::receiving::WorkerReceiver;
 use self::renewal::{OpenDelivery, Renewer};
 use self::source::{Settings, WorkBatch};
 use crate::backoff::Backoff;
-use crate::cleanup::wait_for_pending_cleanups;
 use crate::recipes::receive::DeliverySource;
 use crate::{Error, Nack, Queue, Session, Subscription};
 
@@ -41,6 +41,8 @@ use crate::{Error, Nack, Queue, Session, Subscription};
 const MAX_BATCH: usize = 100;
 /// The redelivery delay after a handler has found the quota or a disk full.
 const NO_SPACE_DELAY: Duration = Duration::from_secs(5);
+/// How much longer than one attempt a worker that ends waits for its last requests, so that each can be retried.
+const SETTLE_MARGIN: Duration = Duration::from_secs(2);
 
 type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
 
@@ -159,7 +161,8 @@ macro_rules! run_methods {
             }
 
             /// Like [`Self::run`], but stops receiving when `stop` resolves. It returns once the running handlers have
-            /// finished, or have been cancelled after the [grace period](Self::grace).
+            /// finished, or have been cancelled after the [grace period](Self::grace), and their messages are settled. It
+            /// waits 2 s longer than one attempt for that, and then warns.
             ///
             /// # Errors
             /// See [`Self::run`].
@@ -255,17 +258,39 @@ impl<M> Worker<M> {
 
         let client = &self.source.client;
         client.lifecycle.check_open()?;
+        let acks = AckSender::new(self.source.clone(), None);
+        let acks_finished = acks.finished();
         let result = tokio::select! {
             biased;
             () = client.lifecycle.closing() => Err(Error::Closed { effect: Effect::None }),
             error = self.session_lost() => Err(error),
-            result = self.work::<B, F, E>(stop, handler) => result,
+            result = self.work::<B, F, E>(acks, stop, handler) => result,
         };
 
-        // The cancelled receive and handlers settle their messages in the background.
-        let calls = ["receive", "ack", "nack"].map(|verb| self.source.write_call(verb));
-        futures::future::join_all(calls.iter().map(|call| wait_for_pending_cleanups(client, call))).await;
+        self.wait_until_settled(acks_finished).await;
         result
+    }
+
+    /// Waits for the requests that the cancelled receive and handlers have left in the background, or warns.
+    async fn wait_until_settled(&self, acks_finished: impl Future<Output = ()>) {
+        let client = &self.source.client;
+        let settled = async {
+            // In this order, because each step can add cleanup tasks to a later one.
+            acks_finished.await;
+            for verb in ["receive", "ack", "nack"] {
+                client.pending_cleanups.earlier_finished(&self.source.write_call(verb)).await;
+            }
+        };
+
+        let limit = client.transport.attempt_timeout.saturating_add(SETTLE_MARGIN).min(client.deadline());
+        if tokio::time::timeout(limit, settled).await.is_err() {
+            client.warnings.report(&format!(
+                "a worker has ended before its last acks, requeues or receive were confirmed, so messages may stay in \
+                 flight until their deliveries end from={} after={}",
+                self.source.path,
+                Span::from(limit)
+            ));
+        }
     }
 
     async fn session_lost(&self) -> Error {
@@ -277,6 +302,7 @@ impl<M> Worker<M> {
 
     async fn work<B, F, E>(
         &self,
+        acks: AckSender,
         stop: impl Future,
         mut handler: impl FnMut(B::Message) -> F,
     ) -> Result<(), Error>
@@ -291,7 +317,7 @@ impl<M> Worker<M> {
             settings = self.outlast(|| Settings::read::<B>(&self.source, self.visibility)) => settings?,
         };
 
-        let renewer = Renewer::start(self.source.clone(), settings.visibility);
+        let renewer = Renewer::with_acks(self.source.clone(), settings.visibility, acks);
         let position = WorkerPosition::new(&self.source);
         let inbox =
             WorkerReceiver { worker: self, renewer: &renewer, position: &position, wait: Duration::MAX };

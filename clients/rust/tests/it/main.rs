@@ -20,6 +20,7 @@ mod retry;
 mod sends;
 mod services;
 mod sessions;
+mod settling;
 mod tls;
 mod topics;
 mod watch;

@@ -12,17 +12,18 @@ use tokio::sync::Notify;
 
 use crate::fake::{Fake, Reply};
 
-const MESSAGE: &str = r#"{"items":[{"id":"7-0","receipt":"r1:7-0.9","value":"hello","content_type":"text/plain",
+pub const MESSAGE: &str = r#"{"items":[{"id":"7-0","receipt":"r1:7-0.9","value":"hello","content_type":"text/plain",
     "deliveries":3,"sent":"2026-11-22T05:40:11Z","valid_for":"30s"}],"revision":9}"#;
 
-const SESSION: &str = r#"{"id":"7587d8aa00000001","ttl":"45s","valid_for":"45s","revision":1}"#;
+pub const SESSION: &str = r#"{"id":"7587d8aa00000001","ttl":"45s","valid_for":"45s","revision":1}"#;
 
-/// Starts a server with one message in its queue. Later receives get `then`.
+/// Starts a server with one message in its queue. Later receives get `then`, except the repeat of a cancelled one.
 async fn one_message(then: fn() -> Reply) -> (Fake, Queue) {
     let mut message = Some(Reply::json(200, MESSAGE));
     let fake = Fake::start(move |request| match request.method.as_str() {
         "GET" => Reply::problem(ErrorCode::QueueNotFound),
         _ if request.target == "/v1/sessions" => Reply::json(201, SESSION),
+        _ if request.target.contains("wait=0s") => Reply::json(200, r#"{"items":[],"revision":9}"#),
         _ if request.target.contains("/receive") => message.take().unwrap_or_else(then),
         _ => Reply::json(200, r#"{"items":[{"receipt":"r1:7-0.9","ok":true}],"revision":9}"#),
     })

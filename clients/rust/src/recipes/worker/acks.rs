@@ -35,6 +35,8 @@ struct AckShared {
     runtime: Handle,
     state: Mutex<State>,
     stopping: SetOnce<()>,
+    /// Closes when the last request has ended and the last handle has been dropped.
+    alive: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -66,7 +68,15 @@ pub(super) struct CarriedAcks<'a> {
 impl AckSender {
     pub fn new(source: DeliverySource, nack: Option<Nack>) -> Self {
         let runtime = Handle::current();
-        Self(Arc::new(AckShared { source, nack, runtime, state: Mutex::default(), stopping: SetOnce::new() }))
+        let state = Mutex::default();
+        let alive = watch::Sender::new(());
+        Self(Arc::new(AckShared { source, nack, runtime, state, stopping: SetOnce::new(), alive }))
+    }
+
+    /// Resolves once all handles have been dropped, and each request has ended or become a pending cleanup task.
+    pub fn finished(&self) -> impl Future<Output = ()> + use<> {
+        let mut alive = self.0.alive.subscribe();
+        async move { _ = alive.changed().await }
     }
 
     /// Acknowledges a delivery. If no node responds, that continues in the background.
@@ -166,7 +176,7 @@ impl AckSender {
             batch = self.next_batch();
             // If more acknowledgements are waiting, the handlers wait for that one request, so that one receive serves both.
             if batch.is_empty() || has_waited {
-                reply_to_all(std::mem::take(&mut results));
+                self.reply_to_all(std::mem::take(&mut results));
             }
         }
     }
@@ -184,7 +194,8 @@ impl AckSender {
             biased;
             results = &mut request => results,
             () = shutdown_hold => {
-                self.0.runtime.spawn(async move { reply_to_all(request.await) });
+                let sender = self.clone();
+                self.0.runtime.spawn(async move { sender.reply_to_all(request.await) });
                 Vec::new()
             }
         }
@@ -214,6 +225,19 @@ impl AckSender {
             (ack.reply, result)
         };
         batch.into_iter().map(result_of).collect()
+    }
+
+    fn reply_to_all(&self, results: Results) {
+        let source = &self.0.source;
+        for (reply, result) in results {
+            // Nothing waits for this result. Without a definite one, the request continues in the background.
+            if let Err(Err(error)) = reply.send(result)
+                && !error.is_inconclusive()
+            {
+                let verb = if self.0.nack.is_some() { "nack" } else { "ack" };
+                source.client.warn_if_unsettled(&source.write_call(verb), &error);
+            }
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -291,12 +315,6 @@ impl Drop for AckShared {
             let task = self.task_for(&state.take_batch());
             drop(task.map(|task| task.on_runtime(&self.runtime)));
         }
-    }
-}
-
-fn reply_to_all(results: Results) {
-    for (reply, result) in results {
-        let _ = reply.send(result);
     }
 }
 

@@ -61,6 +61,10 @@ pub(super) struct OpenDelivery {
 impl Renewer {
     pub fn start(source: DeliverySource, visibility: Duration) -> Self {
         let acks = AckSender::new(source.clone(), None);
+        Self::with_acks(source, visibility, acks)
+    }
+
+    pub fn with_acks(source: DeliverySource, visibility: Duration, acks: AckSender) -> Self {
         let shared = Arc::new(RenewerShared {
             source,
             visibility,
