@@ -248,6 +248,22 @@ async fn a_worker_that_stops_takes_no_message_through_a_proxy_that_keeps_its_rec
 }
 
 #[tokio::test]
+async fn a_worker_warns_if_it_cannot_withdraw_its_receive() {
+    let fixture = fixture().await;
+    let mut worker = fixture.start("sh -c 'exec coracle queue work q -- true 2>errors'");
+    fixture.queue_has("length", 0).await;
+    fixture.queue_has("waiting", 1).await;
+
+    fixture.cluster.nodes[0].pause();
+    worker.signal(Signal::TERM);
+    assert_eq!(worker.code().await, Some(0));
+    fixture.cluster.nodes[0].resume();
+
+    let errors = fixture.read("errors");
+    assert!(errors.contains("messages may stay in flight"), "{errors}");
+}
+
+#[tokio::test]
 async fn a_worker_receives_and_acknowledges_in_batches() {
     let fixture = fixture().await;
     let node = &fixture.cluster.nodes[0];

@@ -242,7 +242,12 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
     let end = Instant::now() + CLOSE_TIMEOUT;
     inbox.feed().close().await;
     drop(receiving);
-    let _ = tokio::time::timeout_at(end, client.close()).await;
+    if !matches!(tokio::time::timeout_at(end, client.close()).await, Ok(Ok(()))) {
+        report!(
+            "coracle: warning: the cluster has not confirmed that the worker has left, so messages may stay in flight \
+             until their deliveries end"
+        );
+    }
     result
 }
 
