@@ -1,4 +1,4 @@
-//! Creates, changes, seeks and deletes [subscriptions](super::subscription).
+//! Creates, changes, seeks and deletes [subscriptions](mod@super::subscription).
 
 use std::collections::BTreeSet;
 
