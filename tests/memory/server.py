@@ -76,10 +76,11 @@ class Server:
         return peak
 
     def disk(self) -> int:
+        """Returns the allocated bytes. The length of redb's file doubles at times, and its new part is sparse."""
         total = 0
         for path in (self.node.directory / self.node.name).rglob("*"):
             with contextlib.suppress(FileNotFoundError):
-                total += path.stat().st_size
+                total += path.stat().st_blocks * 512
         return total
 
     def _status(self, field: str) -> int:
