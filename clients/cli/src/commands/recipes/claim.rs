@@ -249,7 +249,17 @@ async fn run(
 /// that the claim had been lost.
 async fn release(guard: ClaimGuard) -> Result<(), Error> {
     // After the claim's validity ends, a response cannot distinguish a revoked claim from one that has since expired.
-    match tokio::time::timeout(RELEASE_TIMEOUT.min(guard.valid_for()), guard.release()).await {
+    let limit = RELEASE_TIMEOUT.min(guard.valid_for());
+
+    // A reported loss also ends the validity, so this check must follow the reading above.
+    if let Err(lost @ Error::ClaimLost { reason: LossReason::Revoked | LossReason::Expired, .. }) =
+        guard.check()
+    {
+        let _ = tokio::time::timeout(RELEASE_LOST_TIMEOUT, guard.release()).await;
+        return Err(lost);
+    }
+
+    match tokio::time::timeout(limit, guard.release()).await {
         Ok(Ok(())) => {}
         Ok(Err(lost @ (Error::ClaimLost { .. } | Error::SessionLost(_)))) => return Err(lost),
         Ok(Err(error)) => report!("coracle: cannot release the claim; it will expire with its TTL: {error}"),
@@ -362,7 +372,37 @@ pub fn default_owner() -> String {
 
 #[cfg(test)]
 mod tests {
+    use coracle_client::Coracle;
+    use coracle_server::{Config, Server};
+
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_loss_that_is_detected_between_the_exit_and_the_release_fails_the_release() {
+        let data = tempfile::tempdir().unwrap();
+        let mut config = Config::default();
+        config.data = data.path().join("data");
+        config.listen = "127.0.0.1:0".parse().unwrap();
+        config.peer_listen = "127.0.0.1:0".parse().unwrap();
+        config.segment_bytes = Some("1MiB".parse().unwrap());
+        let server = Server::start(config).await.unwrap();
+        let client = Coracle::builder().endpoints([format!("http://{}", server.address())]).build().unwrap();
+
+        for loss in [LossReason::Revoked, LossReason::Expired] {
+            let guard =
+                client.lock(format!("{loss:?}")).ttl(Duration::from_mins(10)).acquire().await.unwrap();
+            if loss == LossReason::Revoked {
+                client.locks().break_holds(guard.name(), "test").await.unwrap();
+            } else {
+                client.sessions().close(guard.session().id()).await.unwrap();
+            }
+            guard.lost().await;
+
+            let result = release(guard).await;
+            assert!(matches!(result, Err(Error::ClaimLost { .. })), "{loss:?}: {result:?}");
+        }
+        server.stop().await;
+    }
 
     #[test]
     fn grace_period_is_at_most_a_third_of_the_ttl() {
