@@ -76,7 +76,7 @@ class Server:
         return peak
 
     def disk(self) -> int:
-        """Returns the allocated bytes. The length of redb's file doubles at times, and its new part is sparse."""
+        """Returns the allocated bytes, because redb's sparse file grows by doubling its length."""
         total = 0
         for path in (self.node.directory / self.node.name).rglob("*"):
             with contextlib.suppress(FileNotFoundError):
