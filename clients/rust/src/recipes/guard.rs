@@ -136,21 +136,33 @@ impl ClaimGuard {
         let held = self.check();
         // Closing a dedicated session would also release the claim, but would not report whether the token was current.
         let released = self.handle.end().await;
+        let loss = released.as_ref().err().and_then(reported_loss);
+
         if self.own_session {
-            self.session.close_after(released.as_ref().err()).await;
-        }
-        held?;
-        let reason = match released.as_ref().err().and_then(Error::error_code) {
-            Some(ErrorCode::NotHolder | ErrorCode::NotLeader | ErrorCode::ClaimEnded) => LossReason::Revoked,
-            Some(ErrorCode::SessionExpired | ErrorCode::SessionNotFound | ErrorCode::EpochChanged) => {
-                LossReason::Expired
+            if held.is_ok() && loss.is_some() {
+                // Only the result tells the caller of this loss, so a stalled close must not delay it.
+                self.session.close_later();
+            } else {
+                self.session.close_after(released.as_ref().err()).await;
             }
-            _ => return released,
-        };
-        Err(Error::ClaimLost { name: self.claim.name, reason })
+        }
+
+        held?;
+        loss.map_or(released, |reason| Err(Error::ClaimLost { name: self.claim.name, reason }))
     }
 
     fn loss_error(&self, reason: LossReason) -> Error {
         Error::ClaimLost { name: self.claim.name.clone(), reason }
+    }
+}
+
+/// Returns how a claim had ended, if that is why its release has failed.
+fn reported_loss(error: &Error) -> Option<LossReason> {
+    match error.error_code()? {
+        ErrorCode::NotHolder | ErrorCode::NotLeader | ErrorCode::ClaimEnded => Some(LossReason::Revoked),
+        ErrorCode::SessionExpired | ErrorCode::SessionNotFound | ErrorCode::EpochChanged => {
+            Some(LossReason::Expired)
+        }
+        _ => None,
     }
 }

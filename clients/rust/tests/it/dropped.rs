@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
-use coracle_client::{Coracle, Instance};
+use coracle_client::{Coracle, Error, Instance};
 use coracle_test_support::wait;
 use futures::FutureExt;
 
@@ -106,6 +106,22 @@ async fn dropped_release_completes_before_the_next_claim() {
     let _again = lock.acquire().await.unwrap();
     let lines = server.lines();
     assert!(lines[2..5].iter().all(|line| line.contains("/release")), "{lines:?}");
+}
+
+#[tokio::test]
+async fn a_release_reports_a_loss_without_waiting_for_its_session_to_close() {
+    for code in [ErrorCode::NotHolder, ErrorCode::SessionExpired] {
+        let (server, client) = start(move |request| {
+            let release = request.target.contains("/release").then(|| Reply::problem(code));
+            release.or_else(|| (request.method == "DELETE").then_some(Reply::Hang))
+        })
+        .await;
+        let guard = client.lock("x").acquire().await.unwrap();
+
+        let released = tokio::time::timeout(Duration::from_secs(5), guard.release()).await;
+        assert!(matches!(released, Ok(Err(Error::ClaimLost { .. }))), "{released:?}");
+        request(&server, "DELETE /v1/sessions").await;
+    }
 }
 
 #[tokio::test]
