@@ -1,10 +1,14 @@
 //! Tests that a command is stopped with exit code 125 if, and only if, its claim is lost.
 
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use coracle_test_support::wait;
 use rustix::process::Signal;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
+use tokio::net::{TcpListener, TcpStream};
 
 use super::fixture::{Process, Scene, children, gone, is_gone, is_stopped, send};
 
@@ -60,6 +64,66 @@ async fn broken_lock_never_exits_with_0() {
     let mut lock = fixture.start("coracle lock x --ttl 10m -- coracle lock break x --reason test");
     assert_eq!(lock.code().await, Some(125));
     assert!(fixture.read("said").contains("reason=test"));
+}
+
+/// Starts a proxy that withholds the first `releases` releases, and all reads, so that no stream reports a loss.
+async fn proxy_that_withholds(fixture: &Scene, releases: usize) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let node = fixture.cluster.nodes[0].url().replace("http://", "");
+    let seen = Arc::new(AtomicUsize::new(0));
+
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (mut requests, mut to_client) = client.into_split();
+            let (mut responses, mut to_node) = TcpStream::connect(&node).await.unwrap().into_split();
+            tokio::spawn(async move { copy(&mut responses, &mut to_client).await });
+
+            let seen = Arc::clone(&seen);
+            tokio::spawn(async move {
+                let mut buffer = vec![0; 4096];
+                while let length @ 1.. = requests.read(&mut buffer).await? {
+                    let text = String::from_utf8_lossy(&buffer[..length]);
+                    let is_release = text.contains("/release");
+                    if text.starts_with("GET /v1/")
+                        || (is_release && seen.fetch_add(1, Ordering::Relaxed) < releases)
+                    {
+                        return copy(&mut requests, &mut sink()).await.map(drop);
+                    }
+                    to_node.write_all(&buffer[..length]).await?;
+                }
+                Ok(())
+            });
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn an_unanswered_release_does_not_hide_a_loss() {
+    let fixture = Scene::new().await;
+    fixture.script("break", "coracle lock break $CORACLE_LOCK_NAME --reason test");
+    fixture.script("close", "coracle session delete $CORACLE_LOCK_SESSION");
+    fixture.script("keep", "exit 7");
+
+    // With the long TTL only the retry finds the loss, and with the short one only a renewal does.
+    let cases = [
+        ("break", "10m", 1, 125),
+        ("break", "9s", usize::MAX, 125),
+        ("close", "9s", usize::MAX, 125),
+        ("keep", "9s", usize::MAX, 7),
+    ];
+    let mut running = Vec::new();
+    for (job, ttl, releases, code) in cases {
+        let url = proxy_that_withholds(&fixture, releases).await;
+        let name = format!("{job}-{ttl}");
+        let lock = fixture.start(&format!("coracle -u {url} lock {name} --ttl {ttl} -- ./{job}"));
+        running.push((name, lock, code));
+    }
+
+    for (name, mut lock, code) in running {
+        assert_eq!(lock.code().await, Some(code), "{name}");
+    }
 }
 
 #[tokio::test]

@@ -2,10 +2,12 @@
 
 use std::convert::Infallible;
 use std::ffi::OsString;
+use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::Span;
-use coracle_client::{Acquire, ClaimGuard, Error, LossReason, Session, default_session_name};
+use coracle_client::{Acquire, ClaimGuard, Error, LossReason, Session, SessionState, default_session_name};
+use futures::{FutureExt, StreamExt};
 use serde::Serialize;
 
 use crate::args::guesses;
@@ -15,9 +17,9 @@ use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{CLAIM_LOST, CONDITION_FAILED, Failure, INTERRUPTED, WAIT_TIMED_OUT};
 
-/// How long to try to release a claim after its command exits. This allows for a leader election. If the release
-/// does not succeed, the claim expires with its TTL.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to try to release a claim after its command exits. This allows for a leader election, and for the retry
+/// of an unanswered attempt, whose response shows whether the claim was lost. Otherwise the claim expires with its TTL.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The release timeout for a claim that is almost certainly lost. Releasing it only spares the next waiter some time.
 const RELEASE_LOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to search the history for the reason of a break.
@@ -198,6 +200,18 @@ impl Grant {
         Self { family, name: guard.name().to_owned(), token: guard.token() }
     }
 
+    /// Returns the loss that a renewal has named. A missing hold does not count, because a release also removes it.
+    fn reported_loss(&self, session: &Session) -> Option<LossReason> {
+        if session.state() == SessionState::Lost(LossReason::Expired) {
+            return Some(LossReason::Expired);
+        }
+
+        let mut losses = pin!(session.losses());
+        std::iter::from_fn(|| losses.next().now_or_never().flatten())
+            .any(|lost| lost.family == self.family && lost.token == Some(self.token))
+            .then_some(LossReason::Revoked)
+    }
+
     /// Reports who broke the claim and why. Only the history records that, so nothing is printed if it cannot be read.
     async fn report_break(&self, connection: &Connection, loss: LossReason) {
         let LossReason::Revoked = loss else { return };
@@ -259,16 +273,21 @@ async fn release(guard: ClaimGuard) -> Result<(), Error> {
         return Err(lost);
     }
 
-    match tokio::time::timeout(limit, guard.release()).await {
-        Ok(Ok(())) => {}
+    let grant = Grant::of(&guard);
+    let session = guard.session().clone();
+    let cause = match tokio::time::timeout(limit, guard.release()).await {
+        Ok(Ok(())) => return Ok(()),
         Ok(Err(lost @ (Error::ClaimLost { .. } | Error::SessionLost(_)))) => return Err(lost),
-        Ok(Err(error)) => report!("coracle: cannot release the claim; it will expire with its TTL: {error}"),
-        Err(_) => {
-            report!(
-                "coracle: cannot release the claim; it will expire with its TTL: no node responded in time"
-            );
-        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no node responded in time".to_owned(),
+    };
+
+    if let Some(reason) = grant.reported_loss(&session) {
+        return Err(Error::ClaimLost { name: grant.name, reason });
     }
+    report!(
+        "coracle: cannot confirm the release; if the claim is still held, it will expire with its TTL: {cause}"
+    );
     Ok(())
 }
 
