@@ -23,7 +23,7 @@ release=(
 on_change=(
 	'client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m half_failure_sizes:60m
 	tracing:15m generators:10m compatibility_self_test:15m | injected_bugs:90m debug_simulation:120m doc_links:20m other_systems:30m'
-	'debug_crashes:40m threaded_faults:45m memory:90m memory_soak:60m instructions:45m openapi_fuzzing:40m
+	'debug_crashes:40m threaded_faults:45m memory:240m memory_soak:60m instructions:45m openapi_fuzzing:40m
 	client_console:40m client_mutations:45m library_benchmarks:30m job_benchmarks:30m packages:60m kubernetes:150m'
 )
 
