@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use coracle_examples::coracle_binary;
+use coracle_test_support::ports::is_free;
 use coracle_test_support::wait;
 
 use crate::page::{Block, Expectation, PageCommand, blocks};
@@ -59,13 +60,12 @@ fn ports() -> u16 {
     /// The last slot ends below the ephemeral port range.
     const SLOTS: u16 = 73;
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
     let slots = std::iter::repeat_with(|| NEXT.fetch_add(1, Ordering::Relaxed)).take(SLOTS.into());
     // Test runs that overlap begin at different slots.
     let start = u16::from(std::process::id().to_le_bytes()[0]);
     slots
         .map(|slot| 10_200 + (start + slot) % SLOTS * 300)
-        .find(|port| [0, 1, 100, 101, 200, 201].iter().all(|step| free(port + step)))
+        .find(|port| [0, 1, 100, 101, 200, 201].iter().all(|step| is_free(port + step)))
         .expect("free ports")
 }
 

@@ -4,8 +4,11 @@
 //! port belongs to the process that has locked its file, until that process exits.
 
 use std::fs::{File, OpenOptions};
-use std::net::TcpListener;
+use std::io;
+use std::net::Ipv4Addr;
 use std::sync::Mutex;
+
+use tokio::net::TcpSocket;
 
 const FIRST: u16 = 20_000;
 const COUNT: u16 = 10_000;
@@ -44,7 +47,7 @@ pub fn reserve_consecutive(length: u16) -> u16 {
     std::fs::create_dir_all(&folder).expect("the directory for port locks can be created");
     let take = |port: u16| {
         let file = OpenOptions::new().create(true).append(true).open(folder.join(port.to_string())).ok()?;
-        (file.try_lock().is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok()).then_some(file)
+        (file.try_lock().is_ok() && is_free(port)).then_some(file)
     };
     let (first, count) = range();
     let count = count - (length - 1);
@@ -59,4 +62,47 @@ pub fn reserve_consecutive(length: u16) -> u16 {
         }
     }
     panic!("no free port in the range starting at {first}");
+}
+
+/// Whether a server could listen on this port of 127.0.0.1 now. The port is not reserved.
+#[must_use]
+pub fn is_free(port: u16) -> bool {
+    probe(port).is_ok()
+}
+
+/// Binds a socket to the port as a server does, but does not listen.
+///
+/// A process that another thread forks meanwhile has a copy of the socket until it calls `exec`. If that socket listened, the
+/// server for which the port is meant could not open it.
+fn probe(port: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+
+    Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_port_with_a_listener_is_not_free() {
+        let port = reserve();
+        assert!(is_free(port));
+
+        let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+        assert!(!is_free(port));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_probe_that_is_still_open_does_not_block_a_server() {
+        let port = reserve();
+        let _inherited = probe(port).unwrap();
+
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("the server can listen");
+    }
 }
