@@ -35,7 +35,7 @@ import (
 )
 
 // Version is the version of this module.
-const Version = "0.1.7"
+const Version = "0.1.8"
 
 // closeTimeout limits how long shutting down waits for canceled blocks and for the cluster.
 const closeTimeout = 5 * time.Second

@@ -4,7 +4,7 @@
 
   <groupId>coracle</groupId>
   <artifactId>coracle-client</artifactId>
-  <version>0.1.7</version>
+  <version>0.1.8</version>
   <name>Coracle client</name>
   <description>Locks, queues, service discovery and a key-value store on a Coracle cluster.</description>
   <licenses>

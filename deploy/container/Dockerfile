@@ -1,5 +1,5 @@
 # Run from the repository root:
-#   docker build -f deploy/container/Dockerfile --build-arg CORACLE_COMMIT=$(git rev-parse HEAD) -t coracle:0.1.7 .
+#   docker build -f deploy/container/Dockerfile --build-arg CORACLE_COMMIT=$(git rev-parse HEAD) -t coracle:0.1.8 .
 
 # Rust on Alpine links statically.
 FROM docker.io/library/rust:1.100-alpine AS build

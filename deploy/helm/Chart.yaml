@@ -1,5 +1,5 @@
 apiVersion: v2
 name: coracle
 description: A coordination service with locks, elections, queues and keys
-version: 0.1.7
-appVersion: 0.1.7
+version: 0.1.8
+appVersion: 0.1.8

@@ -2,7 +2,7 @@
 
 # The name of all objects. Empty means the name of the release. Set it in a subchart, but never change it: the volumes are named after it.
 fullnameOverride: ""
-image: coracle:0.1.7
+image: coracle:0.1.8
 replicas: 3
 # The number of pods that bootstrap the cluster, if all of them are empty. Do not change it when you scale.
 # Set it to 0 after the installation if the loss of all volumes must never start an empty cluster.

@@ -82,7 +82,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: "coracle"}
       containers:
         - name: coracle
-          image: "coracle:0.1.7"
+          image: "coracle:0.1.8"
           args: [serve]
           env:
             - name: POD_NAME

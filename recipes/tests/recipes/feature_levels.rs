@@ -27,7 +27,7 @@ use crate::feature_levels::generator::Generator;
 use crate::feature_levels::recording::{Entry, added_entries, entries, file, runs};
 
 /// The highest level of a release. Its rules must not change, even while it is still the newest level.
-const RELEASED: FeatureLevel = FeatureLevel(11);
+const RELEASED: FeatureLevel = FeatureLevel(12);
 
 /// Applies a whole recording, and returns two bytes of the state hash after each entry.
 fn replay(entries: &[Entry], level: FeatureLevel) -> Vec<[u8; 2]> {

@@ -3,7 +3,7 @@ module coracle.invalid/bench/jobs
 go 1.27.0
 
 require (
-	coracle.invalid/client v0.1.7
+	coracle.invalid/client v0.1.8
 	github.com/nats-io/nats.go v1.56.0
 	github.com/rabbitmq/amqp091-go v1.17.0
 	golang.org/x/sync v0.25.0

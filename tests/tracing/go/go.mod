@@ -3,7 +3,7 @@ module coracle.invalid/tests/tracing
 go 1.27
 
 require (
-	coracle.invalid/client v0.1.7
+	coracle.invalid/client v0.1.8
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
 	go.opentelemetry.io/otel/trace v1.48.0

@@ -3,7 +3,7 @@ module coracle.invalid/client/adapters/grpc
 go 1.27
 
 require (
-	coracle.invalid/client v0.1.7
+	coracle.invalid/client v0.1.8
 	google.golang.org/grpc v1.86.0
 )
 

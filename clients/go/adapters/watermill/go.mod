@@ -3,7 +3,7 @@ module coracle.invalid/client/adapters/watermill
 go 1.27
 
 require (
-	coracle.invalid/client v0.1.7
+	coracle.invalid/client v0.1.8
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/stretchr/testify v1.12.1
 )

@@ -4,7 +4,7 @@
 
   <groupId>coracle</groupId>
   <artifactId>coracle-spring-boot-starter</artifactId>
-  <version>0.1.7</version>
+  <version>0.1.8</version>
   <name>Coracle Spring Boot starter</name>
   <description>Configuration, service discovery, registration, locks and a health indicator on a Coracle cluster.</description>
   <licenses>

@@ -41,7 +41,7 @@
     <dependency>
       <groupId>coracle</groupId>
       <artifactId>coracle-spring-boot-starter</artifactId>
-      <version>0.1.7</version>
+      <version>0.1.8</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.cloud</groupId>
