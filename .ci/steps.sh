@@ -305,7 +305,7 @@ step_packages() {
 		deploy/checks/run
 }
 
-inputs[kubernetes]="$deployed docs/operations/kubernetes*.md"
+inputs[kubernetes]="$deployed docs/operations/kubernetes.md"
 step_kubernetes() {
 	install_packages iproute2 procps openssl binutils busybox iptables bind9-dnsutils libdevmapper1.02.1 liblua5.3-0 \
 		libopentracing-c-wrapper0 && with_release deploy/checks/run kubernetes

@@ -1,4 +1,4 @@
-# See docs/operations/kubernetes.md and docs/operations/kubernetes-values.md.
+# See docs/operations/kubernetes.md.
 
 # The name of all objects. Empty means the name of the release. Set it in a subchart, but never change it: the volumes are named after it.
 fullnameOverride: ""

@@ -21,8 +21,8 @@ INVALID = "invalid-on-purpose"
 
 
 def blocks(heading: str, language: str) -> list[str]:
-    """Return a section's code blocks in that language, from the Kubernetes pages or changelog."""
-    files = [*ROOT.glob("docs/operations/kubernetes*.md"), ROOT / "CHANGELOG.md"]
+    """Return a section's code blocks in that language, from the Kubernetes page or changelog."""
+    files = [ROOT / "docs/operations/kubernetes.md", ROOT / "CHANGELOG.md"]
     pages = "".join(it.read_text() for it in files)
     section = pages.split(f"## {heading}\n")[1].split("\n#")[0]
     found = [it.split("\n", 1) for it in section.split("```")[1::2]]
