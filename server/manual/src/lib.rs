@@ -2,7 +2,6 @@
 //! with its reference page, and the web console. They are embedded, so they are available without internet access.
 
 mod html;
-mod moved;
 mod reference;
 mod search;
 
@@ -39,13 +38,13 @@ pub fn front_page(search: Option<&str>) -> String {
     )
 }
 
-/// Renders a page. One that has moved is also found by its old name.
+/// Renders the page with the given name, such as `recipes/locks`.
 #[must_use]
 pub fn page(name: &str) -> Option<String> {
     if name == "reference/openapi" {
         return Some(reference::rendered().page.clone());
     }
-    let (name, text) = find(name).or_else(|| moved::find(name))?;
+    let (name, text) = find(name)?;
     Some(with_sidebar(title(text), &html::page(name, text)))
 }
 

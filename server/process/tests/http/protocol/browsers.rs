@@ -30,8 +30,8 @@ async fn links_stay_within_the_prefix_of_a_proxy() {
         ("/docs", ""),
         ("/docs?q=a/b", ""),
         ("/problems/lock_held", "../"),
-        ("/docs/ETCD.md", "../"),
-        ("/docs/problems/lock_held", "../../"),
+        ("/docs/quickstart.md", "../"),
+        ("/docs/reference/errors/lock_held", "../../../"),
         ("/docs/recipes/", "../../"),
         ("/docs/recipes/locks", "../../"),
     ] {
