@@ -1,4 +1,5 @@
-//! Keeps the bounded record of losses, which outlasts their evidence (ADR 0071). Requires feature level 11.
+//! Keeps the bounded record of losses, which outlasts their evidence (`docs/internals/design/message-retention.md`).
+//! Requires feature level 11.
 //!
 //! It lists the queues and subscriptions that have lost messages, and the services whose last instance expired or failed. A
 //! listed object exists even if nothing else would keep it. An entry stays until it is [dismissed](Dismiss), its object

@@ -14,7 +14,7 @@ use rcgen::{
 ///
 /// # Panics
 /// If a provider was already installed elsewhere.
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, which ADR 0007 accepts")]
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, which the design accepts")]
 pub fn install_crypto() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

@@ -1,4 +1,4 @@
-//! Checks that a name that axum exports means axum's type in `server/http` (ADR 0058).
+//! Checks that a name that axum exports means axum's type in `server/http` (`docs/internals/design/http-api.md`).
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! Checks that simulated code gets everything nondeterministic from `coracle_raft::runtime` (ADR 0021).
+//! Checks that simulated code gets everything nondeterministic from `coracle_raft::runtime`
+//! (`docs/internals/design/state-machine.md`).
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! The successors of [`Txn`] and [`Operation`], which can give a written key a deadline (ADR 0032).
+//! The successors of [`Txn`] and [`Operation`], which can give a written key a deadline.
 
 use serde::{Deserialize, Serialize};
 

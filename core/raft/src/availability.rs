@@ -1,4 +1,4 @@
-//! Judges by progress whether this node can serve, and whether it should lead (ADR 0039).
+//! Judges by progress whether this node can serve, and whether it should lead (`docs/internals/design/replication.md`).
 //!
 //! A heartbeat shows only that small packets pass in one direction. So `monitor` probes with real reads, and collects a
 //! `sample` several times a second. From the samples, `verdict` decides about outages, `stalls` measures what holds up a

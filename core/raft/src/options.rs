@@ -55,9 +55,11 @@ pub struct Options {
     /// applies. A member that is further behind receives a snapshot.
     pub keep_entries: u64,
     pub keep_bytes: u64,
-    /// The indexes of log entries to reject instead of applying them. Must be the same on all nodes (ADR 0016).
+    /// The indexes of log entries to reject instead of applying them. Must be the same on all nodes
+    /// (`docs/internals/design/state-machine.md`).
     pub refuse_entries: Vec<u64>,
-    /// Keeps the feature level from rising while this node is a member, so that a downgrade stays possible (ADR 0015).
+    /// Keeps the feature level from rising while this node is a member, so that a downgrade stays possible
+    /// (`docs/internals/design/state-machine.md`).
     pub holds_feature_level: bool,
     /// Whether a data directory that holds only other programs' files counts as empty.
     pub allows_foreign_files: bool,

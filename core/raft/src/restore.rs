@@ -1,9 +1,9 @@
 //! Restore and disaster recovery: creates a new cluster from the state of an old one. The source is a snapshot, or the
-//! data directory of a member whose cluster has lost its majority (ADR 0024).
+//! data directory of a member whose cluster has lost its majority (`docs/internals/design/membership.md`).
 //!
 //! The source is not modified. The new directory has a new cluster ID and a new key, so that old members do not
 //! accept it as a peer, and a new epoch, so that clients can tell the clusters apart. The directory holds the old
-//! state unchanged; the first leader begins the epoch (ADR 0033).
+//! state unchanged; the first leader begins the epoch (`docs/internals/design/membership.md`).
 
 mod epoch;
 mod source;

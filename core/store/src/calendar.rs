@@ -1,4 +1,4 @@
-//! Converts between log time and calendar time (ADR 0057).
+//! Converts between log time and calendar time (`docs/internals/design/time.md`).
 //!
 //! Log time measures durations, and never goes back. Calendar time is what the members' clocks show. They are equal
 //! until most of those clocks are set, which the leader records as a correction.

@@ -1,4 +1,4 @@
-//! Deletes plain keys when their deadlines pass (ADR 0064). Requires feature level 10.
+//! Deletes plain keys when their deadlines pass (`docs/internals/design/time.md`). Requires feature level 10.
 //!
 //! A deadline is part of its key's record, so it is replicated, hashed and backed up with the key. The index by time is
 //! derived from the records. [`crate::Action::Advance`] deletes a key for its deadline, unless an entry that uses the

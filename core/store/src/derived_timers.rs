@@ -1,4 +1,5 @@
-//! Indexes the timers that follow from the records of recipes, such as the visibility timeout of a delivery (ADR 0072).
+//! Indexes the timers that follow from the records of recipes, such as the visibility timeout of a delivery
+//! (`docs/internals/design/storage.md`).
 //!
 //! Such a timer has a key like any other, but no record. It costs no event, and exists for as long as its source does.
 

@@ -1,7 +1,8 @@
 //! Applies etcd's commands with etcd's semantics: nested transactions over ranges, leases and compaction.
 //!
 //! Requires feature level 5. etcd clients share keys and revisions with the native API. Unlike in the store's own
-//! operations, keys, values and ranges can have any size, and a lease is a session that uses no revision (ADR 0029).
+//! operations, keys, values and ranges can have any size, and a lease is a session that uses no revision
+//! (`docs/internals/design/etcd-and-dns.md`).
 
 mod lease;
 mod query;

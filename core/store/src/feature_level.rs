@@ -38,16 +38,14 @@ impl FeatureLevel {
     /// Level 8: history on disk, key versions, write rates and the results of health checks.
     pub const HISTORY_ARCHIVE: Self = Self(8);
     /// Level 9: compaction leaves no old value readable, the quota has a reserve, and clocks can be
-    /// corrected. `CHANGELOG.md` marks its changes with (9).
+    /// corrected.
     pub const STRICT_COMPACTION: Self = Self(9);
-    /// Level 10: sessions run out across leader changes, and keys can have deadlines. `CHANGELOG.md` marks
-    /// its changes with (10).
+    /// Level 10: sessions run out across leader changes, and keys can have deadlines.
     pub const SESSION_COUNTDOWN: Self = Self(10);
     /// Level 11: subscriptions can forward into queues, and no write uses a key after its deadline.
-    /// `CHANGELOG.md` marks its changes with (11).
     pub const FORWARDING: Self = Self(11);
     /// Level 12: the subscriptions of a queue forward together, and a backlog leaves an allowance for short
-    /// queues. `CHANGELOG.md` marks its changes with (12).
+    /// queues.
     pub const MERGED_FORWARDING: Self = Self(12);
     /// The highest level that this build supports.
     pub const NEWEST: Self = Self::MERGED_FORWARDING;

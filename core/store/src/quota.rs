@@ -1,4 +1,4 @@
-//! Enforces the storage quota and the byte limits of roles (ADR 0056).
+//! Enforces the storage quota and the byte limits of roles (`docs/internals/design/message-retention.md`).
 //!
 //! An operation asks for space before it writes. If that space is lacking, the entry still runs to its end, where it is
 //! judged by its net growth: another operation may have freed space, or the reserve beyond the quota may cover it.

@@ -1,4 +1,5 @@
-//! Carries the trace context of a request from its log entry to its change and its messages (ADR 0026).
+//! Carries the trace context of a request from its log entry to its change and its messages
+//! (`docs/internals/design/http-api.md`).
 //!
 //! The context follows the encoded command, where older versions ignore it. Only messages store it, so a change that was
 //! loaded from a checkpoint has none.

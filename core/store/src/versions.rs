@@ -1,5 +1,5 @@
-//! Keeps the last versions of each key under a versioned prefix, and rolls keys back to them (ADR 0047). Requires
-//! feature level 8.
+//! Keeps the last versions of each key under a versioned prefix, and rolls keys back to them
+//! (`docs/internals/design/storage.md`). Requires feature level 8.
 //!
 //! Versions are internal keys of [`ResourceType::VERSIONS`](crate::ResourceType::VERSIONS), written by the entry that
 //! changes the plain key. They are therefore in the quota, the state hash, checkpoints and backups like any other key,

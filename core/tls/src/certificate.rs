@@ -1,7 +1,7 @@
 //! Reads the fields of an X.509 certificate that rustls does not expose.
 //!
-//! The input is an operator's file or a certificate from the network. `x509-parser` parses it (ADR 0023), and none of
-//! its types appear in the public API.
+//! The input is an operator's file or a certificate from the network. `x509-parser` parses it
+//! (`docs/internals/design/security.md`), and none of its types appear in the public API.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;

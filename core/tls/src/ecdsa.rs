@@ -1,4 +1,5 @@
-//! Adds the ECDSA variants that ring lacks: SHA-512 on any curve, and the curve P-521 (ADR 0007).
+//! Adds the ECDSA variants that ring lacks: SHA-512 on any curve, and the curve P-521
+//! (`docs/internals/design/security.md`).
 //!
 //! The arithmetic is that of the `p256`, `p384` and `p521` crates. Every variant that ring supports stays with ring.
 

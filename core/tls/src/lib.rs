@@ -1,7 +1,8 @@
 //! This crate loads TLS certificates for Coracle's nodes and clients, decides which to trust, and explains failed
 //! handshakes.
 //!
-//! It knows nothing about sockets or command-line flags. rustls does the cryptography and chain building (ADR 0023).
+//! It knows nothing about sockets or command-line flags. rustls does the cryptography and chain building
+//! (`docs/internals/design/security.md`).
 
 mod algorithm;
 mod certificate;
@@ -42,13 +43,13 @@ impl From<rustls::Error> for TlsError {
     }
 }
 
-/// Returns the cryptography provider that every TLS configuration uses (ADR 0007).
+/// Returns the cryptography provider that every TLS configuration uses (`docs/internals/design/security.md`).
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { signature_verification_algorithms: *ecdsa::ALGORITHMS, ..ring_provider() })
 }
 
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, which ADR 0007 accepts")]
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, which the design accepts")]
 fn ring_provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }

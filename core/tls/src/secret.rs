@@ -1,4 +1,5 @@
-//! Authenticates cluster members with a shared secret, which TLS 1.3 proves without sending it (ADR 0031).
+//! Authenticates cluster members with a shared secret, which TLS 1.3 proves without sending it
+//! (`docs/internals/design/security.md`).
 //!
 //! An Ed25519 key is derived from the secret. Both sides present its public key as a raw key (RFC 7250), accept no
 //! other, and sign the handshake with it. An ALPN protocol name identifies which secret is in use. An eavesdropper can

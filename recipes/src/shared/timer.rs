@@ -7,7 +7,8 @@
 //! timers of anything that it removes.
 //!
 //! From feature level 11, the timers of deliveries are *derived*: the store computes their keys from the deliveries'
-//! records, and nothing sets or clears them. They fire in the same order as stored ones (ADR 0072).
+//! records, and nothing sets or clears them. They fire in the same order as stored ones
+//! (`docs/internals/design/storage.md`).
 
 mod turns;
 

@@ -1,4 +1,5 @@
-//! Forwards the messages of subscriptions into queues (ADR 0066). Requires feature level 11.
+//! Forwards the messages of subscriptions into queues (`docs/internals/design/message-retention.md`). Requires feature
+//! level 11.
 //!
 //! A publish does nothing for it. Instead, the `Advance` entries that fire timers also run a [`round`]: it examines the
 //! new publishes, and marks the subscriptions that they match as [`behind`]. Those of one queue are its [`feed`], and

@@ -1,5 +1,5 @@
 //! The operations of the etcd v3 API, with etcd's semantics. They share keys, revisions and sessions with the native
-//! API (ADR 0029).
+//! API (`docs/internals/design/etcd-and-dns.md`).
 //!
 //! An etcd member responds to a write after applying it, and clients rely on that when they then start a watch or a
 //! serializable read. A Coracle node may respond sooner. It therefore remembers the newest revision that it has

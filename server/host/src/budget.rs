@@ -1,4 +1,4 @@
-//! Divides a node's memory among everything that clients can make grow (ADR 0068).
+//! Divides a node's memory among everything that clients can make grow (`docs/internals/design/http-api.md`).
 //!
 //! A setting that the operator gives replaces its share, and leaves the others as they are. `tests/memory/run` measures
 //! the costs, and checks the sum.

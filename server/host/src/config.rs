@@ -388,7 +388,8 @@ impl Config {
         self.initial_cluster.0.iter().any(|member| member.name == self.name)
     }
 
-    /// Whether a node with an empty data directory tells its peers so while it tries to join (ADR 0059).
+    /// Whether a node with an empty data directory tells its peers so while it tries to join
+    /// (`docs/internals/design/membership.md`).
     #[must_use]
     pub fn waits_on_peer_port(&self) -> bool {
         self.auto_replace || (!self.join.is_empty() && !self.initial_cluster.0.is_empty())

@@ -1,4 +1,5 @@
-//! Encodes the OTLP messages that trace export needs, and queues spans for the collector (ADR 0026).
+//! Encodes the OTLP messages that trace export needs, and queues spans for the collector
+//! (`docs/internals/design/http-api.md`).
 
 mod messages;
 mod queue;

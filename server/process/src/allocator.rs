@@ -1,4 +1,5 @@
-//! Selects the allocator, and makes it return freed memory at once on a small node (ADR 0068).
+//! Selects the allocator, and makes it return freed memory at once on a small node
+//! (`docs/internals/design/http-api.md`).
 
 use std::env;
 use std::ffi::OsStr;

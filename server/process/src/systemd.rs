@@ -2,7 +2,7 @@
 //!
 //! A node is ready once a linearizable read has succeeded and it has rejoined the cluster. When a restart returns, it
 //! is therefore safe to restart the next member. An initial member with an empty directory is ready immediately,
-//! because the operator may start the other members only afterwards (ADR 0027).
+//! because the operator may start the other members only afterwards (`docs/internals/design/membership.md`).
 //!
 //! Sending never blocks. A message that the manager's socket cannot take is sent again later.
 

@@ -80,7 +80,7 @@ impl Access {
 
         let mut roots = RootCertStore::empty();
         roots.add(authority.der().clone())?;
-        #[allow(deprecated, reason = "the server uses ring, too (ADR 0007)")]
+        #[allow(deprecated, reason = "the server uses ring, too")]
         let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = config.with_root_certificates(roots).with_no_client_auth();

@@ -1,4 +1,5 @@
-//! Runs and supervises child commands. No other module of this program starts a process (see ADR 0020).
+//! Runs and supervises child commands. No other module of this program starts a process
+//! (`docs/internals/design/clients.md`).
 //!
 //! A command is a direct child of this process, the *supervisor*, and leads its own process group. That group outlives
 //! neither the supervisor nor its [`RunLease`], unless the command has already exited by itself.

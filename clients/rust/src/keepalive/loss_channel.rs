@@ -1,4 +1,5 @@
-//! Streams the changes to a client's own sessions, for the callers that wait for a loss (ADR 0065).
+//! Streams the changes to a client's own sessions, for the callers that wait for a loss
+//! (`docs/internals/design/clients.md`).
 //!
 //! It only brings renewals forward, and they decide what was lost. A channel that fails or lags therefore costs time, but
 //! no safety.

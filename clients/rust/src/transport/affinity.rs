@@ -1,4 +1,4 @@
-//! Keeps a client on one cluster when its endpoints lead to different ones (ADR 0034).
+//! Keeps a client on one cluster when its endpoints lead to different ones (`docs/internals/design/membership.md`).
 //!
 //! The first response chooses the cluster. Later requests name it in `Coracle-Cluster`, so a node of another cluster
 //! rejects them without executing them. The client then either tries the next endpoint or switches to that cluster:

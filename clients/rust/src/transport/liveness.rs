@@ -1,4 +1,5 @@
-//! Judges whether a route's node still responds, once for all calls, waits and streams (ADR 0065).
+//! Judges whether a route's node still responds, once for all calls, waits and streams
+//! (`docs/internals/design/clients.md`).
 //!
 //! Silence alone is no reason to move. If every node is slow, or this process is, repeating the requests elsewhere would
 //! only add load. A node therefore counts as silent only while another one responds.

@@ -1,4 +1,5 @@
-//! Credential rotation: what the client does when credentials that come from files are rejected (ADR 0040).
+//! Credential rotation: what the client does when credentials that come from files are rejected
+//! (`docs/internals/design/clients.md`).
 //!
 //! The files are reloaded after each rejection. An operator may revoke the old credential a moment before the new one
 //! is in place, so a client that has been accepted before also keeps trying for a grace period.

@@ -1,5 +1,5 @@
 /**
- * Keeps a client on one cluster when its endpoints lead to several (ADR 0034).
+ * Keeps a client on one cluster when its endpoints lead to several (`docs/internals/design/membership.md`).
  *
  * The first response chooses the cluster. Later requests name it, so a node of another cluster rejects them without
  * executing them. The client switches to that cluster immediately if it has a newer epoch, and otherwise only if it

@@ -1,5 +1,5 @@
 /**
- * Keeps a client with a single URL away from a silent node behind it (ADR 0069).
+ * Keeps a client with a single URL away from a silent node behind it (`docs/internals/design/clients.md`).
  *
  * The client cannot tell which node has an unanswered request. So when a member falls silent, it repeats all open
  * attempts. For a while, it then uses connections that have responded since, which cannot lead to that member.

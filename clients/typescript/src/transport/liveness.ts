@@ -1,4 +1,7 @@
-/** Judges once, for all calls, waits and streams of a route, whether its node still responds (ADR 0065). */
+/**
+ * Judges once, for all calls, waits and streams of a route, whether its node still responds
+ * (`docs/internals/design/clients.md`).
+ */
 
 import { platform } from '#platform';
 import { now, sleep } from '../clock.js';

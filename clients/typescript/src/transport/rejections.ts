@@ -1,6 +1,6 @@
 /**
  * Decides how long background work outlasts a 401. An operator may revoke a credential before its replacement is in
- * the file (ADR 0040).
+ * the file (`docs/internals/design/clients.md`).
  */
 
 import { now } from '../clock.js';

@@ -1,4 +1,5 @@
-//! Decides whether a node with an empty data directory, which could also join, may bootstrap (ADR 0059).
+//! Decides whether a node with an empty data directory, which could also join, may bootstrap
+//! (`docs/internals/design/membership.md`).
 //!
 //! It may if there was a moment at which every initial member was empty, and it already had this directory then. Either it
 //! observes that moment, or a member that has bootstrapped lists its directory.

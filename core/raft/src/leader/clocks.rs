@@ -1,4 +1,4 @@
-//! Polls the voters' wall clocks, and keeps calendar time with a majority of them (ADR 0057).
+//! Polls the voters' wall clocks, and keeps calendar time with a majority of them (`docs/internals/design/time.md`).
 //!
 //! Log time absorbs drift and the downtime of the whole cluster. Any other difference means that the clocks were set,
 //! and is committed as a correction, which moves no timer.

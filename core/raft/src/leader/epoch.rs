@@ -1,4 +1,5 @@
-//! The epoch of a restored cluster: its first leader begins it, before anything is served (ADR 0033).
+//! The epoch of a restored cluster: its first leader begins it, before anything is served
+//! (`docs/internals/design/membership.md`).
 //!
 //! The epoch is the next second by a majority of the wall clocks, and is proposed only once that second has started. So
 //! a cluster that starts later gets a greater one, even from the same backup and the same command line.

@@ -1,4 +1,5 @@
-//! Starts an election as soon as a quorum sees that the leader's process has exited (ADR 0062).
+//! Starts an election as soon as a quorum sees that the leader's process has exited
+//! (`docs/internals/design/replication.md`).
 //!
 //! Of those voters, the one with the longest log acts as if the leader had transferred leadership to it. The others then vote
 //! without waiting for the leader's lease. It is an ordinary Raft election, so wrong evidence cannot affect safety.

@@ -1,4 +1,5 @@
-//! Replaces a member that has lost its disk with the empty node that now runs at its address (ADR 0059).
+//! Replaces a member that has lost its disk with the empty node that now runs at its address
+//! (`docs/internals/design/membership.md`).
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Admits a node that asks through the peer port for the place that `etcdctl member add` has reserved (ADR 0053).
+//! Admits a node that asks through the peer port for the place that `etcdctl member add` has reserved
+//! (`docs/internals/design/etcd-and-dns.md`).
 //!
 //! The request carries no access token, because the reservation was authorized. So it adds no member, and changes only a
 //! reserved one.

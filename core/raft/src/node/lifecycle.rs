@@ -227,7 +227,8 @@ fn peer_client(identity: &NodeIdentity, options: &Options, tracker: Arc<PeerTrac
     peers
 }
 
-/// Builds openraft's configuration. ADR 0001 explains the values that differ from openraft's defaults.
+/// Builds openraft's configuration. `docs/internals/design/replication.md` explains the values that differ from
+/// openraft's defaults.
 fn config(timing: Timing) -> Config {
     Config {
         cluster_name: "coracle".into(),

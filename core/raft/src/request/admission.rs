@@ -1,4 +1,4 @@
-//! Decides whether the leader accepts a write (ADR 0067).
+//! Decides whether the leader accepts a write (`docs/internals/design/replication.md`).
 //!
 //! This is the only place where a slow disk holds back a leader's clients. Once an entry is committed, reads and renewals
 //! wait until it is applied, so applying must not wait for anything.

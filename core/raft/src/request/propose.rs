@@ -209,7 +209,7 @@ impl NodeInner {
     /// Passes queued proposals to Raft in batches, forever. Proposals that arrive together share one log write.
     ///
     /// A node with peers lingers for the clients that it has just responded to, if they tend to send their next write
-    /// immediately (ADR 0014).
+    /// immediately (`docs/internals/design/replication.md`).
     pub async fn run_proposal_batcher(&self) {
         let mut linger = LingerPolicy::default();
         let mut handed = 0;

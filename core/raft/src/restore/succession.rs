@@ -1,4 +1,4 @@
-//! Stops a cluster that a restore or recovery has replaced (ADR 0033).
+//! Stops a cluster that a restore or recovery has replaced (`docs/internals/design/membership.md`).
 //!
 //! The successor is passive: it never dials the old members, and only responds when they dial it as a peer. An old
 //! member that gets this response, or learns of it from another member, decides as follows:

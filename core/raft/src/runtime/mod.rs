@@ -4,7 +4,8 @@
 //! the feature `simulation`; without it, the choice is made at compile time. Monotonic time needs no wrapper: it is
 //! `tokio::time::Instant`, whose clock the simulation controls.
 //!
-//! `tests/tidy` checks that this crate and `server/app` do not bypass this module (ADR 0021).
+//! `tests/tidy` checks that this crate and `server/app` do not bypass this module
+//! (`docs/internals/design/state-machine.md`).
 
 pub(crate) mod batch;
 pub mod files;

@@ -1,8 +1,9 @@
 //! Detects a leader whose log contradicts the entries that this node has committed.
 //!
 //! Raft rules that out, so openraft takes committed entries to match without comparing them. It still happens if a
-//! member votes after losing data, and its peers cannot tell (ADR 0017). This node may then hold the only copy of
-//! acknowledged writes. It must stop before it acknowledges anything, or the cluster would serve two states.
+//! member votes after losing data, and its peers cannot tell (`docs/internals/design/membership.md`). This node may
+//! then hold the only copy of acknowledged writes. It must stop before it acknowledges anything, or the cluster would
+//! serve two states.
 
 use std::sync::Arc;
 

@@ -37,7 +37,7 @@ pub struct StateMachine {
     disk: Arc<StateStorage>,
     /// See [`Options::max_state_beside_snapshot`].
     max_state_beside_snapshot: u64,
-    /// The indexes of log entries that are rejected instead of applied (ADR 0016).
+    /// The indexes of log entries that are rejected instead of applied (`docs/internals/design/state-machine.md`).
     skipped_entries: Vec<u64>,
     /// The data directory. `marked` is what its identity file is known to record.
     data: PathBuf,

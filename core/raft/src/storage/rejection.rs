@@ -1,4 +1,4 @@
-//! The file that keeps a rejected data directory out of consensus for good (ADR 0017).
+//! The file that keeps a rejected data directory out of consensus for good (`docs/internals/design/membership.md`).
 //!
 //! A supervisor restarts a node that has stopped itself, and the member that found the fault may then be down. So the node
 //! records the rejection before it exits. The file's existence is what counts, because a full disk may not take its text.

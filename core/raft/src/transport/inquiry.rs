@@ -1,4 +1,5 @@
-//! Asks a peer port what its node's data directory holds, also before that node is a member (ADR 0059).
+//! Asks a peer port what its node's data directory holds, also before that node is a member
+//! (`docs/internals/design/membership.md`).
 //!
 //! Like a [join request](super::join), an inquiry is the only frame of its connection.
 

@@ -1,4 +1,5 @@
-//! The request with which a new node takes a reserved place in a cluster through the peer port (ADR 0053).
+//! The request with which a new node takes a reserved place in a cluster through the peer port
+//! (`docs/internals/design/etcd-and-dns.md`).
 //!
 //! It is the only frame of its connection, and replaces the hello, because the node knows neither its ID nor the
 //! cluster's yet. The connection has passed peer authentication like any other.

@@ -1,4 +1,5 @@
-//! Tracks what arrives from a member, and tells whether its process has exited (ADR 0062).
+//! Tracks what arrives from a member, and tells whether its process has exited
+//! (`docs/internals/design/replication.md`).
 //!
 //! After an exit, the kernel closes the connections that the process had opened, and refuses new ones. A proxy that exits looks the same, so
 //! only an address that was reached without one counts.

@@ -1,4 +1,4 @@
-//! Applies the operations of several independent calls in one revision (ADR 0070).
+//! Applies the operations of several independent calls in one revision (`docs/internals/design/clients.md`).
 //!
 //! Either all of them succeed, and each gets the stored reply that it would have got alone, or the entry changes
 //! nothing. Its proposer then proposes them singly.

@@ -1,4 +1,5 @@
-//! Records who made a change and why its events happened, for readers of the history (ADR 0043).
+//! Records who made a change and why its events happened, for readers of the history
+//! (`docs/internals/design/storage.md`).
 //!
 //! No rule reads annotations. They are stored with their change and count towards the size of the history, so every
 //! replica must derive the same ones from a log entry.

@@ -1,4 +1,4 @@
-//! Defines epochs, the periods between two restores of a state (ADR 0024).
+//! Defines epochs, the periods between two restores of a state (`docs/internals/design/membership.md`).
 //!
 //! An epoch is identified by the second in which it began, and its revisions start at a number that grows with that
 //! second. So its revisions, fencing tokens and values derived from them exceed all that any cluster issued earlier. That

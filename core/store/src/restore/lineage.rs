@@ -1,4 +1,5 @@
-//! Records which clusters a restored state replaces, and whether its epoch has begun (ADR 0033).
+//! Records which clusters a restored state replaces, and whether its epoch has begun
+//! (`docs/internals/design/membership.md`).
 
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};

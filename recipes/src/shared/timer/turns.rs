@@ -1,7 +1,7 @@
 //! Chooses the timers that fire next while there is a backlog, so that one object's burst does not delay the others.
 //!
 //! The timers of one object with one deadline are adjacent keys, a *run*. One lookup skips a run, however long it is, so
-//! finding the objects with due timers needs no index and no state (ADR 0009).
+//! finding the objects with due timers needs no index and no state (`docs/internals/design/time.md`).
 
 use std::collections::{BTreeMap, VecDeque};
 

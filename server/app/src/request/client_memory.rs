@@ -1,4 +1,5 @@
-//! Counts the memory that clients occupy on a node, and decides whether more fits (ADR 0068).
+//! Counts the memory that clients occupy on a node, and decides whether more fits
+//! (`docs/internals/design/http-api.md`).
 //!
 //! Each purpose has a share that it can always use, so that a flood of one kind does not starve the others. Beyond their
 //! shares, all purposes borrow from the memory that was found spare when the process was last measured.

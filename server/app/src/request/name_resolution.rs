@@ -1,7 +1,8 @@
 //! Resolves the names in requests: to their normalized form, unless something is already stored under the exact bytes
 //! given.
 //!
-//! A name that is already normalized needs no read of the state. ADR 0022 explains why this node's state is sufficient.
+//! A name that is already normalized needs no read of the state. `docs/internals/design/state-machine.md` explains why
+//! this node's state is sufficient.
 
 use coracle_api::name::{fold, fold_prefix};
 use coracle_recipes::{self as recipes, exists};

@@ -1,4 +1,5 @@
-//! Limits how long a renewal waits for the update that it carries, which needs the disks (ADR 0067).
+//! Limits how long a renewal waits for the update that it carries, which needs the disks
+//! (`docs/internals/design/replication.md`).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Lets the writes of independent calls that arrive in one request share a log entry (ADR 0070).
+//! Lets the writes of independent calls that arrive in one request share a log entry
+//! (`docs/internals/design/clients.md`).
 //!
 //! If the state machine rejects that entry, nothing has changed, and each call proposes its own. So each has the result
 //! that it would have had alone.

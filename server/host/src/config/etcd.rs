@@ -1,4 +1,4 @@
-//! Configures a node from etcd's flags, `ETCD_*` variables or YAML file (ADR 0053).
+//! Configures a node from etcd's flags, `ETCD_*` variables or YAML file (`docs/internals/design/etcd-and-dns.md`).
 //!
 //! [`FLAGS`] lists every flag of etcd and its effect here. `input` and `file` collect the values as text, and `translate`
 //! turns them into Coracle's settings, which are then validated like any others.

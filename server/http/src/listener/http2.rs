@@ -1,4 +1,4 @@
-//! Serves HTTP/2 connections with the h2 library directly (ADR 0038).
+//! Serves HTTP/2 connections with the h2 library directly (`docs/internals/design/etcd-and-dns.md`).
 //!
 //! h2 stores each unread DATA frame and each unaccepted request at a cost of a few hundred bytes, and closes a
 //! connection that has too many. Ordinary gRPC clients reach those limits. So a connection reads at most

@@ -1,7 +1,7 @@
 //! Checks the `Host` header to prevent DNS rebinding, in which a web page points its own domain name at this node.
 //!
 //! Such a page cannot pass TLS, because the certificate lacks its name, and it has no credentials. So the check applies
-//! only to plain HTTP while authentication is disabled (ADR 0038).
+//! only to plain HTTP while authentication is disabled (`docs/internals/design/etcd-and-dns.md`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
 //! Implements the `Coracle-Silent` header, which tells a client behind a load balancer that some of its connections may
-//! lead to a frozen node (ADR 0069).
+//! lead to a frozen node (`docs/internals/design/clients.md`).
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! Determines which backups in a directory are earlier states of the same cluster incarnation (ADR 0034).
+//! Determines which backups in a directory are earlier states of the same cluster incarnation
+//! (`docs/internals/design/membership.md`).
 //!
 //! The cluster id is not enough: a cluster that is bootstrapped again from the same member list and token has the same
 //! id. From feature level 7 on, a backup records its incarnation. Older backups are classified by the rule that, within

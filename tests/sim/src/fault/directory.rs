@@ -1,8 +1,8 @@
 //! Faults that start a member on an empty, outdated or copied data directory. The member must do no harm until the
 //! operator replaces it.
 //!
-//! Peers detect such a directory from what they have recorded about the member (ADR 0017), so these faults wait until
-//! every peer has recorded a higher log index than the directory contains.
+//! Peers detect such a directory from what they have recorded about the member (`docs/internals/design/membership.md`),
+//! so these faults wait until every peer has recorded a higher log index than the directory contains.
 
 use std::path::Path;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Faults that take disks away from machines that can both bootstrap and join. No operator helps (ADR 0059).
+//! Faults that take disks away from machines that can both bootstrap and join. No operator helps
+//! (`docs/internals/design/membership.md`).
 
 use std::time::Duration;
 

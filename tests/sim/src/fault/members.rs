@@ -26,7 +26,7 @@ impl FaultContext {
     }
 
     /// Whether builds may be mixed. A cluster that has never stored anything moves to the newest feature level without
-    /// waiting for older builds (ADR 0015).
+    /// waiting for older builds (`docs/internals/design/state-machine.md`).
     pub(super) fn may_mix_builds(&self) -> bool {
         self.cluster.plan.build == FeatureLevel::NEWEST || self.cluster.world.ledger.borrow().revision().0 > 0
     }

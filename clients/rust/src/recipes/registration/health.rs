@@ -1,4 +1,5 @@
-//! Runs an instance's health check, and turns the results of its probes into a status (ADR 0045).
+//! Runs an instance's health check, and turns the results of its probes into a status
+//! (`docs/internals/design/recipes.md`).
 //!
 //! The check runs in its own task, so a probe that hangs cannot delay a renewal. It only publishes a [`CheckState`];
 //! the renewals send it.

@@ -1,4 +1,5 @@
-//! How a restored cluster describes itself to a node of another cluster that dials it (ADR 0033).
+//! How a restored cluster describes itself to a node of another cluster that dials it
+//! (`docs/internals/design/membership.md`).
 
 use coracle_store::{Epoch, Incarnation, Store};
 

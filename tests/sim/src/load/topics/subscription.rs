@@ -30,7 +30,7 @@ pub struct Subscription {
 impl Subscription {
     pub async fn make(client: &Client) -> Self {
         let rng = &client.rng;
-        // The model does not cover suspects, which need at least three deliveries (ADR 0050).
+        // The model does not cover suspects, which need at least three deliveries (`docs/internals/design/recipes.md`).
         let mode = if rng.chance(0.2) { Mode::Exclusive } else { Mode::Shared };
         let max_deliveries = rng.pick(&[0, 2, 2]);
         let it = Self { subject: rng.pick(&SUBJECTS), max_deliveries, mode };
