@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any
@@ -25,7 +26,7 @@ ACTIONS = {
         "header.",
         "set.",
         "extend",
-        "unescape",
+        "split",
         "cut_after",
         "buffer",
         "linger",
@@ -122,12 +123,8 @@ class Fault:
         line = self.rewrite_json(line) + b"\n"
         if self.options.get("extend"):
             return [json.dumps(_UNKNOWN).encode() + b"\n" + line]
-        if self.options.get("unescape"):
-            # Older servers do not escape these separators. The split is inside a UTF-8 sequence.
-            for separator in "\x85\u2028\u2029":
-                line = line.replace(b"\\u%04x" % ord(separator), separator.encode())
-            split = line.find("\u2028".encode()) + 1
-            return [line[:split], line[split:]] if split else [line]
+        if self.options.get("split") and (character := re.search(rb"[\x80-\xff]", line)):
+            return [line[: character.end()], line[character.end() :]]
         return [line]
 
     def _prefixed(self, prefix: str) -> dict[str, Any]:
@@ -139,7 +136,7 @@ class Fault:
 
 
 def _truncate_generations(received: dict[str, Any], count: int) -> None:
-    """Keeps the first items of a broadcast or of each batch, like a server before 0.1.6."""
+    """Keeps the first items of a broadcast or of each batch."""
     if "generation" in received and len(received["items"]) > count:
         received["more"] = True
         del received["items"][count:]
