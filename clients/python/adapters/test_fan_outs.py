@@ -1,45 +1,17 @@
-"""Large values and large chords, also beside the backend of release 0.1.4."""
+"""Large values and large chords."""
 
-import importlib
-import subprocess
-from collections.abc import Iterator
-from pathlib import Path
-
-import celery
 import pytest
 from celery import Celery, exceptions
 from celery.app.task import Context
 from cluster import DEADLINE, Cluster, wait_for
 from conftest import Deployment
 from kombu.exceptions import EncodeError
-from kombu.pools import ProducerPool
 
 from coracle_client import Coracle
 from coracle_client.celery import Backend
 from coracle_client.kv import Kv
 
 LARGE = "x" * 1_100_000
-
-
-@pytest.fixture(scope="module")
-def released_class(tmp_path_factory: pytest.TempPathFactory) -> Iterator[type[Backend]]:
-    """Imports the backend of 0.1.4 under another package name, without its transport."""
-    if celery.VERSION < (5, 7):
-        pytest.skip("release 0.1.4 needs Celery 5.7")
-    directory, root = tmp_path_factory.mktemp("release"), Path(__file__).parents[3]
-    tree = "f1fd6463:clients/python/src/coracle_client"
-    archive = subprocess.check_output(["git", "archive", "--prefix=released/", tree], cwd=root)
-    subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
-    (directory / "released/celery/__init__.py").write_text("")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.syspath_prepend(directory)
-        patch.setattr(ProducerPool, "acquire", ProducerPool.acquire)  # The import wraps it again.
-        yield importlib.import_module("released.celery.backend").Backend
-
-
-@pytest.fixture
-def released(released_class: type[Backend], app: Celery) -> Backend:
-    return released_class(app)
 
 
 def store_parent(app: Celery) -> None:
@@ -118,46 +90,3 @@ def test_a_chord_does_not_count_its_parts_for_each_part(
     assert len(counts) <= 15
     assert coracle.queue("celery.celery").show().length == 1
     assert not coracle.kv.keys("celery.", contains="chord/")
-
-
-@pytest.mark.parametrize("workers", ["noooooon", "nnnnnnno", "onononon", "ooooooon"])
-def test_old_and_new_workers_complete_a_chord_once(
-    app: Celery, released: Backend, coracle: Coracle, monkeypatch: pytest.MonkeyPatch, workers: str
-) -> None:
-    monkeypatch.setattr("coracle_client.celery.tally._MIN_SIZE", 1)
-    queue = coracle.queue("celery.celery")
-    queue.configure()
-    released.set_chord_size("g", len(workers) - 1)
-    released.add_to_chord("g", None)
-    for index, worker in enumerate(workers):
-        assert queue.show().length == 0
-        finish_part(released if worker == "o" else app.backend, index)
-    assert queue.show().length == 1
-    assert not coracle.kv.keys("celery.", contains="chord/")
-
-
-def test_old_and_new_clients_read_each_others_results(app: Celery, released: Backend) -> None:
-    released.mark_as_done("old", 1)
-    app.backend.mark_as_done("new", 2)
-    app.backend.mark_as_done("large", LARGE)
-    store_parent(app)
-    assert app.backend.get_result("old") == 1
-    assert [released.get_result(it) for it in ("new", "parent")] == [2, 7]
-    assert "upgrade" in str(released.get_result("large"))
-
-
-def test_old_and_new_clients_expire_each_others_results(
-    app: Celery, released: Backend, coracle: Coracle
-) -> None:
-    released._store.keep_sweeping = lambda *_: None
-    released.expires = app.backend.expires = -1
-    released.mark_as_done("old", 1)
-    assert app.backend.get_state("old") == "PENDING"
-    assert coracle.kv.keys("celery.")
-    app.backend.cleanup()
-    assert not coracle.kv.keys("celery.")
-
-    released.mark_as_started("new")
-    app.backend.mark_as_done("new", LARGE)
-    assert released.get_state("new") == "PENDING"
-    wait_for(lambda: not coracle.kv.keys("celery."))

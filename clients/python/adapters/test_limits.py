@@ -1,7 +1,5 @@
 """Workers at a full quota, and at the limits of their role."""
 
-import itertools
-import math
 import secrets
 import signal
 from collections.abc import Callable, Iterator
@@ -16,7 +14,6 @@ from conftest import Deployment
 from kombu.exceptions import EncodeError
 
 from coracle_client import Coracle
-from coracle_client.celery.store import Store
 from coracle_client.errors import ProblemError
 
 WAITS = "the worker waits for space"
@@ -105,7 +102,7 @@ def test_a_full_backlog_gets_its_results(
     results = [deployment.send("echo", it) for it in range(20)]
     for size in (200_000, 20_000, 0):
         until_full(partial(deployment.send, "echo", "x" * size, ignore_result=True))
-    if acks_late:  # Producers of 0.1.4 keep no headroom.
+    if acks_late:  # Other keys can take the headroom.
         limited.fill_with_keys()
     deployment.worker()
     assert ResultSet(results).get(DEADLINE) == list(range(20))
@@ -195,16 +192,6 @@ def test_the_main_process_waits_until_a_cold_shutdown(
     node.free()
     with pytest.raises(exceptions.TaskRevokedError):
         result.get(DEADLINE)
-
-
-def test_a_starting_worker_frees_indexed_results(limited: Limited, deployment: Deployment) -> None:
-    store, keys = Store(limited.client, "celery"), (f"celery.r/{it}" for it in itertools.count())
-    store.expiry._indexes_until = math.inf  # The server expires all other keys by itself.
-    store.keep_sweeping = lambda *_: None
-    for size in (300_000, 30_000, 3_000, 0):
-        until_full(lambda size=size: store.put_many([next(keys)], bytes(size), -1))
-    deployment.worker()
-    wait_for(lambda: not limited.client.kv.count("celery.r/"))
 
 
 def test_a_result_that_can_never_fit_fails(limited: Limited, deployment: Deployment) -> None:

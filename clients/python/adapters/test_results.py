@@ -1,7 +1,6 @@
 """The result backend. Celery's own suite, in `upstream`, covers the shapes of canvases."""
 
 import itertools
-import math
 import os
 import pickle
 import signal
@@ -14,10 +13,7 @@ from cluster import DEADLINE, Cluster, wait_for
 from conftest import Deployment
 
 from coracle_client import Coracle
-from coracle_client.celery.store import Store
-from coracle_client.errors import CoracleError, ProblemError
-from coracle_client.transport.request import Request
-from coracle_client.transport.response import Response
+from coracle_client.errors import CoracleError
 from coracle_client.transport.retry import Transport
 
 
@@ -49,19 +45,6 @@ def test_mget_returns_a_list_as_with_redis(app: Celery) -> None:
     assert [name for name, _ in backend.get_many(["b", "a"], interval=0, max_iterations=1)] == ["a"]
 
 
-def test_mget_can_still_be_read_by_key(app: Celery) -> None:
-    backend = app.backend
-    backend.mark_as_done("a", 7)
-    stored, missing = keys = [backend.get_key_for_task(it) for it in "ab"]
-    values, expected = backend.mget(keys), {stored: backend.get(stored), missing: None}
-    assert values[stored] == values[0] == values.get(stored) == expected[stored]
-    assert dict(values) == dict(values.items()) == expected
-    assert list(values.values()) == values
-    assert missing in values
-    assert "other" not in values
-    assert values.get("other", 1) == 1
-
-
 def test_a_repeated_task_counts_once_in_its_chord(app: Celery, coracle: Coracle) -> None:
     callback, sent = app.signature("workload.echo"), []
     coracle.queue("celery.celery").configure()
@@ -88,34 +71,23 @@ def test_each_write_sets_the_expiry_and_a_success_stays(app: Celery, coracle: Co
     assert coracle.kv.keys("celery.") == []
 
 
-def test_results_need_no_index_and_no_sweeper(app: Celery, coracle: Coracle) -> None:
+def test_every_key_has_a_deadline(app: Celery, coracle: Coracle) -> None:
     app.backend.mark_as_done("small", 1)
     app.backend.mark_as_done("large", "x" * 1_100_000)
     app.backend.set_chord_size("g", 2)
     entries = coracle.kv.list("celery.")
     assert len(entries) == 6
     assert all(it.expires_at for it in entries)
-    assert not app.backend._store._sweeping_pid
 
 
-def test_results_expire_on_a_server_without_deadlines(
-    app: Celery, coracle: Coracle, monkeypatch: pytest.MonkeyPatch
+def test_a_stored_result_without_a_deadline_expires_by_its_header(
+    app: Celery, coracle: Coracle
 ) -> None:
-    rejected, send = [], Transport.send
-
-    async def reject_deadlines(transport: Transport, request: Request) -> Response:
-        if b"expires_in" in (request.body or b""):
-            rejected.append(request)
-            detail = "then[0].expires_in: unknown field `expires_in`"
-            raise ProblemError({"code": "invalid_argument", "detail": detail, "effect": "none"})
-        return await send(transport, request)
-
-    monkeypatch.setattr(Transport, "send", reject_deadlines)
-    app.backend.expires = 1
-    app.backend.mark_as_done("large", "x" * 1_100_000)
-    app.backend.mark_as_done("small", 1)
-    assert len(rejected) == 1
-    wait_for(lambda: not coracle.kv.keys("celery."))
+    data = b'{"status": "SUCCESS", "result": 7}'
+    headers = {"live": b"099999999999.000", "kept": b"never", "expired": b"000000000001.000"}
+    for name, header in headers.items():
+        coracle.kv.put(app.backend.get_key_for_task(name), b"%s %s" % (header, data))
+    assert [app.backend.get_result(it) for it in headers] == [7, 7, None]
 
 
 @pytest.mark.parametrize("count", [1, 20])
@@ -125,7 +97,7 @@ def test_waiting_does_not_poll(app: Celery, monkeypatch: pytest.MonkeyPatch, cou
     monkeypatch.setattr(Transport, "send", lambda *it: requests.append(it) or send(*it))
 
     def on_interval() -> None:
-        counts.append(sum(".expiry" not in it[1].target for it in requests))  # Not the sweepers.
+        counts.append(len(requests))
         if len(counts) == 10:
             app.backend.store_result("t0", None, "PROGRESS")
             for result in results:
@@ -190,23 +162,6 @@ def test_a_timeout_of_zero_reads_once_as_with_redis(app: Celery) -> None:
         app.AsyncResult("t").get(timeout=0)
     app.backend.mark_as_done("t", 7)
     assert app.AsyncResult("t").get(timeout=0) == 7
-
-
-def test_a_stale_index_entry_deletes_no_live_value(
-    coracle: Coracle, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(Store, "keep_sweeping", lambda *_: None)
-    store = Store(coracle, "n")
-    store.expiry._indexes_until = math.inf
-    store.put_many([f"n.k/{it}" for it in [*range(40), "deleted"]], b"old", -5)
-    coracle.kv.delete("n.k/deleted")
-    for key, ttl in {"n.k/later": 999, "n.k/never": None, "n.k/twice": -1}.items():
-        store.update(key, lambda _: b"old", -5)
-        coracle.kv.delete(key)
-        store.update(key, lambda _: b"new", ttl)
-    store.sweep()
-    assert coracle.kv.keys("n.k/") == ["n.k/later", "n.k/never"]
-    assert coracle.kv.count("n.expiry/") == 1
 
 
 def test_only_a_worker_retries_beyond_the_timeout(

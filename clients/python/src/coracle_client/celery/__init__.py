@@ -13,7 +13,6 @@ except ModuleNotFoundError as error:
 
 from .advice import check_worker
 from .backend import Backend
-from .results import start_sweeping
 from .settings import SCHEMES
 from .transport import Transport
 
@@ -21,4 +20,3 @@ __all__ = ["Backend", "Transport"]
 
 TRANSPORT_ALIASES.update(dict.fromkeys(SCHEMES, f"{__name__}:Transport"))
 signals.worker_ready.connect(check_worker)
-signals.worker_ready.connect(start_sweeping)

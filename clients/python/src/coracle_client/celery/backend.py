@@ -23,7 +23,7 @@ from ..generated.models import Entry
 from ..runtime.background import log
 from .callers import on_behalf_of
 from .outages import publish_deadline
-from .results import Results, needs_upgrade, too_large
+from .results import Results, too_large
 from .tally import complete_size
 
 _MIN_CHORD_TTL = 7 * 86400
@@ -85,12 +85,7 @@ class Backend(Results):
 
         def store(state: str, result: Any) -> None:
             data = encode(state, result)
-            self._store.update(
-                prefix + name,
-                lambda old: None if old else data,
-                self._chord_ttl(),
-                lambda: encode(states.FAILURE, needs_upgrade(request.id)),
-            )
+            self._store.update(prefix + name, lambda old: None if old else data, self._chord_ttl())
 
         try:
             store(state, result)

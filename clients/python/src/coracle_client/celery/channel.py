@@ -146,7 +146,7 @@ class Channel(Topology):
 
     @reports_outages
     def _read_chunks(self, received: Received, reference: str) -> bytes | None:
-        received.prefixes = self.broker.store.chunks.prefixes(reference)
+        received.chunk_prefix = self.broker.store.chunks.prefix(reference)
         return self.broker.store.chunks.read(reference)
 
     def _check_open(self) -> None:

@@ -1,7 +1,6 @@
 """Keeps a worker's oversized task, such as the callback of a large chord, in chunks.
 
-The queue has only the reference. That is no kombu message, so a worker of 0.1.4 dead-letters it
-instead of running the task without its arguments.
+The queue has only the reference to the chunks.
 """
 
 from collections.abc import Callable

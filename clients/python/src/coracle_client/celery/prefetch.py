@@ -53,7 +53,7 @@ class Received:
     delivery: Delivery | None = None
     """`None` for a message from a topic."""
     tag: str = field(default_factory=lambda: str(uuid4()))
-    prefixes: list[str] = field(default_factory=list)
+    chunk_prefix: str | None = None
     """The keys to delete once the message is acknowledged."""
 
 
@@ -170,7 +170,7 @@ class Prefetch:
 
             async def settle() -> None:
                 await delivery.inbox.settle(delivery, verb, query)
-                for prefix in received.prefixes if verb == "ack" else ():
+                if verb == "ack" and (prefix := received.chunk_prefix):
                     await self.engine.keepalive.send(write("DELETE", "/v1/kv", {"prefix": prefix}))
 
             what = f"the {verb} to the {delivery.inbox.source}"

@@ -12,7 +12,7 @@ from uuid import uuid4
 from ..errors import ProblemError
 from ..generated import codes
 from ..txn import Txn
-from .deadlines import deadline_after
+from .deadlines import deadline_after, put_expiring
 from .store import Store
 
 _MAX_GROWTH = 60 * 1024
@@ -36,10 +36,9 @@ def fits_reserve(size: int, rejection: ProblemError) -> bool:
 def send_from_reserve(store: Store, namespace: str, size: int, send: Callable[[Txn], Txn]) -> None:
     """`send` adds a message of `size` bytes to a transaction."""
     key, deadline = f"{namespace}.reserved/{uuid4()}", deadline_after(_TTL)
-    filler, expiry = bytes(size + _OVERHEAD), store.expiry
-    expiry.write(lambda put: put(store.client.txn(), key, deadline, filler).commit())
+    put_expiring(store.client.txn(), key, deadline, bytes(size + _OVERHEAD)).commit()
     try:
-        send(store.client.txn().delete(key).delete(expiry.index_key(deadline, key))).commit()
+        send(store.client.txn().delete(key)).commit()
     except ProblemError:
         store.delete(key)
         raise

@@ -24,12 +24,9 @@ from .late_acks import commit_success
 from .settings import load_backend_settings
 from .space import is_full, warn_full
 from .store import Store
-from .value_list import ValueList
 from .waiting import Values, follow
 
 Meta = dict[str, Any]
-
-_MAX_STAND_IN = 16 * 1024
 
 _watched: ContextVar[Values | None] = ContextVar("coracle_watched_results", default=None)
 """Celery reads a result's parents at every interval of a wait. A watch has them already."""
@@ -48,19 +45,6 @@ def too_large(task_id: str, error: ProblemError) -> EncodeError:
         f"the result of the task {task_id} is too large for Coracle; store it elsewhere and "
         f"return a reference, or set result_compression: {error}"
     )
-
-
-def needs_upgrade(task_id: str) -> EncodeError:
-    """Returns the failure that release 0.1.4 reads in place of a result in chunks."""
-    return EncodeError(
-        f"the result of the task {task_id} is too large for Coracle's client 0.1.4; upgrade it"
-    )
-
-
-def start_sweeping(sender: Any, **details: Any) -> None:
-    """Receives the signal `worker_ready`. Indexed results may be left from before an upgrade."""
-    if isinstance(backend := sender.app.backend, Results):
-        backend._store.keep_sweeping(backend.expires or math.inf)
 
 
 class Results(KeyValueStoreBackend):  # type: ignore[misc]
@@ -115,17 +99,16 @@ class Results(KeyValueStoreBackend):  # type: ignore[misc]
         watched = _watched.get() or {}
         return watched[key] if key in watched else self._store.get(key)
 
-    def mget(self, keys: list[str]) -> ValueList:
-        return ValueList(keys, self._store.get_many(keys)[0])
+    def mget(self, keys: list[str]) -> list[bytes | None]:
+        """Returns a list as with Redis, because Airflow iterates over it."""
+        values, _ = self._store.get_many(keys)
+        return [values[key] for key in keys]
 
     def set(self, key: str, value: str | bytes) -> None:
         self._store.update(key, lambda _: ensure_bytes(value), self.expires)
 
     def delete(self, key: str) -> None:
         self._store.delete(key)
-
-    def cleanup(self) -> None:
-        self._store.sweep()
 
     def _store_result(
         self,
@@ -158,25 +141,9 @@ class Results(KeyValueStoreBackend):  # type: ignore[misc]
             self.get_key_for_task(task_id),
             lambda old: None if old and self.decode(old)["status"] == states.SUCCESS else data,
             self.expires,
-            stand_in=lambda: self._stand_in(meta),
             commit=lambda txn: commit_success(txn, task_id, succeeded, self._settings),
             waits=meta["status"] != states.STARTED,  # Running the task may be what frees space.
         )
-
-    def _stand_in(self, meta: Meta) -> bytes:
-        """Omits the children if that is enough, and otherwise the result too."""
-        data: bytes
-        if meta["children"]:
-            data = ensure_bytes(self.encode({**meta, "children": []}))
-            if len(data) <= _MAX_STAND_IN:
-                return data
-        brief = {it: meta[it] for it in ("task_id", "status", "date_done")}
-        brief.update(result=None, traceback=None, children=[])
-        if meta["status"] in states.READY_STATES:
-            failure = self.prepare_exception(needs_upgrade(meta["task_id"]))
-            brief.update(status=states.FAILURE, result=failure)
-        data = ensure_bytes(self.encode(brief))
-        return data
 
     def wait_for_pending(
         self, result: Any, callback: Any = None, propagate: bool = True, **options: Any

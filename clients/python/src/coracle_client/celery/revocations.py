@@ -67,13 +67,10 @@ class Revocations:
     @cached_property
     def _mirror(self) -> Mapping[str, Value]:
         try:
-            mirror = self._store.client.kv.mirror(self._prefix)
+            return self._store.client.kv.mirror(self._prefix)
         except ProblemError as error:
             self._tolerate_denial(error)
             return {}
-        if mirror:
-            self._store.keep_sweeping()
-        return mirror
 
     def _keys(self, stamps: Iterable[tuple[str | None, Any]]) -> list[str]:
         """The stamp `None` is the task's ID. A stamp can be longer than a key."""

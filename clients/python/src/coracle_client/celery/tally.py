@@ -1,9 +1,9 @@
 """Tells whether a chord's header is complete, without counting its parts for each part.
 
-A counter would miss the parts that workers of 0.1.4 store. But each part takes a revision, so if
-600 parts are missing at revision 1,000, the header is not complete before revision 1,600. The key
-`tally` has the revision of any earlier count minus that count, and so gives this bound to all
-workers. The number of counts then grows with the logarithm of the header's size.
+Each part takes a revision, so if 600 parts are missing at revision 1,000, the header is not
+complete before revision 1,600. The key `tally` has the revision of any earlier count minus that
+count, and so gives this bound to all workers. The number of counts then grows with the logarithm
+of the header's size.
 """
 
 from ..errors import ProblemError

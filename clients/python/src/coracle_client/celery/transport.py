@@ -41,7 +41,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.declared: dict[str, Declaration] = {}
         self._wakeups: dict[int, Wakeup] = {}
         self._turn = 0
-        # Workers then exchange their event clocks, and the revocations that older clients sent.
+        # Workers then exchange their event clocks, and the revocations that they have seen.
         if mingle := sys.modules.get("celery.worker.consumer.mingle"):
             mingle.Mingle.compatible_transports.add(self.driver_type)
 
