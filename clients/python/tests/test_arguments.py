@@ -106,9 +106,23 @@ def test_durations(duration, sent):
     assert milliseconds(duration) == sent
 
 
-def test_inline_json_from_an_older_server_is_never_guessed():
-    assert read_value({"value": "a", "content_type": "text/plain"}).data == b"a"
-    assert read_value({"value": 1, "exact_base64": "MQo=", "content_type": "x/json"}).data == b"1\n"
+@pytest.mark.parametrize(
+    ("code", "detail", "has_advice"),
+    [
+        ("unknown_parameter", "unknown query parameter name=keep", True),
+        ("route_not_found", "no such route", True),
+        ("invalid_argument", "then[0].expires_in: unknown field `expires_in`", True),
+        ("invalid_argument", "the key is empty", False),
+    ],
+)
+def test_a_request_that_the_server_does_not_know_advises_an_upgrade(
+    code: str, detail: str, has_advice: bool
+) -> None:
+    error = cc.ProblemError({"code": code, "detail": detail})
+    assert ("upgrade the server" in str(error)) == has_advice
+
+
+def test_an_inline_value_is_never_guessed():
     for inline in ("a", 1.10, None):
         with pytest.raises(cc.ProtocolError, match="upgrade the server"):
             read_value({"value": inline, "content_type": "application/json"})

@@ -95,21 +95,6 @@ def test_a_resolver_downloads_only_the_change(coracle, requests, monkeypatch):
     assert sum("healthy=true" in it for it in requests) == 1
 
 
-def test_a_resolver_polls_a_server_whose_watch_ignores_protect(coracle, requests, monkeypatch):
-    exchange = socket_wire.SocketWire.exchange
-
-    async def hide_cluster(wire, attempt):
-        response = await exchange(wire, attempt)
-        response.headers.pop("coracle-cluster", None)
-        return response
-
-    monkeypatch.setattr(socket_wire.SocketWire, "exchange", hide_cluster)
-    with coracle.service("web").resolver() as resolver:
-        register(coracle, "a")
-        until(lambda: resolver.instances)
-    assert any("healthy=true" in it and "wait=" in it for it in requests)
-
-
 def test_a_mirror_loads_a_large_snapshot_through_a_buffering_proxy(coracle, requests, monkeypatch):
     for index in range(5):
         coracle.kv.put(f"k/{index}", "x" * 900_000)

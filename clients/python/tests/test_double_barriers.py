@@ -64,24 +64,3 @@ def test_a_repeated_leave_waits_again(coracle):
             raise KeyError
         assert waiting.exception().code == "barrier_broken"
     early.leave(DEADLINE)
-
-
-@pytest.mark.parametrize("code", ["unknown_parameter", "not_implemented"])
-def test_a_block_works_with_an_older_server_or_feature_level(coracle, monkeypatch, code):
-    send, rejected = Transport.send, []
-
-    async def reject(transport, request, **options):
-        if "strict=" in request.target or "failed=" in request.target:
-            rejected.append(request)
-            raise cc.ProblemError({"code": code, "status": 400, "effect": "none"})
-        return await send(transport, request, **options)
-
-    monkeypatch.setattr(Transport, "send", reject)
-    barrier = double(coracle, 1)
-    with barrier.enter("a"):
-        pass
-    with pytest.raises(KeyError), barrier.enter("a", session=coracle.session("1h")):
-        raise KeyError
-    assert (len(rejected), barrier.show().inside) == (1, 0)
-    with pytest.raises(cc.ProblemError, match=code):
-        barrier.enter("a").leave(strict=True)

@@ -1,7 +1,6 @@
 """The life of a claim, from before its first request until its release is confirmed."""
 
 import asyncio
-import contextlib
 import os
 import unicodedata
 from collections.abc import Mapping, Sequence
@@ -9,7 +8,6 @@ from dataclasses import dataclass, field
 from types import FrameType
 from typing import Any
 
-from .clock import now
 from .errors import (
     ClaimLostError,
     ClosedError,
@@ -29,9 +27,9 @@ from .runtime.background import Task, log
 from .runtime.engine import Engine
 from .runtime.signal import Signal
 from .session_name import default_session_name
-from .transport.request import Request, read, segment, write
+from .transport.request import Request, write
 from .transport.response import Response
-from .transport.retry import WAIT_STEP, Transport, is_unsupported, wait_steps
+from .transport.retry import Transport, wait_steps
 from .value import Value
 
 _BUSY = (codes.LOCK_HELD, codes.PERMITS_EXHAUSTED, codes.NOT_ELECTED, codes.BARRIER_WAITING)
@@ -83,7 +81,6 @@ class Claim(Lease):
         self.grant: Response
         self.nesting = Nesting()
         self._name = os.urandom(16).hex()
-        self._release_by_name = True
         self._needs_release = True
         self._objects = _objects(target)
         self._release: Task[bool] | None = None
@@ -140,10 +137,7 @@ class Claim(Lease):
 
     def release_request(self, method: str, path: str) -> Request:
         query = {"token": self.token, "generation": self.generation}
-        request = self.request(method, path, {**query, "failed": self.is_unfinished or None})
-        if not self._release_by_name:
-            del request.headers["Coracle-Claim"]
-        return request
+        return self.request(method, path, {**query, "failed": self.is_unfinished or None})
 
     def enter_block(self, frame: FrameType | None = None) -> None:
         """Keeps `close()` from ending the claim before its release starts.
@@ -228,7 +222,7 @@ class Claim(Lease):
     async def _wait_for_grant(
         self, transport: Transport, wait: float, aborts: Sequence[Signal]
     ) -> None:
-        target, session, end = self.target, self.session, now() + wait
+        target, session = self.target, self.session
         for step, is_last in wait_steps(wait):
             query = {**target.query, "keep": bool(wait) or None, "generation": self.generation}
             request = self.request(*target.acquire, query)
@@ -237,13 +231,10 @@ class Claim(Lease):
                 request.headers["Coracle-Within"] = enclosing
             if target.body:
                 request.with_value(target.body)
-            token_replaced = transport.credentials.replaced
             try:
                 response = await transport.send(request, aborts=(session.ended, *aborts))
             except CoracleError as error:
                 raise self._explain(error, has_waited=bool(wait)) from None
-            # An older cluster does not record the name, so a release by name would end nothing.
-            self._release_by_name &= "coracle-claim" in response.headers
             fields = _fields(response)
             if target.family == "barriers":
                 self.generation = fields.get("generation")
@@ -252,27 +243,6 @@ class Claim(Lease):
                 return
             if is_last:
                 raise _not_acquired(target, fields)
-            # A barrier can open without changing the sessions of its parties.
-            if target.family != "barriers":
-                # The position depends on the access token of the latest acquire.
-                ends = (session.ended, token_replaced, *aborts)
-                await self._wait_for_session_change(transport, response.revision, end, ends)
-
-    async def _wait_for_session_change(
-        self, transport: Transport, after: int | None, end: float, aborts: Sequence[Signal]
-    ) -> None:
-        """Continues a wait by reading, because each acquire is a log entry.
-
-        It also returns before the wait's last step and after any error. Only an acquire decides.
-        """
-        path = f"/v1/sessions/{segment(self.session.id)}"
-        with contextlib.suppress(CoracleError):
-            while after and end - now() > WAIT_STEP:
-                request = read(path, {"after": after}, WAIT_STEP)
-                response = await transport.send(request, aborts=aborts)
-                if response.status != 304:
-                    return
-                after = max(after, response.revision or 0)
 
     def _explain(self, error: CoracleError, *, has_waited: bool) -> CoracleError:
         if has_code(error, *SESSION_GONE):
@@ -360,9 +330,6 @@ class Claim(Lease):
             request = self.release_request(method, path)
             await self.engine.keepalive.persist(request, (self.session.ended,))
         except ProblemError as error:
-            if self.is_unfinished and is_unsupported(error):
-                self.is_unfinished = False
-                return await self._send_release(method, path)
             if error.code in _ALREADY_ENDED or error.status == 404:
                 return False
             raise

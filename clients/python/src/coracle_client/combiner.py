@@ -16,8 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from .clock import now
-from .errors import CoracleError, Effect, ProtocolError, UnreachableError, has_code
-from .generated import codes
+from .errors import CoracleError, Effect, ProtocolError, UnreachableError
 from .runtime.signal import Signal
 from .runtime.threads import Mutex
 from .transport.endpoints import Route
@@ -187,7 +186,7 @@ class Combiner:
         if error.effect == "unknown":
             request.needs_own_request = True
             return UnreachableError(error.args[0], "unknown")
-        if has_code(error, codes.ROUTE_NOT_FOUND) or isinstance(error, ProtocolError):
+        if isinstance(error, ProtocolError):
             self._paused_until = now() + _PAUSE
         return None
 

@@ -35,6 +35,8 @@ _LOSS_REASONS: Mapping[LossReason, str] = {
     "exiting": "the interpreter is exiting",
 }
 SWITCHED = "the client has switched to another cluster"
+UPGRADE_ADVICE = "if the server is older than this library, upgrade the server"
+_UNKNOWN_TO_SERVER = ("unknown_parameter", "route_not_found")
 _STANDARD_MEMBERS = frozenset({"type", "title", "status", "code", "retry", "effect", "detail"})
 
 
@@ -77,7 +79,9 @@ class ProblemError(CoracleError):
         self.members = {k: v for k, v in document.items() if k not in _STANDARD_MEMBERS}
         """The other fields of the problem document, such as `current_revision`."""
         effect: Effect = "none" if document.get("effect") == "none" else "unknown"
-        super().__init__(f"{self.code}: {self.detail}", effect)
+        is_unknown = self.code in _UNKNOWN_TO_SERVER or "unknown field" in self.detail
+        advice = f"; {UPGRADE_ADVICE}" if is_unknown else ""
+        super().__init__(f"{self.code}: {self.detail}{advice}", effect)
 
 
 class UnreachableError(CoracleError):

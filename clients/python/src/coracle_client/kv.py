@@ -136,7 +136,8 @@ class AsyncKv(_Kv):
             "if_none_match": "*" if if_absent else None,
             "session": session_id(session),
             "ttl": milliseconds(ttl, "ttl"),
-            "keep_session": keep_session or keep_expiry or None,  # Older servers have one name.
+            "keep_session": keep_session or None,
+            "keep_expiry": keep_expiry or None,
             "comment": comment,
             **expiry_fields(expires_in, expires_at),
         }

@@ -12,14 +12,13 @@ from typing import Any, Protocol
 
 from .clock import now
 from .duration import milliseconds
-from .errors import CoracleError, has_code
-from .generated import codes
+from .errors import CoracleError
 from .generated.models import ChangedNames
 from .runtime.background import log
 from .runtime.engine import Engine
 from .runtime.signal import Signal, wait_async
 from .stream import Reader
-from .transport.request import segment, with_query
+from .transport.request import with_query
 
 _INTERVAL = 0.25
 """Paces the frames, and the renewals that they bring forward."""
@@ -42,8 +41,7 @@ class Listener(Protocol):
 class _LossFrames:
     """Reports each frame as its revision, and the changed IDs or `None` if any may have changed."""
 
-    def __init__(self, only: str | None, after: int | None) -> None:
-        self._only = only
+    def __init__(self, after: int | None) -> None:
         self._after = after
 
     def resume(self) -> Mapping[str, object]:
@@ -59,15 +57,12 @@ class _LossFrames:
 
     def handle(self, frame: Mapping[str, Any]) -> Sequence[tuple[int, list[str] | None]]:
         kind, is_first = frame["type"], self._after is None
-        if kind not in ("synced", "progress", "gap", "change", "changed"):
+        if kind not in ("synced", "progress", "gap", "changed"):
             return ()
         revision = self._after = frame["to" if kind == "gap" else "revision"]
         changes = [ChangedNames.decode(it) for it in frame.get("changes", ())]
         ids = [id for it in changes for id in it.names or ()]
-        if kind == "change" and self._only:
-            ids.append(self._only)
-        # A stream says nothing about the time before it started. Only a server before 0.1.6
-        # reports `many`, for the sessions of all clients.
+        # A stream says nothing about the time before it started.
         is_incomplete = is_first or kind == "gap"
         return [(revision, ids), (revision, None)] if is_incomplete else [(revision, ids)]
 
@@ -109,7 +104,7 @@ class LossChannel:
                     stop = Signal()
                     covered = set(sessions)
                     self._doubt(added, self._position)
-                    self._replace_at = math.inf if len(covered) > 1 else 0.0
+                    self._replace_at = math.inf
                     engine.background.spawn(partial(self._follow, list(sessions), stop))
                 self._renew_changed()
                 await wait_async((engine.closed,), _INTERVAL)
@@ -131,16 +126,12 @@ class LossChannel:
         self._doubtful.update((it.id, None) for it in sessions if it.known_revision < revision)
 
     async def _follow(self, covered: list[str], stop: Signal) -> None:
-        # The watch of one session is precise with servers before 0.1.6 too.
-        only = covered[0] if len(covered) == 1 else None
-        target = f"/v1/sessions/{segment(only)}?initial=false" if only else _CHANGES
         engine = self._engine
-        frames = _LossFrames(only, self._position or None)
+        frames = _LossFrames(self._position or None)
         reader = Reader(
-            engine, engine.keepalive, target, frames, _HEARTBEAT, is_endless=True, has_worked=True
+            engine, engine.keepalive, _CHANGES, frames, _HEARTBEAT, is_endless=True, has_worked=True
         )
-        if not only:
-            reader.headers["Coracle-Sessions"] = ",".join(covered)
+        reader.headers["Coracle-Sessions"] = ",".join(covered)
         stop.subscribe(reader.stopped.set)
 
         try:
@@ -154,11 +145,9 @@ class LossChannel:
                     self._changed |= {it.id for it in changed if it.known_revision < self._position}
                     # Through a buffering proxy, each frame has its own request, so the node cannot
                     # keep the interval.
-                    await wait_async((stop,), 0 if only else _INTERVAL / 2)
+                    await wait_async((stop,), _INTERVAL / 2)
         except CoracleError as error:
-            if only and has_code(error, codes.SESSION_EXPIRED, codes.SESSION_NOT_FOUND):
-                self._changed.add(only)
-            elif not engine.closed.is_set:
+            if not engine.closed.is_set:
                 log.warning("sessions cannot be watched, so only renewals detect a loss: %s", error)
         finally:
             reader.disconnect()

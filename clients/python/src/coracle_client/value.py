@@ -15,7 +15,7 @@ JSON = "application/json"
 
 
 class InexactValueError(ProtocolError):
-    """An older server embedded a JSON value in its response, so the stored bytes are unknown."""
+    """The server embedded a value in its response, so the stored bytes are unknown."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -83,21 +83,17 @@ def value_fields(value: ValueLike) -> dict[str, str]:
 def read_value(fields: Mapping[str, Any]) -> Value | None:
     """Returns the value among the fields of a JSON object, if it has one."""
     content_type = fields.get("content_type")
-    encoded = fields.get("value_base64", fields.get("exact_base64"))
+    encoded = fields.get("value_base64")
     if encoded is not None:
         return Value(binascii.a2b_base64(encoded, strict_mode=True), content_type or BYTES)
     if "value" not in fields:
         return None
-    inline = fields["value"]
     if fields.get("family") in ("counters", "services"):
         # The server composes the values of these events, so there are no stored bytes to preserve.
-        return Value.from_json(inline)
-    media_type = (content_type or TEXT).partition(";")[0].strip().lower()
-    if isinstance(inline, str) and not media_type.endswith(("/json", "+json")):
-        return Value(inline.encode(), content_type or TEXT)
+        return Value.from_json(fields["value"])
     raise InexactValueError(
-        "the server returned a JSON value without its exact bytes; upgrade the server to a "
-        "version that supports the Coracle-Values header"
+        "the server returned a value without its exact bytes; upgrade the server, and check that "
+        "any proxy passes on the Coracle-Values header"
     )
 
 

@@ -17,7 +17,7 @@ from ..transport.response import Response
 from ..transport.retry import wait_steps
 from ..value import ValueLike, as_value, batch_items
 from .consumer import AsyncConsumer, Consumer
-from .generation import read_items
+from .generation import check_whole
 from .source import Source
 
 MessageState = Literal["ready", "delayed", "blocked", "in_flight", "held", "dead"]
@@ -134,11 +134,8 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         for step, _ in wait_steps(wait_seconds(wait)):
             response = await self._core.send(Request("POST", target, wait=step))
             received = response.decode(models.QueueReceived)
-            if received.more:
-                size = received.items[0].size or 0
-                items = await read_items(self._core.send, self._path, received.generation, size)
-                received.items, received.more = items, None
-                received.raw = {**received.raw, "items": [it.raw for it in items], "more": False}
+            if items := received.items:
+                check_whole(len(items), items[0].size, received.generation)
             if received.generation is not None:
                 return received
         return None
@@ -209,8 +206,7 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
     async def cancel_messages(self, dedup_id: str) -> models.Deleted:
         """Deletes the messages with this `dedup_id` that wait, also for a retry, and frees the ID.
 
-        The result's `remaining` counts those that may still run, such as one in flight. It is
-        `None` if the server is older than 0.1.6, which deletes only one undelivered message.
+        The result's `remaining` counts those that may still run, such as one in flight.
         """
         if not isinstance(dedup_id, str) or not dedup_id:
             raise InvalidError(f"dedup_id must be a non-empty str, not {dedup_id!r}")

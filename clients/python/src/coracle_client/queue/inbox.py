@@ -3,7 +3,6 @@
 import contextlib
 import math
 from collections.abc import Mapping, Sequence
-from functools import partial
 
 from ..clock import now
 from ..duration import milliseconds
@@ -15,6 +14,7 @@ from ..errors import (
     InvalidError,
     LossReason,
     ProblemError,
+    ProtocolError,
     UnreachableError,
     has_code,
 )
@@ -31,7 +31,7 @@ from ..transport.response import Response
 from ..transport.retry import Backoff
 from ..watch import Gap
 from .acks import SETTLE_TIMEOUT, Acks, CarriedAcks, Outcome, is_stale
-from .generation import read_items
+from .generation import check_whole
 from .source import MAX_MESSAGES, Message, Source
 
 RECEIVE_STEP = 20.0
@@ -184,9 +184,6 @@ class Inbox:
         if session and session.is_internal and not attached_to:
             session = None
         try:
-            # A replayed response may be old, so only a renewal shows that a message is still ours.
-            if response.headers.get("idempotency-replayed") == "true":
-                await self._confirm(deliveries, timeout, aborts)
             if any_set(aborts):
                 raise ClosedError
             if deliveries and session:
@@ -199,12 +196,8 @@ class Inbox:
             delivery.follow(session)
         self._track(deliveries)
 
-        try:
-            for delivery in deliveries:
-                await self._complete_batch(delivery, timeout, aborts)
-        except ClosedError:
-            await self.give_back(deliveries)
-            raise
+        for delivery in deliveries:
+            await self._fail_if_incomplete(delivery)
         return [it for it in deliveries if not it.finished.is_set], gap
 
     def _skip_late(self, deliveries: list[Delivery]) -> list[Delivery]:
@@ -219,29 +212,19 @@ class Inbox:
             )
         return valid
 
-    async def _complete_batch(
-        self, delivery: Delivery, timeout: float | None, aborts: Sequence[Signal]
-    ) -> None:
-        """Reads the items that a batch lacks. If that fails, so does its delivery."""
+    async def _fail_if_incomplete(self, delivery: Delivery) -> None:
+        """Keeps a batch that lacks items from the application, which would acknowledge it."""
         batch = delivery.message
         if not (isinstance(batch, QueueMessage) and batch.role == "batch"):
             return
-        size = batch.size or 0
-        if len(batch.items or ()) >= size:
-            return
 
-        send = partial(self.engine.keepalive.send, timeout=timeout, aborts=aborts)
         try:
-            batch.items = await read_items(send, self.source.path, batch.generation, size)
-        except ClosedError:
-            raise
-        except CoracleError as error:
+            check_whole(len(batch.items or ()), batch.size, batch.generation)
+        except ProtocolError as error:
             log.warning("a batch of the %s is incomplete, and fails: %s", self.source, error)
             with contextlib.suppress(CoracleError):
                 await self.settle(delivery, "nack", _INCOMPLETE)
             delivery.finish("released")
-        else:
-            batch.raw = {**batch.raw, "items": [it.raw for it in batch.items]}
 
     async def settle(self, delivery: Delivery, verb: str, query: Mapping[str, object]) -> None:
         """Sends an `ack` or `nack`, and retries it for as long as the delivery is valid."""
@@ -336,17 +319,6 @@ class Inbox:
             left = self.visibility if valid_for is None else valid_for.total_seconds()
             deliveries.append(Delivery(self, message, start + left, switched))
         return deliveries, received.gap, received.session
-
-    async def _confirm(
-        self, deliveries: list[Delivery], timeout: float | None, aborts: Sequence[Signal]
-    ) -> None:
-        if deliveries:
-            try:
-                request = self._renewal(deliveries)
-                response = await self.engine.keepalive.send(request, timeout=timeout, aborts=aborts)
-                self._apply_renewal(deliveries, response)
-            except ProblemError as error:
-                self._apply_rejection(deliveries, error)
 
     def _track(self, deliveries: list[Delivery]) -> None:
         self._open += deliveries

@@ -17,13 +17,13 @@ from ..keepalive import DEFAULT_TTL, SESSION_GONE, KeepAlive
 from ..runtime.background import log
 from ..runtime.signal import OnAny, Signal, any_set, on_loop, wait_async
 from ..session_name import default_session_name
-from ..transport.retry import is_temporary, is_unsupported
+from ..transport.retry import is_temporary
 from ..watch import Gap
 from .inbox import RECEIVE_STEP, Delivery, Inbox
 from .source import MAX_MESSAGES
 
-_FALLBACK_PERIOD = 600.0
-"""How long a receiver assumes that the server is too old for `keep` and `detach`."""
+_SEPARATE_ACKS_PERIOD = 600.0
+"""How long acks travel alone after a receive with acks was rejected."""
 _WITHDRAWAL_TIMEOUT = 2.0
 _NO_SPACE = (codes.QUOTA_EXCEEDED, codes.DISK_FULL, codes.LIMIT_REACHED)
 _PASSING = (*SESSION_GONE, codes.LIMIT_REACHED, codes.SUBSCRIPTION_BUSY)
@@ -35,7 +35,6 @@ class Receiver:
         self._given = session
         self._own: KeepAlive | None = None
         self._next_session = -math.inf
-        self._legacy_until = -math.inf
         self._separate_acks_until = -math.inf
         self._is_session_required = False
         self._withdrawn = Signal()
@@ -51,12 +50,10 @@ class Receiver:
         certain. If it `lingers`, the request stays open after `stop` until then, and its messages
         are requeued. Otherwise `stop` cancels it.
         """
-        is_legacy = now() < self._legacy_until
         own = None if self._given else await self._own_session(inbox, stop)
         session = self._given or own
-        keeps = session and "queue" in inbox.source.identity and not is_legacy
-        detaches = own and not is_legacy
-        flags = {"keep": keeps or None, "detach": detaches or None}
+        keeps = session and "queue" in inbox.source.identity
+        flags = {"keep": keeps or None, "detach": own and True}
         query = {**query, "session": session and session.id, **flags}
         until = self._withdrawn if own and lingers else stop
 
@@ -67,9 +64,6 @@ class Receiver:
                 if deliveries or not (keeps and stop.is_set):
                     break
         except CoracleError as error:
-            if (keeps or detaches) and is_unsupported(error):
-                self._legacy_until = now() + _FALLBACK_PERIOD
-                return [], None
             if not session and has_code(error, codes.SESSION_REQUIRED):
                 self._is_session_required = True
                 return [], None
@@ -84,8 +78,8 @@ class Receiver:
 
     @property
     def can_exchange(self) -> bool:
-        """Whether the server accepts acks in a receive, and no session has to be opened first."""
-        if now() < max(self._legacy_until, self._separate_acks_until):
+        """Whether a receive can carry acks, and no session has to be opened first."""
+        if now() < self._separate_acks_until:
             return False
         if session := self._given or self._own:
             return not session.loss()
@@ -119,10 +113,10 @@ class Receiver:
             raise
         except CoracleError as error:
             log.debug("a receive with acks from the %s failed: %s", inbox.source, error)
-            # A server before 0.1.5 accepts only about 60 acks, and a proxy may limit the URL.
+            # A proxy may limit the length of the URL.
             is_passing = isinstance(error, SessionLostError) or has_code(error, *_PASSING)
             if not (is_passing or is_temporary(error)):
-                self._separate_acks_until = now() + _FALLBACK_PERIOD
+                self._separate_acks_until = now() + _SEPARATE_ACKS_PERIOD
             return [], None
         finally:
             inbox.acks.resend(carried)
@@ -151,7 +145,7 @@ class Receiver:
         self._withdrawn.set()
 
     async def _own_session(self, inbox: Inbox, stop: Signal) -> KeepAlive | None:
-        if not self._is_session_required and now() < max(self._legacy_until, self._next_session):
+        if not self._is_session_required and now() < self._next_session:
             return None
         if self._own and self._own.loss():
             self._own = None

@@ -4,16 +4,15 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from ..clock import now
-from ..errors import CoracleError, ProblemError, ProtocolError, has_code
-from ..generated import codes
-from ..generated.models import Event, Instance, ServiceInstances
+from ..errors import CoracleError, ProtocolError
+from ..generated.models import Event, Instance
 from ..local_copy import LocalCopy
 from ..runtime.background import log
 from ..runtime.engine import Core, Engine
 from ..runtime.signal import OnAny, Signal, any_set, wait_async
 from ..stream import Reader
-from ..transport.request import read, with_query
-from ..transport.retry import WAIT_STEP, Backoff
+from ..transport.request import with_query
+from ..transport.retry import Backoff
 from ..watch import Change, Snapshot, Update, WatchFrames
 from .picker import Picker
 
@@ -57,7 +56,6 @@ class InstanceCopy(LocalCopy[Picker]):
         self, engine: Engine, stop: Signal, publish: Callable[[Picker], None]
     ) -> None:
         aborts, backoff, picker = (stop, engine.closed), Backoff(), Picker()
-        affinity, has_watched = engine.keepalive.routes.affinity, False
 
         def load(instances: Sequence[Instance], strategy: str | None) -> None:
             nonlocal backoff
@@ -69,11 +67,7 @@ class InstanceCopy(LocalCopy[Picker]):
         while not any_set(aborts):
             started = now()
             try:
-                if has_watched and not affinity.chosen.header:
-                    await self._poll(engine, aborts, load)
-                else:
-                    await self._watch(engine, stop, picker, load)
-                    has_watched = True
+                await self._watch(engine, stop, picker, load)
             except CoracleError as error:
                 if any_set(aborts) or not self._has_state:
                     raise
@@ -98,9 +92,6 @@ class InstanceCopy(LocalCopy[Picker]):
         try:
             with OnAny((stop,), reader.stopped.set):
                 while update := await reader.next():
-                    # Release 0.1.2 is the first to name its cluster, and to protect watches.
-                    if not engine.keepalive.routes.affinity.chosen.header:
-                        return
                     if isinstance(update, Snapshot):
                         load(update.items, frames.strategy)
                     elif isinstance(update, Change):
@@ -114,23 +105,3 @@ class InstanceCopy(LocalCopy[Picker]):
         finally:
             self._reader = None
             reader.disconnect()
-
-    async def _poll(self, engine: Engine, aborts: Sequence[Signal], load: _Load) -> None:
-        """Downloads all instances after each change, until the server is upgraded."""
-        after: int | None = None
-        while not engine.keepalive.routes.affinity.chosen.header:
-            started = now()
-            request = read(self._target, {"after": after}, 0 if after is None else WAIT_STEP)
-            try:
-                response = await engine.keepalive.send(request, aborts=aborts)
-            except ProblemError as error:
-                if not has_code(error, codes.SERVICE_NOT_FOUND):
-                    raise
-                load((), None)
-                after = error.members.get("revision")
-            else:
-                if response.status != 304:
-                    service = response.decode(ServiceInstances)
-                    load(service.items, service.strategy)
-                after = after if response.revision is None else response.revision
-            await wait_async(aborts, started + _MIN_INTERVAL - now())

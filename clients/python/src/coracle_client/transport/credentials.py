@@ -32,8 +32,6 @@ class Credentials:
         self._config, self._background, self._wire = config, background, background_wire
         self._token = (config.token, math.inf)
         self._routes, self._password = routes, config.password
-        self.replaced = Signal()
-        """Set when the token changes, and then replaced for the next one."""
         self.were_accepted = False
         self._mutex = Mutex()
         self._login: Task[str] | None = None
@@ -59,7 +57,7 @@ class Credentials:
             return token
         if path := self._config.token_file:
             token = read_token(path)
-            self._use(token)
+            self._token = (token, math.inf)
             return token
         # Concurrent calls share one login, which none of them can cancel or block.
         with self._mutex:
@@ -81,21 +79,12 @@ class Credentials:
             return True
         if path := self._config.token_file:
             try:
-                self._use(read_token(path))
+                self._token = (read_token(path), math.inf)
             except InvalidError:
                 return False  # The file may be in the middle of a rotation.
         elif self._config.user:
             self._token = (None, 0.0)
         return self._token[0] != rejected
-
-    def _use(self, token: str, refresh_at: float = math.inf) -> None:
-        with self._mutex:
-            replaced = self.replaced
-            if token != self._token[0]:
-                self.replaced = Signal()
-            self._token = (token, refresh_at)
-        if replaced is not self.replaced:
-            replaced.set()
 
     async def _log_in(self, route: Route) -> str:
         config, password = self._config, self._read_password()
@@ -127,7 +116,7 @@ class Credentials:
         if not is_token(login.token):
             raise response.unexpected()
         # Log in again early, so that a wait does not start with a token that is about to expire.
-        self._use(login.token, sent + 0.9 * login.valid_for.total_seconds())
+        self._token = (login.token, sent + 0.9 * login.valid_for.total_seconds())
         return login.token
 
     def _read_password(self) -> str | None:

@@ -79,11 +79,6 @@ def is_temporary(error: CoracleError) -> bool:
     return is_transient(error) or (isinstance(error, ProblemError) and error.code in _TEMPORARY)
 
 
-def is_unsupported(error: CoracleError) -> bool:
-    """Returns whether the node's release, or its cluster's feature level, lacks a parameter."""
-    return has_code(error, codes.UNKNOWN_PARAMETER, codes.NOT_IMPLEMENTED)
-
-
 def needs_other_node(error: CoracleError) -> bool:
     if isinstance(error, ProblemError):
         # A node that was just partitioned does not know it yet, and times out instead.

@@ -172,7 +172,7 @@ class Routes:
     def _check_cluster(
         self, attempt: Attempt, expected: Cluster, seen: Cluster, response: Response
     ) -> None:
-        if not seen.id:  # A proxy, or an older server.
+        if not seen.id:  # A proxy has responded, or has removed the header.
             return
         route = attempt.route
         was_rejected = response.status == 410 and expected.conflicts_with(seen)
