@@ -1,12 +1,14 @@
 """Credential files and options, beyond the conformance suite's test vectors."""
 
-import base64
 import os
+import ssl
+import subprocess
+from pathlib import Path
 
 import pytest
 
 import coracle_client as cc
-from coracle_client.transport import pem
+from coracle_client.transport.tls import TlsContexts
 
 
 def test_options_have_the_precedence_of_the_variables():
@@ -48,12 +50,30 @@ def test_a_password_from_a_pipe_serves_every_login():
     os.close(reader)
 
 
-def test_a_key_gets_the_label_of_its_format():
-    ec_key = base64.b64encode(bytes.fromhex("3006020101040100")).decode()
-    text = f"-----BEGIN PRIVATE KEY-----\n{ec_key}\n-----END PRIVATE KEY-----\n"
-    assert pem.private_key(text.encode()) == text.replace("PRIVATE", "EC PRIVATE")
-    with pytest.raises(ValueError, match="pkcs12"):
-        pem.private_key(bytes.fromhex("30050201033000"))
+def tls_context(folder: Path, encoding: str, newline: str = "\r\n") -> ssl.SSLContext:
+    """Loads a bundle of two CAs, a certificate and a key that were saved in that way."""
+    for arguments in (["authority"], ["client", "ann"]):
+        command = [os.environ["CORACLE_BIN"], "cert", *arguments, "--dir", folder]
+        subprocess.run(command, check=True, capture_output=True)
+    options = {}
+    sources = {"cacert": "*-ca.pem", "cert": "ann.pem", "key": "ann.key"}
+    for option, pattern in sources.items():
+        texts = [it.read_text().replace("\n", newline) for it in folder.glob(pattern)]
+        options[option] = folder / option
+        options[option].write_bytes(b"".join(it.encode(encoding) for it in texts))
+    return TlsContexts(cc.Coracle("https://node", **options).config).get()
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "utf-8-sig"])
+def test_tls_files_from_windows_are_read_whole(tmp_path: Path, encoding: str) -> None:
+    context = tls_context(tmp_path, encoding)
+    assert len(context.get_ca_certs()) == len(list(tmp_path.glob("*-ca.pem")))
+
+
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-16", "\r\n"), ("ascii", "\\n")])
+def test_tls_files_in_another_form_get_a_hint(tmp_path: Path, encoding: str, newline: str) -> None:
+    with pytest.raises(cc.TlsError, match="use PEM in ASCII or DER"):
+        tls_context(tmp_path, encoding, newline)
 
 
 def test_a_token_from_a_pipe_is_inherited_by_a_forked_child(scripted):

@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import os
 import ssl
 import stat
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from ..errors import TlsError
 from ..runtime.background import log
 from ..runtime.threads import Mutex
-from . import pem
 from .credential_files import describe_failure, unusable
 
 if TYPE_CHECKING:
     from ..config import Config
+
+_FORMAT_HINT = (
+    "use PEM in ASCII or DER, and a key without a passphrase; convert a file with "
+    "`openssl x509`, `openssl pkey` or `openssl pkcs12 -nodes`"
+)
+_KEY_LABELS = ("PRIVATE KEY", "EC PRIVATE KEY", "RSA PRIVATE KEY")
+"""A DER key does not name its format, which is PKCS#8, SEC1 or PKCS#1."""
 
 
 class TlsContexts:
@@ -68,43 +75,45 @@ class TlsContexts:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         # `cacert` may be a node's own certificate instead of its CA.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        with contextlib.ExitStack() as files:
-            if config.cacert:
-                cacert, _ = self._prepare(files, "CA", config.cacert, pem.certificates)
+        if config.cacert:
+            with self._pem_file("CA", config.cacert, "CERTIFICATE") as cacert:
                 try:
                     context.load_verify_locations(cacert)
                 except OSError as error:
-                    reason = f"a certificate is damaged or truncated ({error})"
+                    reason = f"{error}; {_FORMAT_HINT}"
                     raise TlsError(unusable("CA", config.cacert, reason)) from None
-            else:
-                context.load_default_certs()
-            if config.cert:
-                cert, _ = self._prepare(files, "certificate", config.cert, pem.certificates)
-                key_path = config.key or config.cert
-                key, text = self._prepare(
-                    files, "private key", key_path, lambda content: [pem.private_key(content)]
-                )
-                try:
-                    # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
-                    context.load_cert_chain(cert, key, password="")
-                except OSError as error:
-                    reason = f"it does not work with the certificate {config.cert} ({error})"
-                    reason = pem.ENCRYPTED if pem.ENCRYPTED_LABEL in text else reason
-                    raise TlsError(unusable("private key", key_path, reason)) from None
+        else:
+            context.load_default_certs()
+        if config.cert:
+            self._load_identity(context, config.cert, config.key or config.cert)
         return context
 
-    def _prepare(
-        self, files: contextlib.ExitStack, what: str, path: str, parse: Callable[[bytes], list[str]]
-    ) -> tuple[str, str]:
-        """Returns the name of a file that OpenSSL can read, and its PEM text."""
+    def _load_identity(self, context: ssl.SSLContext, cert_path: str, key_path: str) -> None:
+        failures = []
+        with self._pem_file("certificate", cert_path, "CERTIFICATE") as cert:
+            for label in _KEY_LABELS:
+                with self._pem_file("private key", key_path, label) as key:
+                    try:
+                        # Without a password, OpenSSL would prompt for that of an encrypted key.
+                        context.load_cert_chain(cert, key, password="")
+                        return
+                    except OSError as error:
+                        failures.append(str(error))
+
+        raise TlsError(
+            f"cannot use the certificate file {cert_path} with the private key file {key_path}: "
+            f"{failures[0]}; {_FORMAT_HINT}"
+        )
+
+    def _pem_file(self, what: str, path: str, label: str) -> contextlib.AbstractContextManager[str]:
+        """Provides the name of a file for `ssl`, which reads only PEM. DER gets the `label`."""
         try:
             content = self._read(path)
-            sections = parse(content)
-            text = "".join(sections)
-            lines = b"\n" + content.replace(b"\r\n", b"\n") + b"\n"
-            if path not in self._pipes and all(f"\n{it}".encode() in lines for it in sections):
-                return path, text
-            return files.enter_context(_private_file(text.encode())), text
+            if b"-----BEGIN " in content:
+                is_pipe = path in self._pipes
+                return _private_file(content) if is_pipe else contextlib.nullcontext(path)
+            body = base64.encodebytes(content).decode()
+            return _private_file(f"-----BEGIN {label}-----\n{body}-----END {label}-----\n".encode())
         except (OSError, ValueError) as error:
             reason = describe_failure(error)
         # Raised here so that it does not refer to an error that shows the path, which may be a key.
