@@ -23,6 +23,12 @@ def test_a_denied_take_is_a_result(coracle):
         limit.take(wait=None)
 
 
+def test_a_denied_take_is_false(coracle: cc.Coracle) -> None:
+    limit = coracle.rate("mail", "1/1h", burst=1)
+    assert limit.take()
+    assert not limit.take()
+
+
 def test_a_take_waits_longer_than_the_timeout(coracle):
     limit = coracle.rate("mail", "1/1s")
     limit.take()

@@ -106,6 +106,12 @@ def test_proclaim_and_transfer(coracle, pool):
     assert candidate.result().token > term.token
 
 
+def test_a_transaction_with_a_false_condition_is_false(coracle: cc.Coracle) -> None:
+    create = coracle.txn().when_exists("a", False).put("a", "1")
+    assert create.commit()
+    assert not create.commit()
+
+
 def test_a_fence_rejects_an_older_token(coracle):
     coracle.fence("printer").check(812)
     with pytest.raises(cc.ProblemError, match="fence_stale"):

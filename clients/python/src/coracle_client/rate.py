@@ -8,6 +8,13 @@ from .runtime.engine import Core
 from .transport.request import write
 
 
+class RateTaken(models.RateTaken):
+    """The result of a take. It is true only if the take was allowed."""
+
+    def __bool__(self) -> bool:
+        return self.allowed
+
+
 class _Bucket(Named):
     _family = "rates"
 
@@ -21,8 +28,8 @@ class AsyncRateLimit(_Bucket, AsyncResource[models.RateLimit]):
 
     _model = models.RateLimit
 
-    async def take(self, tokens: int = 1, *, wait: Duration = 0) -> models.RateTaken:
-        """Takes tokens. A denied take is not an error, so check the result's `allowed`.
+    async def take(self, tokens: int = 1, *, wait: Duration = 0) -> RateTaken:
+        """Takes tokens. A denied take is not an error: its result is false, like its `allowed`.
 
         With `wait`, at most 10 minutes, callers are served in arrival order. If the tokens would
         not arrive in that time, the take is denied at once. A cancelled wait spends its tokens.
@@ -30,7 +37,7 @@ class AsyncRateLimit(_Bucket, AsyncResource[models.RateLimit]):
         # The wait is not split into steps, because the server decides by its whole length.
         query = {**self._settings, "tokens": tokens}
         request = write("POST", f"{self._path}/take", query, seconds(wait, "wait"))
-        return (await self._core.send(request)).decode(models.RateTaken)
+        return (await self._core.send(request)).decode(RateTaken)
 
     async def reset(self) -> None:
         """Refills the bucket."""

@@ -9,7 +9,7 @@ from .duration import Duration, milliseconds
 from .errors import InvalidError
 from .expiry import expiry_fields
 from .fence import Fencing, FencingToken, HasFence, fenced
-from .generated.models import TxnResult
+from .generated import models
 from .kv import Key
 from .queue.job import BaseJob
 from .runtime.blocking import blocking
@@ -27,6 +27,13 @@ def _key(key: Key, field: str = "key") -> dict[str, object]:
         return {field: raw.decode()}
     except UnicodeDecodeError:
         return {f"{field}_base64": base64.b64encode(raw).decode()}
+
+
+class TxnResult(models.TxnResult):
+    """The result of a transaction. It is true only if all conditions held."""
+
+    def __bool__(self) -> bool:
+        return self.succeeded
 
 
 class BaseTxn:
@@ -154,7 +161,7 @@ class AsyncTxn(BaseTxn):
     async def commit(
         self, *, fence: Fencing | None = None, comment: str | None = None
     ) -> TxnResult:
-        """Runs the transaction. False conditions are not an error, so check `succeeded`."""
+        """Runs the transaction. A false condition is not an error, but makes the result false."""
         request = fenced(
             write("POST", "/v1/txn", {"comment": comment}).with_json(self._body), fence
         )
