@@ -152,7 +152,7 @@ export class Combiner {
   #afterFailure(failure: Failure | undefined): Outcome {
     if (failure?.action !== 'stop') return failure ?? 'alone';
     if (failure.effect === 'unknown') return { ...failure, action: 'repeat', needsOwnRequest: true };
-    if (failure.type === 'protocol' || failure.problem?.code === 'route_not_found') this.#pausedUntil = now() + PAUSE;
+    if (failure.type === 'protocol') this.#pausedUntil = now() + PAUSE;
     return 'alone';
   }
 }

@@ -40,6 +40,10 @@ export interface ProblemDocument {
   readonly [field: string]: unknown;
 }
 
+/** @internal */
+export const UPGRADE_ADVICE = 'if the server is older than this library, upgrade the server';
+const UNKNOWN_TO_SERVER: readonly ErrorCode[] = ['unknown_parameter', 'route_not_found'];
+
 /** The base class of all errors of the client. */
 export class CoracleError extends Error {
   override name = 'CoracleError';
@@ -64,7 +68,9 @@ export class ProblemError extends CoracleError {
   readonly problem: ProblemDocument;
 
   constructor(problem: ProblemDocument, effect: Effect = 'none') {
-    super(`${problem.code}: ${problem.detail}`, effect);
+    const message = `${problem.code}: ${problem.detail}`;
+    const isUnknown = UNKNOWN_TO_SERVER.includes(problem.code) || message.includes('unknown field');
+    super(isUnknown ? `${message}; ${UPGRADE_ADVICE}` : message, effect);
     this.code = problem.code;
     this.status = problem.status;
     this.retry = problem.retry;

@@ -35,7 +35,6 @@ export function expiryFields({ expiresIn, expiresAt, keepExpiry }: ExpiryOptions
   return {
     expires_in: expiresIn === undefined ? undefined : formatDuration(expiresIn, 'expiresIn'),
     expires_at: expiresAt === undefined ? undefined : formatTime(expiresAt),
-    // Older servers reject the parameter even if it is false.
     keep_expiry: flag(keepExpiry, 'keepExpiry') || undefined,
   };
 }

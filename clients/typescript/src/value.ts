@@ -128,17 +128,14 @@ export function decodeValues(node: unknown, effect: Effect): void {
 
   // The value of a service's event is an object that the server made, not a stored value.
   if (typeof type !== 'string' || fields['family'] === 'services') return;
-  const exact = fields['value_base64'] ?? fields['exact_base64'];
-  const inline = fields['value'];
+  const exact = fields['value_base64'];
   if (typeof exact === 'string') {
     fields['value'] = stored(platform.fromBase64(exact), type);
     delete fields['value_base64'];
-    delete fields['exact_base64'];
-  } else if (typeof inline === 'string' && !/^[^;]*[/+]json\s*(;|$)/i.test(type)) {
-    fields['value'] = stored(encoder.encode(inline), type);
-  } else if (inline !== undefined) {
+  } else if (fields['value'] !== undefined) {
     throw new ProtocolError(
-      'the server sent a JSON value inline, so its exact bytes are unknown: upgrade the server',
+      'the server returned a value without its exact bytes: upgrade the server, and check that any proxy passes on ' +
+        'the Coracle-Values header',
       effect,
     );
   }

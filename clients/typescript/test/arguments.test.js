@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { inspect } from 'node:util';
-import { ClosedError, Coracle, InvalidError, ProtocolError, Value } from 'coracle-client';
-import { connect, serve } from './setup.js';
+import { ClosedError, Coracle, InvalidError, Value } from 'coracle-client';
+import { connect, forward, serve } from './setup.js';
 
 test('wrong arguments are rejected before anything is sent', async (t) => {
   let requests = 0;
@@ -109,21 +109,23 @@ test('a closed client rejects every kind of call', async (t) => {
   for (const call of calls) await assert.rejects(async () => call(), ClosedError, String(call));
 });
 
-test('values from a server that inlines them are exact, or an error', async (t) => {
-  const entries = {
-    text: { value: 'é', content_type: 'text/plain' },
-    exact: { value: 1.1, exact_base64: btoa('1.10\n'), content_type: 'application/json' },
-    string: { value: 'quoted', content_type: 'application/ld+json; charset=utf-8' },
-    null: { value: null, content_type: 'application/json' },
-  };
-  const url = await serve(t, (request, response) =>
-    response.end(JSON.stringify(entries[/kv\/(\w+)/.exec(request.url)[1]])),
-  );
-  const { kv } = connect(t, { url });
-  assert.equal((await kv.get('text')).value.text(), 'é');
-  assert.equal((await kv.get('exact')).value.text(), '1.10\n');
-  await assert.rejects(kv.get('string'), { name: 'ProtocolError', message: /upgrade the server/ });
-  await assert.rejects(kv.get('null'), ProtocolError);
+test('an inline value is never guessed', async (t) => {
+  for (const value of ['quoted', 1.1, null]) {
+    const entry = { value, content_type: 'application/json' };
+    const url = await serve(t, (request, response) => response.end(JSON.stringify(entry)));
+    await assert.rejects(connect(t, { url }).kv.get('a'), { name: 'ProtocolError', message: /upgrade the server/ });
+  }
+});
+
+test('a worker ends with the advice to upgrade a server that does not know its parameters', async (t) => {
+  const url = await serve(t, (request, response) => {
+    if (!request.url.includes('detach=')) return forward(t, request, response);
+    response.writeHead(400).end('{"code":"unknown_parameter","retry":"never","effect":"none"}');
+  });
+  const working = connect(t, { url })
+    .queue('unknown')
+    .work(() => undefined);
+  await assert.rejects(working, { code: 'unknown_parameter', message: /upgrade the server/ });
 });
 
 test('a path is not taken for a host name outside a web page', () => {

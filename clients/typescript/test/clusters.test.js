@@ -97,15 +97,3 @@ test('a switch to another cluster ends everything that belongs to the old one', 
   await assert.rejects(find(strict, 'change'), { code: 'epoch_changed' });
   await c.close();
 });
-
-test('a wait is repeated exactly if an older server rejects a shorter one', async (t) => {
-  const waits = [];
-  const url = await serve(t, (request, response) => {
-    waits.push(new URL(request.url, 'http://node').searchParams.get('wait'));
-    if (waits.length === 1) request.socket.destroy();
-    else if (waits.at(-1) === waits[0]) response.end('{"items":[]}');
-    else response.writeHead(422).end('{"code":"idempotency_key_reused","retry":"never"}');
-  });
-  await connect(t, { url }).api.queuesReceive({ name: 'q', wait: '1m' });
-  assert.equal(waits.at(-1), '60000ms');
-});

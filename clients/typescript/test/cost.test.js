@@ -193,18 +193,6 @@ test("a resolver follows protect and the service's other settings", async (t) =>
   await until(() => !resolver.isDegraded && resolver.instances.length === 1);
 });
 
-test('a resolver polls a server whose watch ignores protect', async (t) => {
-  let polls = 0;
-  const url = await relaying(t, (message, response, request) => {
-    if (request.url.includes('wait=')) polls++;
-    delete message.headers['coracle-cluster'];
-    passOn(message, response);
-  });
-  const resolver = await connect(t, { url }).service('old-server').resolver();
-  await connect(t).service('old-server').register({ address: 'h' });
-  await until(() => polls > 0 && resolver.instances.length === 1);
-});
-
 test('a mirror loads a large snapshot through a buffering proxy', async (t) => {
   let parts = 0;
   const url = await relaying(t, async (message, response) => {

@@ -74,19 +74,3 @@ test('a repeated leave waits again', async (t) => {
   await Promise.all([assert.rejects(early.leave({ wait, strict: true }), BROKEN), late[Symbol.asyncDispose]()]);
   assert.equal(await early.leave(), 0);
 });
-
-test('a failed party leaves an older server', async (t) => {
-  let rejected = 0;
-  const url = await proxy(t, (request, step) => {
-    if (step !== 'request' || !request.url.includes('failed=')) return;
-    rejected++;
-    request.url = request.url.replace('failed=', 'unknown=');
-  });
-  const c = connect(t, { url });
-  const barrier = await double(c, 'older', 1);
-  const party = await barrier.enter('a', { wait, session: await c.session('1h') });
-  await party[Symbol.asyncDispose]();
-  await until(async () => (await barrier.show()).inside === 0);
-  assert.equal(rejected, 1);
-  await c.close();
-});

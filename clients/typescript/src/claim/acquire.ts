@@ -48,7 +48,7 @@ export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, opti
 
     let grant: Grant | undefined;
     try {
-      grant = await waitForGrant(core, request, target, wait, options);
+      grant = await waitForGrant(request, target, wait, options);
       // The session may have run out while the grant was on its way.
       throwIfAborted([core.closing, options.signal]);
       request.lease.check();
@@ -91,7 +91,6 @@ export async function run<H extends Held, T>(
 }
 
 async function waitForGrant(
-  core: Core,
   request: ClaimRequest,
   target: ClaimTarget<Held>,
   wait: number,
@@ -102,8 +101,6 @@ async function waitForGrant(
   const path = withQuery(call.target, { keep: wait > 0 || undefined });
 
   for (;;) {
-    // The position depends on the access token of the latest acquire.
-    const { tokenReplaced } = core.transport;
     const headers = { ...call.headers, ...target.headers?.(request) };
     const reply = await request.send<Response | undefined>(
       { ...call, target: path, headers, wait: waitStep(end) },
@@ -117,8 +114,6 @@ async function waitForGrant(
     }
 
     if (now() >= end) throw notAcquired(target, reply.data ?? {});
-    const revision = revisionOf(reply);
-    if (revision) await request.awaitChange(revision, end, tokenReplaced, options);
   }
 }
 

@@ -17,10 +17,9 @@ import { defaultSessionName } from '../session/name.js';
 import { leaseOf } from '../session/session.js';
 import type { Session } from '../session/session.js';
 import { Backoff } from '../transport/backoff.js';
-import { header, revisionOf } from '../transport/call.js';
 import type { Call, Reply } from '../transport/call.js';
 import { uuid } from '../transport/idempotency.js';
-import { segment, withQuery } from '../transport/url.js';
+import { withQuery } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
 
 export interface WaitOptions extends CallOptions {
@@ -55,7 +54,6 @@ export class ClaimRequest {
   readonly #ownsSession: boolean;
   readonly #releasePaths: readonly string[];
   readonly #name = uuid();
-  #isNameStored = true;
   #isAccepted = false;
 
   /** Waits for earlier releases at `releasePaths`, and opens the claim's session unless it is given one. */
@@ -91,32 +89,16 @@ export class ClaimRequest {
   /** Sends a request for the claim. It ends with a `SessionLostError` as soon as the session is lost. */
   async send<T>(call: Call, options: CallOptions): Promise<Reply<T>> {
     const target = withQuery(call.target, { session: this.lease.id });
-    const headers = this.#isNameStored ? { ...call.headers, 'coracle-claim': this.#name } : call.headers;
+    const headers = { ...call.headers, 'coracle-claim': this.#name };
     try {
       this.lease.remaining();
       const reply = await this.#core.send<T>({ ...call, target, headers }, options, [this.lease.signal]);
       this.#isAccepted = true;
-      // A cluster that is being upgraded may not have stored the name. A release by name would then miss.
-      if (header(reply, 'coracle-claim') === undefined) this.#isNameStored = false;
       return reply;
     } catch (error) {
       if (!isProblem(error, ...SESSION_GONE)) throw unwrapSessionLoss(error);
       this.lease.end(EXPIRED);
       throw new SessionLostError(this.lease.id, EXPIRED);
-    }
-  }
-
-  /**
-   * Continues a wait by reading the session, which a grant or removal changes, because each acquire is a log entry.
-   * It also returns before the wait's last step, when `tokenReplaced` aborts, and after any error: only an acquire decides.
-   */
-  async awaitChange(after: number, end: number, tokenReplaced: AbortSignal, options: CallOptions): Promise<void> {
-    const path = `/v1/sessions/${segment(this.lease.id)}`;
-    while (end - now() > WAIT_STEP) {
-      const call: Call = { method: 'GET', target: withQuery(path, { after }), wait: WAIT_STEP };
-      const reply = await this.#core.send(call, options, [this.lease.signal, tokenReplaced]).catch(() => undefined);
-      if (reply?.status !== 304) return;
-      after = Math.max(after, revisionOf(reply) ?? 0);
     }
   }
 
@@ -158,19 +140,13 @@ export class ClaimRequest {
       return;
     }
 
-    const headers = this.#isNameStored ? { 'coracle-claim': this.#name } : undefined;
-    const send = async (path: string, { failed, ...rest }: Query): Promise<unknown> => {
-      const target = withQuery(path, { ...rest, failed, session: lease.id });
-      try {
-        return await this.#sendRelease(this.#core.prepare({ method: 'POST', target, headers, background: true }, {}));
-      } catch (error) {
-        // An older server does not record that a barrier's party has failed.
-        if (failed && isProblem(error, 'unknown_parameter')) return send(path, rest);
-        throw error;
-      }
+    const headers = { 'coracle-claim': this.#name };
+    const send = async (path: string): Promise<unknown> => {
+      const target = withQuery(path, { ...query, session: lease.id });
+      return this.#sendRelease(this.#core.prepare({ method: 'POST', target, headers, background: true }, {}));
     };
 
-    const results = await Promise.allSettled(this.#releasePaths.map((path) => send(path, query)));
+    const results = await Promise.allSettled(this.#releasePaths.map(send));
     await this.finish();
     for (const result of results) if (result.status === 'rejected') throw unwrapSessionLoss(result.reason);
   }

@@ -9,15 +9,15 @@ import { CALL, CLEANUP_GRACE } from '../core.js';
 import type { CallOptions, Core } from '../core.js';
 import { formatDuration, milliseconds, parseDuration } from '../duration.js';
 import type { Duration } from '../duration.js';
-import { CoracleError, ProtocolError, isProblem, messageOf } from '../errors.js';
+import { CoracleError, ProtocolError, isProblem } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { warn } from '../log.js';
 import type { KeepAlive } from '../session/keep-alive.js';
-import { CLIENT_CLOSED, EXPIRED, SESSION_GONE } from '../session/lease.js';
+import { EXPIRED, SESSION_GONE } from '../session/lease.js';
 import type { Lease } from '../session/lease.js';
 import { leaseOf, liveId } from '../session/session.js';
 import type { Session } from '../session/session.js';
-import { header, respondedAt } from '../transport/call.js';
+import { respondedAt } from '../transport/call.js';
 import type { Call, Reply } from '../transport/call.js';
 import { withQuery } from '../transport/url.js';
 import { Acks } from './acks.js';
@@ -25,7 +25,7 @@ import { Delivery } from './delivery.js';
 import type { Message } from './delivery.js';
 import { DeliveryState } from './delivery-state.js';
 import type { Origin } from './delivery-state.js';
-import { readItems } from './generation.js';
+import { missingItems } from './generation.js';
 import { DeliveryRenewals, renewalCall } from './renewals.js';
 
 export interface InboxOptions extends CallOptions {
@@ -190,28 +190,21 @@ export class Inbox<M extends Message> {
 
   send(receive: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
     const received = this.#send(receive, options);
-    return this.core.track(received.then((deliveries) => this.#completeBatches(deliveries, options)));
+    return this.core.track(received.then((deliveries) => this.#failIncomplete(deliveries)));
   }
 
-  /** Reads the items that batches lack. A batch that stays incomplete fails, and is left out. */
-  async #completeBatches(deliveries: Delivery<M>[], options: InboxOptions): Promise<Delivery<M>[]> {
+  /** Keeps a batch that lacks items from the application, which would acknowledge it. */
+  async #failIncomplete(deliveries: Delivery<M>[]): Promise<Delivery<M>[]> {
     const failed = new Set<Delivery<M>>();
     for (const delivery of deliveries) {
       const batch = delivery.message as Partial<api.QueueMessage>;
-      if (batch.role !== 'batch' || (batch.items?.length ?? 0) >= (batch.size ?? 0)) continue;
+      const error = batch.role === 'batch' && missingItems(batch.items?.length ?? 0, batch);
+      if (!error) continue;
 
-      try {
-        batch.items = await readItems(this.core, this.path, batch, options);
-      } catch (error) {
-        if (isAborted([this.core.closing, options.signal])) {
-          await Promise.all(deliveries.map(({ state }) => state.giveBack(CLIENT_CLOSED)));
-          throw error;
-        }
-        failed.add(delivery);
-        warn(`a batch of ${this.path} is incomplete, and fails: ${messageOf(error)}`);
-        // If the nack fails too, the delivery times out.
-        await delivery.nack(INCOMPLETE).catch(() => undefined);
-      }
+      failed.add(delivery);
+      warn(`a batch of ${this.path} is incomplete, and fails: ${error.message}`);
+      // If the nack fails too, the delivery times out.
+      await delivery.nack(INCOMPLETE).catch(() => undefined);
     }
     return deliveries.filter((delivery) => !failed.has(delivery));
   }
@@ -257,15 +250,13 @@ export class Inbox<M extends Message> {
 
   /** Returns until when each receipt is valid. Stale ones are left out. */
   async #deadlines(reply: Reply, items: M[], visibility: number, options: CallOptions): Promise<Map<string, number>> {
-    const isReplay = header(reply, 'idempotency-replayed') === 'true';
     const since = Math.min(respondedAt(reply), now());
     const deadlines = new Map<string, number>();
     const doubtful = [];
 
     for (const { receipt, valid_for } of items) {
       if (receipt === undefined) throw new ProtocolError('a delivery has no receipt', 'unknown');
-      // A replay from an older server does not say how much of the visibility timeout is left.
-      const until = since + (parseDuration(valid_for) ?? (isReplay ? 0 : visibility));
+      const until = since + (parseDuration(valid_for) ?? visibility);
       if (until - now() > visibility / 3) deadlines.set(receipt, until);
       else doubtful.push(receipt);
     }

@@ -21,7 +21,7 @@ import type { Value, ValueInput } from '../value.js';
 import { watch } from '../watch.js';
 import type { Watch, WatchOptions } from '../watch.js';
 import type { Delivery } from './delivery.js';
-import { readItems } from './generation.js';
+import { missingItems } from './generation.js';
 import { Inbox } from './inbox.js';
 import type { ReceiveOptions } from './inbox.js';
 import { work } from './worker.js';
@@ -111,7 +111,6 @@ function sendQuery({ session, generation, replace }: SendOptions): Query {
   return {
     session: liveId(session),
     generation: generation === undefined ? undefined : integer(generation, 'generation', 1),
-    // Older servers reject the parameter even if it is false.
     replace: flag(replace, 'replace') || undefined,
   };
 }
@@ -169,8 +168,7 @@ export class Queue {
 
   /**
    * Deletes the messages with this `dedupId` that wait, also for a retry, and frees the ID. The result's `remaining`
-   * counts those that may still run, such as one in flight. It is absent if the server is older than 0.1.6, which
-   * deletes only one undelivered message.
+   * counts those that may still run, such as one in flight.
    */
   async cancel(dedupId: string, options: WriteOptions = {}): Promise<api.Deleted> {
     const target = withQuery(`${this.#path}/messages`, { dedup_id: text(dedupId, 'dedupId') });
@@ -239,11 +237,11 @@ export class Queue {
     const target = withQuery(`${this.#path}/receive`, { after: options.after ?? 0 });
     do {
       const call: Call = { method: 'POST', target, kind: 'read', wait: waitStep(end) };
-      const { generation, items, more } = await this.#core.fetch<api.QueueReceived>(call, options);
+      const { generation, items } = await this.#core.fetch<api.QueueReceived>(call, options);
       if (generation === undefined) continue;
-      if (!more) return { generation, items };
-      const size = items[0]?.size ?? 0;
-      return { generation, items: await readItems(this.#core, this.#path, { generation, size }, options) };
+      const error = missingItems(items.length, { generation, size: items[0]?.size ?? 0 });
+      if (error) throw error;
+      return { generation, items };
     } while (now() < end);
     return undefined;
   }

@@ -15,8 +15,8 @@ import type { Inbox, InboxOptions, OwnSession, Receive } from './inbox.js';
 import { MAX_BATCH } from './renewals.js';
 
 const TTL = 15_000;
-/** How long a worker omits parameters that an older server or a proxy has rejected. */
-const FALLBACK_PERIOD = 600_000;
+/** How long a worker sends acknowledgements alone after a receive with them was rejected. */
+const SEPARATE_ACKS_PERIOD = 600_000;
 /** How long a shutdown waits for the cluster to close the worker's session, which then continues in the background. */
 const WITHDRAWAL_TIMEOUT = 2000;
 
@@ -26,9 +26,7 @@ export class WorkerWait<M extends Message> {
   readonly #withdrawer = new AbortController();
   #lease: Lease | undefined;
   #nextSession = 0;
-  #legacyUntil = 0;
   #separateAcksUntil = 0;
-  #hasSentFlags = false;
   #isSessionRequired = false;
 
   constructor(inbox: Inbox<M>, options: InboxOptions) {
@@ -37,19 +35,17 @@ export class WorkerWait<M extends Message> {
   }
 
   async prepare(max: number): Promise<Receive> {
-    const isLegacy = now() < this.#legacyUntil;
     const lease = await this.#ownSession();
     const hasSession = (lease ?? this.#options.session) !== undefined;
-    const keep = hasSession && 'queue' in this.#inbox.origin && !isLegacy;
-    const detach = lease !== undefined && !isLegacy;
-    this.#hasSentFlags = keep || detach;
+    const keep = hasSession && 'queue' in this.#inbox.origin;
+    const detach = lease !== undefined;
 
     return this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max }, { own: this.#own(lease), keep, detach });
   }
 
-  /** Whether the server accepts acknowledgements in a receive, and that needs no other request first. */
+  /** Whether a receive can carry acknowledgements, and needs no other request first. */
   get canExchange(): boolean {
-    if (now() < Math.max(this.#legacyUntil, this.#separateAcksUntil)) return false;
+    if (now() < this.#separateAcksUntil) return false;
     if (this.#options.visibility === undefined && !this.#inbox.hasCurrentSettings) return false;
     if (this.#lease) return this.#lease.remaining() > 0;
     return this.#options.session !== undefined || (!this.#isSessionRequired && now() < this.#nextSession);
@@ -70,9 +66,9 @@ export class WorkerWait<M extends Message> {
       return await this.#inbox.send({ ...receive, onAcks: acks.report.bind(acks, carried) }, this.#options);
     } catch (error) {
       if (!(error instanceof CoracleError)) throw error;
-      // A server before 0.1.5 accepts only about 60 acknowledgements, and a proxy may limit the URL.
+      // A proxy may limit the length of the URL.
       const isPassing = error instanceof SessionLostError || isProblem(error, 'limit_reached', ...SESSION_GONE);
-      if (!isPassing && !isTemporary(error)) this.#separateAcksUntil = now() + FALLBACK_PERIOD;
+      if (!isPassing && !isTemporary(error)) this.#separateAcksUntil = now() + SEPARATE_ACKS_PERIOD;
       return [];
     } finally {
       acks.resend(carried, { mayHaveApplied: receive?.call.mayHaveApplied ?? false });
@@ -93,16 +89,10 @@ export class WorkerWait<M extends Message> {
     return this.#inbox.send({ ...receive, call }, options);
   }
 
-  /** Returns whether the server has rejected the form of a receive, which the next ones then avoid. */
+  /** Returns whether the server has asked for a session, which the next receives then have. */
   adaptsTo(error: unknown): boolean {
-    if (!this.#isSessionRequired && isProblem(error, 'session_required')) {
-      this.#isSessionRequired = true;
-      return true;
-    }
-
-    if (!this.#hasSentFlags || !isProblem(error, 'unknown_parameter')) return false;
-    this.#hasSentFlags = false;
-    this.#legacyUntil = now() + FALLBACK_PERIOD;
+    if (this.#isSessionRequired || !isProblem(error, 'session_required')) return false;
+    this.#isSessionRequired = true;
     return true;
   }
 
@@ -119,7 +109,7 @@ export class WorkerWait<M extends Message> {
 
   async #ownSession(): Promise<Lease | undefined> {
     if (this.#options.session !== undefined) return undefined;
-    if (!this.#isSessionRequired && now() < Math.max(this.#legacyUntil, this.#nextSession)) return undefined;
+    if (!this.#isSessionRequired && now() < this.#nextSession) return undefined;
 
     if (this.#lease?.remaining() === 0) {
       // The cluster may still have the session, and its position in the wait queue.

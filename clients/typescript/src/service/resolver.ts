@@ -1,18 +1,12 @@
 /** Picks instances of a service from a local copy of the registry. */
 
 import { checkOptions, invalid, list } from '../arguments.js';
-import { WAIT_STEP } from '../claim/request.js';
-import { now, sleep } from '../clock.js';
 import type { CallOptions, Core } from '../core.js';
-import { ProtocolError, isProblem } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { LocalCopy } from '../local-copy.js';
 import { warn } from '../log.js';
 import { follow } from '../stream.js';
 import type { Frame } from '../stream.js';
-import { revisionOf } from '../transport/call.js';
-import type { Call } from '../transport/call.js';
-import { withQuery } from '../transport/url.js';
 import { WatchReader } from '../watch.js';
 import type { Update } from '../watch.js';
 import { Picker, STRATEGIES } from './picker.js';
@@ -28,9 +22,6 @@ export interface LocalPickOptions {
   /** The IDs of instances to skip, such as one that has just failed. The pick is then random, and takes no turn. */
   exclude?: readonly string[] | undefined;
 }
-
-/** The least time between two polls. It combines the changes of a busy service. */
-const POLL_INTERVAL = 100;
 
 /** Also keeps what the frames of a watch report about the service as a whole. */
 class ServiceReader extends WatchReader<api.Instance, ServiceEvent> {
@@ -142,8 +133,6 @@ export class Resolver extends LocalCopy {
     for await (const update of follow(this.#core, source, { ...this.#options, signal })) {
       if (update.type === 'reconnecting') this.interrupted(update.error);
       if (update.type === 'reconnecting' || update.type === 'gap') continue;
-      // The release that applies `protect` to watches is also the first to identify its cluster.
-      if (this.#core.transport.affinity.header === undefined) break;
       if (update.type === 'snapshot') this.#replace(update.items, reader);
       if (update.type === 'change') {
         if (update.events.some(({ op }) => op === 'configured' || op === 'reset')) return;
@@ -151,33 +140,6 @@ export class Resolver extends LocalCopy {
         this.#isDegraded = reader.degraded;
       }
       this.updated(update.revision, update.type === 'snapshot' || update.type === 'change');
-    }
-    await this.#poll(signal);
-  }
-
-  /** Downloads the whole list after each change, until the server has been upgraded. */
-  async #poll(signal: AbortSignal): Promise<void> {
-    const { affinity } = this.#core.transport;
-    for (let after: number | undefined; affinity.header === undefined;) {
-      const started = now();
-      const wait = after === undefined ? 0 : WAIT_STEP;
-      const call: Call = { method: 'GET', target: withQuery(this.#target, { after }), wait, background: true };
-
-      try {
-        const reply = await this.#core.send<api.ServiceInstances | undefined>(call, { ...this.#options, signal });
-        if (reply.data && !Array.isArray(reply.data.items)) throw new ProtocolError('the service has no items');
-        if (reply.data) this.#replace(reply.data.items, reply.data);
-        after = revisionOf(reply) ?? reply.data?.revision ?? after;
-        this.updated(after ?? 0, reply.data !== undefined);
-      } catch (error) {
-        if (!isProblem(error, 'service_not_found')) throw error;
-        const hasChanged = after === undefined || this.#instances.size > 0;
-        this.#replace([], { degraded: false });
-        after = Number(error.problem['revision'] ?? 0);
-        this.updated(after, hasChanged);
-      }
-
-      await sleep(Math.max(started + POLL_INTERVAL - now(), 0), [this.#core.closing, signal], true);
     }
   }
 }

@@ -11,7 +11,6 @@ import type { ChangedNames } from '../generated/types.js';
 import { warn } from '../log.js';
 import { follow, positionIn } from '../stream.js';
 import type { Frame, FrameReader, StreamSource } from '../stream.js';
-import { segment } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
 
 /** How long a session is listened to before it causes any request, so that a short hold causes none. */
@@ -45,28 +44,24 @@ interface Listener {
 /** Marks the sessions that one stream reports. */
 class LossReader implements FrameReader<'changed'> {
   /** A steady flow of new sessions must not replace each stream before it has reported anything. */
-  replaceAt: number;
+  replaceAt = Infinity;
   /** The revision up to which the stream has reported changes, once it has started. */
   position: number | undefined;
   readonly #listeners: ReadonlyMap<string, Listener>;
   readonly #ids: readonly string[];
 
   constructor(ids: readonly string[], position: number | undefined, listeners: ReadonlyMap<string, Listener>) {
-    this.replaceAt = ids.length > 1 ? Infinity : 0;
     this.position = position;
     this.#listeners = listeners;
     this.#ids = ids;
   }
 
-  /** The watch of one session is precise with servers before 0.1.6 too. */
   get source(): StreamSource<'changed'> {
-    const ids = this.#ids.join(',');
-    const source = { reader: this, background: true };
-    if (this.#ids.length === 1) return { ...source, target: `/v1/sessions/${segment(ids)}?initial=false` };
     return {
-      ...source,
+      reader: this,
+      background: true,
       target: `/v1/changes?family=sessions&interval=${INTERVAL}ms`,
-      headers: { 'coracle-sessions': ids },
+      headers: { 'coracle-sessions': this.#ids.join(',') },
     };
   }
 
@@ -82,9 +77,7 @@ class LossReader implements FrameReader<'changed'> {
     const { type } = frame;
     if (type === 'gap') this.#mark(positionIn(frame, 'to'), [], true);
     if (type === 'synced' || type === 'progress') this.#mark(positionIn(frame, 'revision'), []);
-    if (type === 'change') this.#mark(positionIn(frame, 'revision'), this.#ids);
     if (type !== 'changed') return undefined;
-    // Only a server before 0.1.6 reports `many`, for the sessions of all clients.
     for (const { names } of frame['changes'] as Partial<ChangedNames>[]) {
       this.#mark(positionIn(frame, 'revision'), names ?? []);
     }

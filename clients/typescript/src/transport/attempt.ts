@@ -63,7 +63,7 @@ function networkFailure(error: unknown, endpoint: string, effect: Effect): Failu
 /** Returns a failure if a response to a request for the `expected` cluster must not be used. */
 function checkCluster(response: HttpResponse, route: Route, expected: string | undefined): Failure | undefined {
   const seen = header(response, CLUSTER_HEADER);
-  // Proxies and older servers do not name a cluster.
+  // A proxy's own response does not name a cluster.
   if (!seen) return undefined;
   const isChosen = route.network.affinity.observe(route, seen);
   const wasRejected = response.status === 410 && expected !== undefined && areDifferentClusters(expected, seen);

@@ -23,7 +23,6 @@ export class Credentials {
   readonly #files: CredentialFiles;
   #token: string | undefined;
   #renewAt = Infinity;
-  #replacer = new AbortController();
   #pending: { readonly route: object; readonly token: Promise<string | Failure> } | undefined;
   #password: string | undefined;
   #rejected: { readonly password: string | undefined; readonly until: number; readonly failure: Failure } | undefined;
@@ -45,11 +44,6 @@ export class Credentials {
     return this.#renewAt === Infinity || now() < this.#renewAt ? this.#token : undefined;
   }
 
-  /** Aborts when the current token has been replaced. */
-  get replaced(): AbortSignal {
-    return this.#replacer.signal;
-  }
-
   /** Obtains the first token, or a replacement for the `rejected` one. Concurrent calls share one login. */
   renew(login: Login, rejected?: string): Promise<string | Failure> {
     const token = this.token;
@@ -66,7 +60,7 @@ export class Credentials {
   async #obtain(login: Login): Promise<string | Failure> {
     const { tokenFile, user, passwordFile } = this.#settings;
     try {
-      if (tokenFile !== undefined) return this.#use(this.#files.token(tokenFile));
+      if (tokenFile !== undefined) return (this.#token = this.#files.token(tokenFile));
       if (passwordFile !== undefined) this.#password = this.#files.password(passwordFile);
     } catch (error) {
       // A file that is being replaced can be missing or empty for a moment, so the earlier password stays.
@@ -104,15 +98,7 @@ export class Credentials {
 
     // Log in again early, so that a wait does not start with a token that is about to expire.
     this.#renewAt = outcome.sent + (parseDuration(valid_for) ?? Infinity) * 0.9;
-    return this.#use(token);
-  }
-
-  #use(token: string): string {
-    if (token === this.#token) return token;
-    const previous = this.#replacer;
     this.#token = token;
-    this.#replacer = new AbortController();
-    previous.abort();
     return token;
   }
 }

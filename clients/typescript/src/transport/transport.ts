@@ -23,7 +23,6 @@ import { IdempotencyKeys } from './idempotency.js';
 import { Rejections } from './rejections.js';
 import { RenewalSlots, USUAL_RENEWALS } from './renewal-slots.js';
 import { settlesEarlierAttempts } from './response.js';
-import { RetriedWait } from './retried-wait.js';
 
 /** The `Retry-After` of one node's proxy says nothing about the next node, so it delays a failover only this long. */
 const MAX_FAILOVER_DELAY = 1000;
@@ -71,11 +70,6 @@ export class Transport {
     this.#credentials = new Credentials(settings.auth, this.files);
   }
 
-  /** Aborts when the access token that is used now has been replaced. */
-  get tokenReplaced(): AbortSignal {
-    return this.#credentials.replaced;
-  }
-
   /** Sends a call until it has a final outcome, or `timeout` has passed on top of its `wait`. */
   async send<T>(call: Call, signals: Signals, timeout = this.timeout, shared?: SharedAttempt): Promise<Reply<T>> {
     const kind = kindOf(call);
@@ -85,7 +79,6 @@ export class Transport {
     const end = waitEnd + timeout;
     const extension = (): number => Math.min(this.attemptTimeout, end - now());
     const backoff = new Backoff();
-    const retriedWait = call.wait ? new RetriedWait(waitEnd) : undefined;
     let effect: Effect = 'none';
     let previous: Failure | undefined;
     let tlsFailures = 0;
@@ -109,11 +102,6 @@ export class Transport {
           call.key = this.#keys.next();
           continue;
         }
-        const exact = retriedWait?.fallBack(next, outcome);
-        if (exact) {
-          next = exact;
-          continue;
-        }
         if (outcome.action === 'stop' && settlesEarlierAttempts(outcome)) effect = outcome.effect;
         else if (outcome.effect === 'unknown') effect = 'unknown';
         if (effect === 'unknown') call.mayHaveApplied = true;
@@ -134,7 +122,7 @@ export class Transport {
         }
         previous = outcome;
         await sleep(delay, signals, call.background);
-        if (retriedWait) next = retriedWait.shorten(next);
+        next = withRemainingWait(next, waitEnd);
       }
     } catch (error) {
       const isAbort = error instanceof ClosedError || (error as Error).name === 'AbortError';
@@ -219,11 +207,7 @@ export class Transport {
       const replacement = await this.#renewToken(call, attempt, token);
       if (replacement === token) return first;
       if (typeof replacement !== 'string') return replacement.action === 'stop' ? first : { ...replacement, effect };
-      let second = await sendOnce(call.wait ? new RetriedWait(waitEnd).shorten(call) : call, replacement, attempt);
-      // An older server rejects the idempotency key if the wait differs.
-      if (call.wait && !second.ok && second.problem?.code === 'idempotency_key_reused') {
-        second = await sendOnce(call, replacement, attempt);
-      }
+      const second = await sendOnce(withRemainingWait(call, waitEnd), replacement, attempt);
       return second.ok || effect === 'none' || settlesEarlierAttempts(second) ? second : { ...second, effect };
     } catch (error) {
       throw error instanceof CoracleError && effect === 'unknown' ? abortError(attempt.signals, effect) : error;
@@ -242,4 +226,9 @@ export class Transport {
     this.#closer.abort(new ClosedError('the client is closed'));
     this.endpoints.close();
   }
+}
+
+/** A retry must not restart its wait. It always waits, because only then does it keep its position in a wait queue. */
+function withRemainingWait(call: Call, waitEnd: number): Call {
+  return call.wait ? { ...call, wait: Math.max(waitEnd - now(), 1) } : call;
 }
