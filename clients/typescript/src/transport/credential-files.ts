@@ -16,7 +16,7 @@ export function isPemData(path: string): boolean {
   return path.includes('-----BEGIN') || path.startsWith('LS0tLS1');
 }
 
-/** Returns the only line of a token or password file. Several lines are one secret, because programs may rely on that. */
+/** Returns the only line of a token or password file. */
 function secretIn(bytes: Uint8Array): string {
   if (bytes.length > MAX_SECRET_BYTES) throw new Error('it is longer than 16 KiB');
   let text: string | undefined;
@@ -29,7 +29,8 @@ function secretIn(bytes: Uint8Array): string {
   const lines = text.split(/[\r\n]/).filter(Boolean);
   const [line, second] = lines.length === 1 ? lines : lines.filter((it) => it.trim() !== '');
   if (line === undefined) throw new Error('it is empty');
-  return second === undefined ? line : text.replace(/[\r\n]+$/, '');
+  if (second !== undefined) throw new Error('it has several lines');
+  return line;
 }
 
 function tokenIn(bytes: Uint8Array): string {
