@@ -53,14 +53,27 @@ test('options have the precedence of the variables, and errors do not show a mis
   await assert.rejects(connect(t, { tokenFile: '/dev/zero' }).kv.get('a'), /longer than 16 KiB/);
 });
 
-test('PEM text can have any layout, and the trusted certificate can be that of the server', async (t) => {
+test('the trusted certificate can be that of the server', async (t) => {
   const { url } = await serveTls(t);
-  const identity = { cert: read('ann.pem').replaceAll('\n', '\\n'), key: read('ann.key').replaceAll('\n', ' ') };
-  const logged = warnings(t);
-  for (const ca of [read('n1.pem'), `${read('nodes-ca.pem')}-----BEGIN CERTIFICATE-----\nAAAA`]) {
-    await connect(t, { url, tls: { ca, ...identity } }).kv.get('a');
-  }
-  assert.match(logged.join(), /damaged or truncated/);
+  await connect(t, { url, tls: { ca: read('n1.pem'), cert: read('ann.pem'), key: read('ann.key') } }).kv.get('a');
+});
+
+test('TLS files from Windows are read whole, or rejected with a hint', async (t) => {
+  const { url } = await serveTls(t);
+  const getWith = (encoding) => {
+    const saved = (name) => Buffer.from(`\uFEFF${read(name).replaceAll('\n', '\r\n')}`, encoding);
+    const caFile = write('bundle', Buffer.concat([saved('clients-ca.pem'), saved('nodes-ca.pem')]));
+    const tls = { caFile, certFile: write('cert', saved('ann.pem')), keyFile: write('key', saved('ann.key')) };
+    return connect(t, { url, tls }).kv.get('a');
+  };
+  await getWith('utf8');
+  await assert.rejects(getWith('utf16le'), { name: 'TlsError', message: /use PEM in ASCII or DER/ });
+});
+
+test('a damaged certificate in a bundle is an error', async (t) => {
+  const { url } = await serveTls(t);
+  const ca = `${read('nodes-ca.pem')}-----BEGIN CERTIFICATE-----\nAAAA`;
+  await assert.rejects(connect(t, { url, tls: { ca } }).kv.get('a'), /cannot use the CA certificate in tls.ca/);
 });
 
 test('a rejected certificate is replaced, and unusable files leave the old one in use', async (t) => {

@@ -20,11 +20,15 @@ interface Source {
 
 type Sources = readonly [ca: Source | undefined, cert: Source | undefined, key: Source | undefined];
 
-function convert(source: Source | undefined, what: string, parse: typeof certificates): string | undefined {
+const FORMAT_HINT =
+  'use PEM in ASCII or DER, and a key without a passphrase; convert a file with `openssl x509`, `openssl pkey` or ' +
+  '`openssl pkcs12 -nodes`';
+
+function convert(source: Source | undefined, what: string, parse: typeof certificates): string | Buffer | undefined {
   try {
-    return source && parse(source.bytes, (reason) => warn(`${source.name} is used only in part: ${reason}`));
+    return source && parse(Buffer.from(source.bytes));
   } catch (error) {
-    throw new TlsError(`cannot use ${what} in ${source?.name ?? ''}: ${messageOf(error)}`);
+    throw new TlsError(`cannot use ${what} in ${source?.name ?? ''}: ${messageOf(error)}; ${FORMAT_HINT}`);
   }
 }
 
