@@ -160,7 +160,7 @@ export class Combiner {
 /** Returns a single request as part of a shared one. */
 function encode({ target, headers, key, body }: Call): string {
   const query = target.split('?')[1];
-  const base64 = platform.toBase64(body as Uint8Array);
+  const base64 = (body as Uint8Array).toBase64();
   return JSON.stringify({ query, headers: { ...headers, 'idempotency-key': key }, base64 });
 }
 

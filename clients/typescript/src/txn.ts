@@ -1,6 +1,5 @@
 /** Transactions: conditions and operations that are applied atomically. */
 
-import { platform } from '#platform';
 import { callable, checkOptions, integer, invalid, isBytes, text } from './arguments.js';
 import { jsonBody } from './body.js';
 import { WRITE } from './core.js';
@@ -25,7 +24,7 @@ import type { ValueInput } from './value.js';
 export type Comparison = 'equal' | 'not_equal' | 'less' | 'greater';
 
 function keyField(key: Key, name: 'key' | 'prefix' = 'key'): Record<string, string> {
-  return isBytes(key) ? { [`${name}_base64`]: platform.toBase64(key) } : { [name]: text(key, name) };
+  return isBytes(key) ? { [`${name}_base64`]: key.toBase64() } : { [name]: text(key, name) };
 }
 
 /** The operations of one branch. Each adds one item to the result's `results`, in order. */

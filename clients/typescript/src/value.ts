@@ -1,6 +1,5 @@
 /** Stored values: exact bytes with a content type. */
 
-import { platform } from '#platform';
 import { invalid, isBytes, text } from './arguments.js';
 import { InvalidError, ProtocolError, messageOf } from './errors.js';
 import type { Effect } from './errors.js';
@@ -58,7 +57,7 @@ export class Value {
     try {
       return { contentType, text: this.text() };
     } catch {
-      return { contentType, base64: platform.toBase64(this.bytes) };
+      return { contentType, base64: this.bytes.toBase64() };
     }
   }
 
@@ -91,7 +90,7 @@ export function toValue(input: ValueInput): Value {
 /** Returns the fields that carry a value in a JSON request body. */
 export function valueFields(input: ValueInput): { value_base64: string; content_type: string } {
   const value = toValue(input);
-  return { value_base64: platform.toBase64(value.bytes), content_type: value.contentType };
+  return { value_base64: value.bytes.toBase64(), content_type: value.contentType };
 }
 
 /** The fields whose keys are chosen by users, and must not be taken for fields of the API. */
@@ -124,13 +123,13 @@ export function decodeValues(node: unknown, effect: Effect): void {
 
   completeConfig(fields);
   const { key_base64: key, content_type: type } = fields;
-  if (typeof key === 'string') fields['key'] = escapeKey(platform.fromBase64(key));
+  if (typeof key === 'string') fields['key'] = escapeKey(Uint8Array.fromBase64(key));
 
   // The value of a service's event is an object that the server made, not a stored value.
   if (typeof type !== 'string' || fields['family'] === 'services') return;
   const exact = fields['value_base64'];
   if (typeof exact === 'string') {
-    fields['value'] = stored(platform.fromBase64(exact), type);
+    fields['value'] = stored(Uint8Array.fromBase64(exact), type);
     delete fields['value_base64'];
   } else if (fields['value'] !== undefined) {
     throw new ProtocolError(

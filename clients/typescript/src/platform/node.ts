@@ -76,10 +76,6 @@ export const platform: Platform = {
   processName,
   readFile,
 
-  toBase64: (bytes) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64'),
-  // The copy keeps `bytes.buffer` from exposing the rest of Node's shared buffer pool.
-  fromBase64: (text) => new Uint8Array(Buffer.from(text, 'base64')),
-
   createConnector: (tls, files) => new NodeConnector(tls, files),
   tlsAdvice,
 

@@ -84,8 +84,6 @@ export interface Platform {
   processName(): string;
   /** Reads at most about `limit` bytes. */
   readFile(path: string, limit: number): FileContents;
-  toBase64(bytes: Uint8Array): string;
-  fromBase64(text: string): Uint8Array;
   createConnector(tls: TlsOptions, files: CredentialFiles): Connector;
   /** Returns advice if `error` is a TLS failure that will recur until the settings change. */
   tlsAdvice(error: unknown): string | undefined;

@@ -74,9 +74,6 @@ export const platform: Platform = {
   processName,
   readFile: () => ({ problem: 'files are supported only in Node', exists: false }),
 
-  toBase64: (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')),
-  fromBase64: (text) => Uint8Array.from(atob(text), (character) => character.charCodeAt(0)),
-
   createConnector: (tls) => ({
     version: 0,
     mostAddresses: 1,
