@@ -26,7 +26,7 @@ export async function breakLock({ name: lock, holders, hasMoreHolders, waiters }
   if (!oldest) return null;
   // The lock cannot change hands while any of these holds lasts, and the oldest is the one that is stuck.
   const guard = `${path`locks/${lock}`}; token=${oldest.token}`;
-  // Readers can join a shared lock without it changing hands. `max_token` excludes them, but needs feature level 7.
+  // Readers can join a shared lock without it changing hands. `max_token` excludes them.
   const maxToken = isShared(oldest) && !hasMoreHolders && holders.at(-1)?.token;
   const next = waiters.find((it) => it.session !== oldest.session);
   const outcome = await confirmAction({

@@ -19,9 +19,9 @@ import { findMessages } from './reads.js';
 const MAX_EXAMINED = 200;
 const SHOWN_CONSUMERS = 10;
 
-/** A node before 0.1.7 lacks the route. @type {(reader: Reader, queueName: string) => Promise<Schemas['QueueSources'] | null>} */
+/** @type {(reader: Reader, queueName: string) => Promise<Schemas['QueueSources']>} */
 export function readSources(reader, queueName) {
-  return reader.find(path`v1/queues/${queueName}/sources`);
+  return reader.get(path`v1/queues/${queueName}/sources`);
 }
 
 /** @type {(reader: Reader, state: QueueState) => Promise<Message[]>} */
@@ -57,9 +57,9 @@ export function busyConsumers({ queueName, queue }, deliveries) {
   );
 }
 
-/** @type {(sources: Schemas['QueueSources'] | null) => View} */
+/** @type {(sources: Schemas['QueueSources']) => View} */
 export function sourceSection(sources) {
-  if (!sources?.total) return null;
+  if (!sources.total) return null;
 
   const { items, total } = sources;
   const unlisted = total - items.length;

@@ -28,7 +28,7 @@ export async function withFeeders(reader, listing, contains, isFirstPage) {
   const queues = await troubledQueues(reader);
   const sources = await Promise.all(queues.names.slice(0, MAX_READS).map((it) => readSources(reader, it)));
   const topicsOf = (/** @type {typeof sources} */ lists) =>
-    new Set(lists.flatMap((list) => list?.items.map((it) => it.topic) ?? []));
+    new Set(lists.flatMap((list) => list.items.map((it) => it.topic)));
 
   const names = [...topicsOf(sources)].filter(
     (name) =>
@@ -45,7 +45,7 @@ export async function withFeeders(reader, listing, contains, isFirstPage) {
     isComplete:
       queues.isComplete &&
       Math.max(queues.names.length, names.length) <= MAX_READS &&
-      sources.every((it) => it && it.items.length === it.total),
+      sources.every((it) => it.items.length === it.total),
   };
 }
 
