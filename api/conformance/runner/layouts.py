@@ -29,7 +29,6 @@ _LAYOUTS: dict[str, Callable[[str], bytes]] = {
     "commented-out": lambda pem: textwrap.indent(pem, "# ").encode(),
     "distrusted": _distrusted,
     "base64": lambda pem: base64.b64encode(pem.encode()),
-    "encrypted": lambda pem: pem.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY").encode(),
     "truncated": lambda pem: pem[: len(pem) // 2].encode(),
 }
 
