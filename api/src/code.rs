@@ -225,6 +225,7 @@ codes! {[
     ScheduleNotFound "schedule_not_found" 404 AfterChange None "The schedule does not exist";
     GenerationMismatch "generation_mismatch" 409 AfterReread None "The generation of the barrier queue is not filling";
     SubscriptionForwards "subscription_forwards" 409 AfterChange None "The subscription forwards its messages into a queue";
+    SubscriptionNotEmpty "subscription_not_empty" 409 AfterChange None "The new filter would discard messages of the subscription";
 ]}
 
 #[cfg(test)]

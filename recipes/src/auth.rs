@@ -86,6 +86,8 @@ pub(crate) fn authorize_condition(authorizer: Authorizer<'_>, condition: &Condit
         Condition::PermitsHeld(name, _) => (semaphore::RESOURCE_TYPE, name),
         Condition::IsLeader(name, _) => (election::RESOURCE_TYPE, name),
         Condition::Counter { name, .. } => (counter::RESOURCE_TYPE, name),
+        // Only the server adds it, to an operation that is authorized for the same object.
+        Condition::Unchanged(..) => return Ok(()),
         Condition::Exists { resource_type: word, name } => {
             (crate::resource_type_by_name(word).ok_or(StoreRejection::Malformed)?, name)
         }
@@ -259,8 +261,16 @@ impl TypeAuthorizer<'_> {
 
     /// A queue's automatic actions are authorized with the permissions of the principal that configures it.
     fn queue_config(self, name: &str, config: &queue::Config) -> AuthResult {
-        config.dead_letter.iter().try_for_each(|dead| self.require_with_read(Verb::Write, dead))?;
-        let Some(barrier) = &config.barrier else { return Ok(()) };
+        // A change of other settings repeats these, and needs no permission to keep them.
+        let view = self.authorizer.view;
+        let kept =
+            view.level().changes_single_settings().then(|| queue::config(view, name)).unwrap_or_default();
+
+        let mut dead_letter = config.dead_letter.iter().filter(|_| config.dead_letter != kept.dead_letter);
+        dead_letter.try_for_each(|dead| self.require_with_read(Verb::Write, dead))?;
+        let Some(barrier) = config.barrier.as_ref().filter(|_| config.barrier != kept.barrier) else {
+            return Ok(());
+        };
         barrier.finalizer.iter().try_for_each(|_| self.require(Verb::Write, name))?;
         match &barrier.guard {
             Some(ControlGuard::Lock(name)) => {
@@ -302,7 +312,7 @@ impl TypeAuthorizer<'_> {
         }
     }
 
-    /// A subscription's automatic actions are authorized once, with the permissions of the principal that configures it.
+    /// A subscription's automatic actions are authorized with the permissions of the principal that configures it.
     fn subscription_settings(
         self,
         name: &topic::SubscriptionName,
@@ -311,7 +321,8 @@ impl TypeAuthorizer<'_> {
         let stored = topic::subscription(self.authorizer.view, name);
         let has_deliveries = stored.as_ref().is_some_and(|it| it.in_flight > 0);
         let stored = stored.map(|it| it.settings);
-        let names_dead_letters = change.resets || change.dead_letter.is_some();
+        let names_dead_letters =
+            change.resets || change.resets_dead_letter.is_some() || change.dead_letter.is_some();
         let settings = change.apply_to(stored.clone().unwrap_or_default());
 
         // A client that subscribes at every start must not undo the configured settings.
@@ -412,16 +423,13 @@ impl TypeAuthorizer<'_> {
         }
     }
 
-    /// A schedule's messages are authorized once, with the permissions of the principal that configures it.
+    /// A schedule's messages are authorized with the roles of the principal that configures it.
     fn schedule(self, operation: &schedule::Operation) -> AuthResult {
         use crate::schedule::Operation::{Delete, DeleteByPrefix, Pause, Put, Resume, Rewind, Step, Trigger};
         match operation {
             Put { name, definition, .. } => {
                 self.require_with_read(Verb::Configure, name)?;
-                self.authorizer.require(Verb::Write.on(match &definition.target {
-                    schedule::Target::Queue(name) => object(queue::RESOURCE_TYPE, name),
-                    schedule::Target::Topic(name) => object(topic::RESOURCE_TYPE, name),
-                }))
+                self.authorizer.require(Verb::Write.on(definition.target.names()))
             }
             Pause(name) | Resume { name, .. } => self.require_with_read(Verb::Configure, name),
             Trigger { name, .. } => self.require_with_read(Verb::Write, name),

@@ -1,7 +1,7 @@
 //! Defines the conditions that recipes add to guards and transactions.
 
-use coracle_store::Revision;
 use coracle_store::command::{Comparison, Condition as StoreCondition};
+use coracle_store::{Key, Revision};
 use minicbor::{Decode, Encode};
 
 use crate::encoded;
@@ -39,6 +39,10 @@ pub enum Condition {
     /// No current hold of the lock has a greater fencing token. Requires feature level 7.
     #[n(10)]
     LockTokensUpTo(#[n(0)] Box<str>, #[n(1)] Revision),
+    /// The key with an object's settings was last written at this revision, or is absent if that is 0. Requires feature
+    /// level 13.
+    #[n(11)]
+    Unchanged(#[n(0)] Key, #[n(1)] Revision),
 }
 
 impl Condition {

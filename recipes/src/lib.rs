@@ -49,8 +49,8 @@ use std::sync::Arc;
 use coracle_store::auth::{Authorizer, NameSet, RequiredPermission};
 use coracle_store::invariants::BrokenInvariant;
 use coracle_store::{
-    Cause, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Revision, Selection,
-    SessionId, Timestamp, Txn, Value, View,
+    Cause, Event, FeatureLevel, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Revision,
+    Selection, SessionId, Timestamp, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -63,6 +63,9 @@ pub use shared::declared_members::MAX_MEMBERS as MAX_DECLARED_MEMBERS;
 pub use shared::idle_ttl::TTL_RANGE_MS as IDLE_TTL_RANGE_MS;
 pub use shared::incremental::{DeletedBatch, NamePrefix};
 pub use wait_queue::{ClaimTerms, Hold, WaitQueuePosition, break_reason};
+
+/// The reason of a dead letter whose TTL or retention would have ended before its next delivery.
+const DELAYED_PAST_EXPIRY: &str = "delayed_past_expiry";
 
 /// Generates, from the list of recipes, the combined operation, outcome and rejection types and the dispatch functions.
 macro_rules! recipes {
@@ -390,6 +393,10 @@ impl coracle_store::Program for Recipes {
                 Ok(())
             }
             Condition::Exists { .. } => Err(lock::Rejection::Gone.into()),
+            Condition::Unchanged(key, expected) => {
+                let actual = view.get(&key).map_or(Revision(0), |record| record.mod_revision);
+                if actual == expected { Ok(()) } else { Err(StoreRejection::RevisionMismatch(key, actual)) }
+            }
         }
     }
 
@@ -403,23 +410,37 @@ impl coracle_store::Program for Recipes {
         topic::on_restore(txn);
     }
 
-    fn upgrade(&self, txn: &mut Txn<'_>) {
-        if txn.level().merges_forwarding() {
-            topic::upgrade_subscriptions(txn);
-        }
+    fn upgrade(&self, txn: &mut Txn<'_>, before: FeatureLevel) {
+        topic::upgrade(txn, before);
+    }
+
+    fn roles_changed(&self, txn: &mut Txn<'_>) {
+        topic::forwarding::on_roles_changed(txn);
+    }
+
+    fn reclaim(&self, txn: &mut Txn<'_>, principal: &Principal, rejection: &StoreRejection) {
+        topic::shortage::reclaim(txn, principal, rejection);
     }
 
     fn advance(&self, txn: &mut Txn<'_>) {
         shared::timer::fire_due(txn, timer_owner, on_timer);
         topic::forwarding::advance(txn);
+        topic::shortage::advance(txn);
     }
 
     fn due(&self, view: View<'_>) -> Option<Timestamp> {
-        shared::timer::next(view).into_iter().chain(topic::forwarding::due(view)).min()
+        [shared::timer::next(view), topic::forwarding::due(view), topic::shortage::due(view)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn derived_timer(&self) -> coracle_store::DeriveTimer {
         message_keys::derived_timer
+    }
+
+    fn account_of(&self) -> coracle_store::AccountOf {
+        message_keys::account_of
     }
 
     fn key_group(&self) -> coracle_store::KeyGroup {

@@ -37,7 +37,7 @@ use crate::{EventDescription, check_bounds, wait_queue};
 use coracle_store::limits::NAME_BYTES;
 
 pub use crate::wait_queue::{MAX_LISTED_HOLDERS, MAX_WAITERS};
-pub use config::{ClosureRule, LockClosure, closure};
+pub use config::{ClosureRule, LockClosure, closure, settings_key};
 pub use nesting::MAX_ENCLOSING_SESSIONS;
 pub use operation::{
     Acquire, AcquireMany, Config, DeadlockLink, Hold, LockClaimRef, LockClaimState, LockPosition, Mode,

@@ -54,6 +54,7 @@ mod redrive;
 mod scheduled;
 mod send;
 mod settle;
+mod size;
 mod state;
 mod suspects;
 mod timers;
@@ -97,6 +98,7 @@ pub use keys::{MessageId, Ticket};
 use keys::{QueueKeyKind, QueueKeys};
 pub use operation::{
     Backoff, Config, Header, Kind, Message, Nack, Operation, Overflow, Receipt, Receipts, Receive, Send,
+    UNSET_RETENTION,
 };
 pub use outcome::{
     Canceled, DeadLetterOrigin, Delivered, Delivery, GenerationInfo, Outcome, Rejection, Sent, SkipReason,
@@ -107,12 +109,14 @@ pub use pagination::{MessageQuery, messages, position_before, positions};
 pub use read::{
     ActiveConsumer, MessageDetails, MessageHandle, MessageStateKind, MessageStatus, ReceiverState,
     Statistics, WaitingReceiver, active_consumer, active_consumer_key, count_ahead, expected_bytes, find,
-    in_flight_keys, is_current, receipts, size_with_dead_letters, visibility_end, waiting_receivers,
+    in_flight_keys, is_current, receipts, visibility_end, waiting_receivers,
 };
 pub(crate) use redrive::dead_letter_source;
 pub(crate) use scheduled::{
     ScheduledMessage, SendingSchedule, check_schedule_target, has_scheduled_message, send_scheduled,
 };
+pub(crate) use size::account_of;
+pub use size::size_with_dead_letters;
 pub use state::{BarrierMessageRole, QueueReceiveOptions};
 pub(crate) use timers::visibility_timer;
 pub use totals::Totals;
@@ -162,6 +166,12 @@ pub fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
 pub fn config(view: View<'_>, queue: &str) -> Config {
     let keys = QueueKeys::new(queue);
     barrier::progress::with_large_fields(view, &keys, read::config(view, &keys, queue))
+}
+
+/// Returns the key of a queue's configuration, for [`crate::Condition::Unchanged`].
+#[must_use]
+pub fn settings_key(queue: &str) -> Key {
+    QueueKeys::new(queue).config()
 }
 
 /// Returns the configuration that applies if the queue is not configured.

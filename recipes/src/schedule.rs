@@ -60,7 +60,7 @@ pub(crate) fn apply(
     }
 
     match operation {
-        Operation::Put { name, definition, times } => admin::put(txn, &name, &definition, times),
+        Operation::Put { name, definition, times } => admin::put(txn, principal, &name, &definition, times),
         Operation::Pause(name) => admin::pause(txn, &name),
         Operation::Resume { name, timing, times } => admin::resume(txn, &name, &timing, times),
         Operation::Trigger { name, time } => step::trigger(txn, principal, &name, &time),

@@ -159,6 +159,12 @@ pub fn settings(view: View<'_>, service: &str) -> Option<Settings> {
     ServiceKeys::new(service).settings(view)
 }
 
+/// Returns the key of a service's settings, for [`crate::Condition::Unchanged`].
+#[must_use]
+pub fn settings_key(service: &str) -> Key {
+    ServiceKeys::new(service).settings_key()
+}
+
 /// Lists up to `limit` names of services that start with `prefix` and sort after `after`, in byte order. Costs one
 /// lookup per name, regardless of the number of instances.
 #[must_use]

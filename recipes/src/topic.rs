@@ -21,7 +21,8 @@
 //!   and a seq is never reused. See [`losses`].
 //! - `j`: the newest loss for each pattern and filter. See [`interests`].
 //! - `t` and `o`: the counts of the messages that subscriptions lose. See [`unconsumed`].
-//! - `a`, `b`, `e`, `p`, `q` and `v` to `z`: the state of [`forwarding`].
+//! - `R`, `L` and `S`: the removal of handled messages. See [`retired`], [`shortage`] and [`owed`].
+//! - `a`, `b`, `e`, `p`, `q`, `v` to `z`, `A`, `B`, `D` and `V`: the state of [`forwarding`].
 //! - `f` and `h`: from feature level 1. `h` is still used for deleted topics that have no tombstone.
 //!
 //! Readers follow keys, not the store's history, so compaction does not affect what a topic delivers. Messages that
@@ -36,16 +37,20 @@ mod interests;
 pub(crate) mod invariants;
 mod lag;
 mod legacy;
+mod limits;
 mod log;
 mod losses;
 mod lost_keys;
 mod operation;
+mod owed;
 mod position;
 mod read;
 mod receive;
 mod removal;
 mod retention;
+mod retired;
 mod settings;
+pub(crate) mod shortage;
 mod skip;
 mod subject;
 mod subject_index;
@@ -54,6 +59,7 @@ mod subscription;
 mod subscription_keys;
 mod superseded;
 mod suspects;
+mod timers;
 pub(crate) mod unconsumed;
 mod upgrade;
 mod wakeup;
@@ -74,11 +80,13 @@ pub use delivery::{
 };
 pub use forwarding::{forwarding_subscriptions, held_back, is_forwarded, is_forwarding_pending};
 pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG, PendingLag};
+pub use limits::{DEFAULT_MAX_AGE, DEFAULT_MAX_BYTES, MAX_PER_KEY, Overflow, Retention};
 use log::TopicHandle;
 pub(crate) use log::key_group;
 pub use log::{MESSAGE_OVERHEAD, TopicState};
 pub use losses::{find_gap, latest_loss_number, merge_gaps};
 pub use operation::{Message, NewTopicMessage, Operation, Outcome, Publish, Rejection};
+pub use owed::awaiting_subscription;
 pub use position::MessagePosition;
 pub use read::names;
 pub use read::{
@@ -88,19 +96,20 @@ pub use read::{
 pub use receive::{expected_bytes, is_idle};
 use removal::Removal;
 use retention::PublishSummary;
-pub(crate) use retention::timer_owner;
-pub use retention::{MAX_PER_KEY, Overflow, Retention};
 pub use settings::{MAX_DELIVERIES, Mode, Settings, SettingsChange, VISIBILITY_MS};
+pub use shortage::gives_way;
 pub use subject::{covers, is_pattern, is_subject, is_topic, literal_prefix};
 pub use subscription::names as subscriptions;
 pub use subscription::{
     MAX_IN_FLIGHT, MAX_SUBSCRIPTIONS, PendingScan, Start, Subscription, SubscriptionName, busy_consumers,
-    consumer, dead_letter, in_flight_keys, oldest_requeued, pending, read as subscription, wake_selection,
+    consumer, dead_letter, excluded_by, in_flight_keys, oldest_requeued, pending, read as subscription,
+    wake_selection,
 };
 use subscription_keys::SubscriptionKeyKind;
 pub(crate) use subscription_keys::delivery_timer;
+pub(crate) use timers::{on_timer, timer_owner};
 pub use unconsumed::{LostMessages, lost_messages};
-pub(crate) use upgrade::upgrade_subscriptions;
+pub(crate) use upgrade::upgrade;
 pub use wakeup::{is_cursor_stale, message_pattern, settings_selection};
 
 /// The name of the resource type in API paths.
@@ -205,10 +214,6 @@ fn parse_subscription_key(
     Some((name, part, key.clone(), record.clone()))
 }
 
-pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
-    retention::on_timer(txn, what);
-}
-
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
         Operation::Publish(_)
@@ -274,6 +279,12 @@ pub(crate) fn is_logically_deleted(view: View<'_>, key: &Key) -> bool {
     keys.load(view).is_none() || !key.as_bytes().starts_with(keys.all_in_flight().as_bytes())
 }
 
+/// Returns the key of a topic's settings, for [`crate::Condition::Unchanged`].
+#[must_use]
+pub fn settings_key(name: &str) -> Key {
+    TopicHandle::new(name).key(log::CONFIG, &[])
+}
+
 pub(crate) fn selection(name: &str) -> Selection {
     Selection::Prefix(TopicHandle::new(name).prefix().to_vec())
 }
@@ -296,8 +307,9 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
         return Err(Rejection::TooLarge.into());
     }
 
-    // A team that publishes at its whole write rate must not outrun its own forwarding.
-    txn.yield_to_automatic_writes(|view| is_forwarded(view, &name));
+    if !txn.level().separates_write_rates() {
+        txn.yield_to_automatic_writes(|view| is_forwarded(view, &name));
+    }
 
     let before = log.bytes;
     let count = messages.len() as u64;
@@ -349,6 +361,7 @@ fn configure(txn: &mut Txn<'_>, name: &str, retention: Option<Retention>) -> Res
         check_bounds("max_per_key", per_key, 1, usize::try_from(MAX_PER_KEY).unwrap_or(usize::MAX))?;
     }
 
+    let retention = retention.map(|retention| retention.stored_at(txn.level()));
     let topic = TopicHandle::new(name);
     let before = topic.retention(txn.view());
     if retention.is_some() && before.is_none() {
@@ -371,8 +384,7 @@ fn configure(txn: &mut Txn<'_>, name: &str, retention: Option<Retention>) -> Res
 fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
     let topic = TopicHandle::new(name);
     let subscriptions = subscription::names(txn.view(), name, None, UNSUBSCRIBE_BATCH);
-    let known = topic.log(txn.view());
-    if known.is_none() && subscriptions.is_empty() {
+    if topic.log(txn.view()).is_none() && subscriptions.is_empty() {
         return Err(Rejection::NoTopic.into());
     }
 
@@ -382,11 +394,11 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
     }
 
     let mut messages = 0;
-    if let Some(mut log) = known {
+    if let Some(mut log) = topic.log(txn.view()) {
         topic.set_retention(txn, None);
         let slice = if txn.level().small_delete_batches() { DELETE_BATCH } else { legacy::DELETE_BATCH };
         while messages < slice
-            && let Some(oldest) = topic.oldest_seq(txn.view(), &log)
+            && let Some(oldest) = topic.oldest_seq(txn.view())
         {
             removal::remove(txn, &topic, &mut log, oldest, Removal::Deletion);
             messages += 1;

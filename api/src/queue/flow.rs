@@ -8,9 +8,8 @@ use crate::{Limit, Overflow, Rate, Span};
 
 shared_fields! {
     queue_spec_fields:
-    /// A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except
-    /// those of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
-    /// their values, and require feature level 8.
+    /// A queue's configuration, and the body of `PUT /v1/queues/{name}`. An omitted setting keeps its value, and
+    /// `null` returns it to its default. `retry` and `barrier` are each one setting.
     #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueConfig"))]
     #[serde(deny_unknown_fields, default)]
@@ -31,21 +30,26 @@ shared_fields! {
         /// The backoff after a failed delivery. If absent, the message is ready again immediately.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub retry: Option<QueueBackoff>,
-        /// Messages older than this are removed and counted as `dropped`. The default is 14 days. A message's `delay` must
-        /// be shorter.
+        /// Messages older than this are removed and counted as `dropped`. By default, they are kept until they are
+        /// acknowledged. A message's `delay` must be shorter.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub retention: Option<Span>,
         /// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub max_length: Option<u64>,
-        /// What happens to a new message when `max_length` is reached. The default is `reject`.
+        /// The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
+        /// quota applies.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::size::or_text")]
+        #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::bytes"))]
+        pub max_bytes: Option<u64>,
+        /// What happens to a new message when `max_length` or `max_bytes` is reached. The default is `reject`.
         pub overflow: Overflow,
         /// How long a `dedup_id` is remembered. The default is 5 minutes.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub dedup_window: Option<Span>,
         /// Whether only one consumer session may receive at a time.
         pub single_active: bool,
-        /// Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes.
+        /// Whether delivery is paused. `reset=all` does not resume a queue.
         pub paused: bool,
         /// The release condition and delivery mode. Only for a queue of kind `barrier`.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -140,7 +144,7 @@ impl QueueSpec {
 
 impl QueueInfo {
     /// Returns the effective configuration, which makes a new queue like this one. A setting of flow control
-    /// is absent where it has its default, so that an older server accepts it.
+    /// is absent where it has its default.
     #[must_use]
     pub fn full_config(&self) -> QueueSpec {
         let Self { order, group_concurrency, max_in_flight, rate, burst, dedup, .. } = *self;

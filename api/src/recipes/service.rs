@@ -162,8 +162,8 @@ impl DefaultStrategy {
 
 shared_fields! {
     service_spec_fields:
-    /// A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults, except
-    /// `strategy`.
+    /// A service's configuration, and the body of `PUT /v1/services/{service}`. An omitted setting keeps its value, and
+    /// `null` returns it to its default.
     #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ServiceConfig"))]
     #[serde(deny_unknown_fields, default)]
@@ -186,8 +186,7 @@ shared_fields! {
         /// How long an ejection lasts. The default is 30 seconds.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub eject_for: Option<Span>,
-        /// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-        /// removes. Requires feature level 8.
+        /// The strategy of picks that name none.
         #[added]
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]

@@ -11,7 +11,9 @@ pub use self::subscription::{HeldBack, SubscriptionInfo, SubscriptionMode, Subsc
 use crate::types::value::{exact_fields, optional_fields, response_fields};
 use crate::{ByeReason, Instant, Overflow, Problem, Span, Value};
 
-/// A topic's retention limits (`PUT /v1/topics/{topic}`). Absent fields take their defaults, and 0 means no limit.
+/// A topic's retention limits (`PUT /v1/topics/{topic}`). An omitted setting keeps its value, `null` returns it to its
+/// default, and 0 means no limit. A limit that you set removes even messages that a subscription still needs. A default
+/// limit never does.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -33,6 +35,10 @@ pub struct TopicConfig {
     /// What happens when `max_bytes` or `max_messages` is reached. The default is `drop_oldest`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overflow: Option<Overflow>,
+    /// Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By default,
+    /// it removes those messages to make room. It requires `overflow=reject`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_handled: Option<bool>,
 }
 
 /// The current state of a topic, or of a pattern that has subscriptions.
@@ -55,7 +61,7 @@ pub struct Topic {
     pub first_time: Option<Instant>,
     /// The number of subscriptions.
     pub subscriptions: u64,
-    /// The effective retention limits. Absent for a pattern.
+    /// The retention limits. One that has its default is omitted. Absent for a pattern.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub config: Option<TopicConfig>,

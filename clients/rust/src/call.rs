@@ -75,6 +75,13 @@ impl ApiCall {
         Self::new(method, path).header("idempotency-key", uuid::Uuid::now_v7().to_string())
     }
 
+    /// A request that changes the settings in its body, and returns those named in `reset` to their defaults.
+    pub(crate) fn settings(path: impl Into<String>, reset: &[&str]) -> Self {
+        // Without `merge`, a server before 0.1.8 would silently reset the omitted settings.
+        let call = Self::write(Method::PUT, path).flag("merge", true);
+        reset.iter().fold(call, |call, setting| call.query("reset", setting))
+    }
+
     pub(crate) fn repeatable(self) -> Self {
         Self { is_repeatable: true, ..self }
     }

@@ -6,11 +6,12 @@
 mod combined;
 mod cost;
 mod operations;
+mod reclaim;
 
 use std::sync::Arc;
 
 use crate::apply::operations::check_no_duplicate_keys;
-use crate::auth::{Authorizer, Denial};
+use crate::auth::{AuthChange, Authorizer, Denial};
 use crate::command::reply::{Outcome, Rejection, Reply, TransactionOutcome};
 use crate::command::{
     Action, Command, Comparison, Condition, IdempotencyKey, Operation, Principal, Settings, Transaction,
@@ -38,7 +39,7 @@ impl Store {
     /// decode are rejected with [`Rejection::Malformed`].
     pub fn apply(&mut self, time: Timestamp, command: &[u8]) -> Reply {
         let tail_bytes = self.state.history.footprint();
-        let reply = self.apply_command(time, command);
+        let reply = self.apply_with_reclaimed_space(time, command);
         self.state.evict(tail_bytes);
         reply
     }
@@ -123,14 +124,21 @@ fn expire_overdue_keys(state: &mut State, program: &dyn Program, guards: &[Condi
         return;
     }
 
+    apply_beside_command(state, program, |txn| {
+        for key in &overdue {
+            txn.delete(key, Cause::Expired);
+        }
+    });
+}
+
+/// Commits a change that the cluster makes before a command, as a revision of its own.
+fn apply_beside_command(state: &mut State, program: &dyn Program, change: impl FnOnce(&mut Txn<'_>)) {
     // These belong to the command's own revision.
     let trace = state.trace.take();
     let comment = state.comment.take();
     let write_rates = std::mem::take(&mut state.write_rates);
     let _ = apply_atomically(state, program, &Principal::cluster(), None, |entry| {
-        for key in &overdue {
-            entry.txn.delete(key, Cause::Expired);
-        }
+        change(&mut entry.txn);
         Ok(Outcome::None)
     });
 
@@ -344,9 +352,7 @@ impl EntryContext<'_> {
                 if self.txn.state.level.access_control()
                     && changes.iter().all(|change| change.applies_at(self.txn.state.level)) =>
             {
-                self.txn.apply_auth_changes(self.principal, changes)?;
-                self.evict_revoked();
-                Ok(Outcome::None)
+                self.change_auth(changes)
             }
             Action::SetIncarnation(incarnation) if self.txn.state.level.incarnations() => {
                 let state = &mut *self.txn.state;
@@ -387,6 +393,18 @@ impl EntryContext<'_> {
         }
     }
 
+    fn change_auth(&mut self, changes: Vec<AuthChange>) -> Result<Outcome, Rejection> {
+        let changes_roles =
+            changes.iter().any(|it| matches!(it, AuthChange::Role { .. } | AuthChange::SetEnabled { .. }));
+        self.txn.apply_auth_changes(self.principal, changes)?;
+
+        self.evict_revoked();
+        if changes_roles {
+            self.program.roles_changed(&mut self.txn);
+        }
+        Ok(Outcome::None)
+    }
+
     /// Compacts the history up to `target`, and returns the new compact revision.
     fn compact(&mut self, target: Revision) -> Revision {
         let state = &mut *self.txn.state;
@@ -414,7 +432,7 @@ impl EntryContext<'_> {
             self.record_earlier_waiters();
         }
         if level > before {
-            self.program.upgrade(&mut self.txn);
+            self.program.upgrade(&mut self.txn, before);
         }
     }
 

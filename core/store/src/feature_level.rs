@@ -47,8 +47,10 @@ impl FeatureLevel {
     /// Level 12: the subscriptions of a queue forward together, and a backlog leaves an allowance for short
     /// queues.
     pub const MERGED_FORWARDING: Self = Self(12);
+    /// Level 13, unreleased: no default limit removes a message that is still owed.
+    pub const OWED_MESSAGES: Self = Self(13);
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::MERGED_FORWARDING;
+    pub const NEWEST: Self = Self::OWED_MESSAGES;
 
     /// Whether this build knows the rules of this level.
     #[must_use]
@@ -408,5 +410,30 @@ rules! {
         archives_values_once,
         /// The sends of several calls can share an entry. Below, it is rejected as malformed.
         combines_calls,
+    }
+
+    OWED_MESSAGES {
+        /// A default limit removes only handled messages, which also give way when space runs short. Below, default
+        /// limits apply like those that were set.
+        keeps_owed_messages,
+        /// A queue can have a `max_bytes`. Below, the setting is ignored.
+        limits_queue_bytes,
+        /// A queue is judged by the bytes of its keys and of its own dead letters. Below, its size is an estimate that
+        /// includes its whole dead-letter queue.
+        measures_queues,
+        /// A message whose next delivery would come after its expiry becomes a dead letter. Below, it waits and expires.
+        dead_letters_late_retries,
+        /// A subscription's `dead` counts only the messages that become dead letters. Below, it also counts removed ones.
+        counts_only_dead_letters,
+        /// Forwarding and schedules stop while their authors' roles lack access. Below, they continue.
+        checks_authors,
+        /// A role's publishes never wait for the forwarding on its behalf. Below, they are rejected while that is ahead of
+        /// the role's rate.
+        separates_write_rates,
+        /// A turn of forwarding resumes the retention of the topics whose messages it has passed. Below, it resumes all.
+        resumes_passed_topics,
+        /// A change of settings can require that the stored ones are unchanged, and can reset a subscription's filter, its
+        /// dead-letter topic or a service's strategy alone. Below, the server proposes none of that.
+        changes_single_settings,
     }
 }

@@ -72,6 +72,7 @@ impl State {
     fn check_indexes(&self) -> Result<(), BrokenInvariant> {
         let mut deadlines = DeadlineIndex::default();
         let mut derived_timers = self.derived_timers.emptied();
+        let mut accounts = self.accounts.emptied();
         let mut sessions = SessionIndex::default();
         let mut waiters = WaiterIndex::default();
         let mut version_policies = VersionPolicies::default();
@@ -79,6 +80,7 @@ impl State {
         for (key, record) in self.keys.iter() {
             deadlines.on_key_changed(key, None, Some(record));
             derived_timers.on_key_changed(key, None, Some(record));
+            accounts.on_key_changed(key, None, Some(record));
             sessions.on_key_changed(key, None, Some(record));
             waiters.on_key_changed(key, None, Some(record));
             version_policies.on_key_changed(key, Some(record));
@@ -91,6 +93,7 @@ impl State {
 
         check_equal("the index of deadlines", &self.deadlines, &deadlines)?;
         check_equal("the derived timers", &self.derived_timers, &derived_timers)?;
+        check_equal("the accounts", &self.accounts, &accounts)?;
         check_equal("the session index", &self.sessions, &sessions)?;
         check_equal("the index of waiter expiries", &self.waiters, &waiters)?;
         check_equal("the index of version policies", &self.version_policies, &version_policies)?;

@@ -9,6 +9,7 @@
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
+mod accounts;
 mod apply;
 pub mod auth;
 mod calendar;
@@ -38,6 +39,7 @@ pub mod versions;
 mod view;
 pub mod watch;
 
+pub use accounts::AccountOf;
 pub use calendar::Calendar;
 pub use checkpoint::load::{LoadError, Loader, RowVerifier};
 pub use checkpoint::{Delta, Row, RowCursor, RowSource, Table};

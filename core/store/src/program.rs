@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use crate::accounts::AccountOf;
 use crate::auth::{Authorizer, NameSet, RequiredPermission};
 use crate::command::Principal;
 use crate::command::reply::Rejection;
 use crate::derived_timers::DeriveTimer;
+use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, ResourceType, Timestamp};
 use crate::invariants::BrokenInvariant;
 use crate::mvcc::record::{Cause, Record};
@@ -75,10 +77,21 @@ pub trait Program: Send + Sync + 'static {
     /// sessions that end in this entry, so that nothing is granted to one of those sessions.
     fn released(&self, txn: &mut Txn<'_>, gone: &[(Key, Arc<Record>)], cause: Cause);
 
-    /// Converts what lower feature levels have stored. It is called when the level has risen, and when a restored cluster
-    /// begins, so there may be nothing to convert.
-    fn upgrade(&self, txn: &mut Txn<'_>) {
+    /// Converts what was stored up to the feature level `before`. It is called when the level has risen, and when a
+    /// restored cluster begins, so there may be nothing to convert.
+    fn upgrade(&self, txn: &mut Txn<'_>, before: FeatureLevel) {
+        let _ = (txn, before);
+    }
+
+    /// Called when a role has changed, or authentication was turned on or off.
+    fn roles_changed(&self, txn: &mut Txn<'_>) {
         let _ = txn;
+    }
+
+    /// Does one bounded batch of work towards removing data that nobody needs, if a command of `principal` was rejected
+    /// for lack of space. It must write nothing if it has nothing left to do. The store then runs the command again.
+    fn reclaim(&self, txn: &mut Txn<'_>, principal: &Principal, rejection: &Rejection) {
+        let _ = (txn, principal, rejection);
     }
 
     /// Called when an epoch has begun and the old sessions have ended. Reclaims everything that was handed out without
@@ -101,6 +114,11 @@ pub trait Program: Send + Sync + 'static {
 
     /// Returns the rule by which records imply timers. The store indexes those for [`View::derived_timers`].
     fn derived_timer(&self) -> DeriveTimer {
+        |_, _| None
+    }
+
+    /// Returns the rule by which records count towards accounts. The store sums those for [`View::account_bytes`].
+    fn account_of(&self) -> AccountOf {
         |_, _| None
     }
 

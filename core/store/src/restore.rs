@@ -76,16 +76,17 @@ impl Store {
         mut operations: Vec<Operation>,
     ) {
         let state = &mut self.state;
-        let may_be_short = match state.lineage.pending.take() {
+        let (may_be_short, source_level) = match state.lineage.pending.take() {
             Some(pending) => {
                 operations.extend(pending.operations);
-                pending.may_be_short
+                (pending.may_be_short, pending.source_level)
             }
-            None => state.level.restores_with_short_numbers().then_some(true),
+            None => (state.level.restores_with_short_numbers().then_some(true), Some(state.level)),
         };
+        let source_level = source_level.filter(|_| level.keeps_owed_messages());
 
         state.lineage.predecessors = predecessors;
-        state.lineage.pending = Some(PendingRestore { earliest, operations, may_be_short });
+        state.lineage.pending = Some(PendingRestore { earliest, operations, may_be_short, source_level });
 
         state.settings.upgrade_defaults(state.level, level);
         state.level = level;
@@ -109,7 +110,8 @@ pub(crate) fn begin_pending(
     program: &dyn Program,
     epoch: Epoch,
 ) -> (EndedSessions, Vec<Reply>) {
-    let Some(PendingRestore { operations, may_be_short, .. }) = state.lineage.pending.take() else {
+    let Some(PendingRestore { operations, may_be_short, source_level, .. }) = state.lineage.pending.take()
+    else {
         return (EndedSessions::default(), Vec::new());
     };
     let epoch = epoch.min(Epoch::LAST).max(state.next_epoch());
@@ -137,7 +139,7 @@ pub(crate) fn begin_pending(
         delete_budget: None,
     };
     entry.txn.is_restore = true;
-    program.upgrade(&mut entry.txn);
+    program.upgrade(&mut entry.txn, source_level.unwrap_or(FeatureLevel::FIRST));
     entry.end_sessions(&others, Cause::SessionClosed);
     for session in &of_keys {
         move_to_new_session(&mut entry.txn, session);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::accounts::Accounts;
 use crate::auth::{CredentialId, Policy, WaiterIndex, WriteRates};
 use crate::calendar::Calendar;
 use crate::checkpoint::unsaved::UnsavedHistory;
@@ -55,6 +56,7 @@ pub struct State {
     pub(crate) keys: KeyMap,
     pub(crate) deadlines: DeadlineIndex,
     pub(crate) derived_timers: DerivedTimers,
+    pub(crate) accounts: Accounts,
     pub(crate) sessions: SessionIndex,
     /// See [`Store::remaining_ttl_after`].
     pub(crate) countdown: CountdownList,
@@ -103,6 +105,7 @@ impl State {
         }
         self.deadlines.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.derived_timers.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
+        self.accounts.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.sessions.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.waiters.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.version_policies.on_key_changed(key, record.map(|record| &**record));
@@ -115,6 +118,7 @@ impl State {
         let written = self.keys.write(key, make);
         self.deadlines.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.derived_timers.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
+        self.accounts.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.sessions.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.waiters.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.version_policies.on_key_changed(&written.key, Some(&written.record));
@@ -206,7 +210,8 @@ impl Store {
     #[must_use]
     pub fn new(program: Box<dyn Program>, level: FeatureLevel) -> Self {
         let derived_timers = DerivedTimers::new(program.derived_timer());
-        let mut state = State { level, derived_timers, ..State::default() };
+        let accounts = Accounts::new(program.account_of());
+        let mut state = State { level, derived_timers, accounts, ..State::default() };
         state.keys.charge_as_of(level, &*program);
         Self { state, program }
     }

@@ -30,6 +30,7 @@ use crate::quota::Purpose;
 use crate::txn::Txn;
 use crate::validation::{check_bounds, check_existing_key, check_resource_type};
 
+pub use layout::policy_key;
 pub(crate) use layout::rows_of;
 pub use read::{Difference, KeyVersion, Versions};
 

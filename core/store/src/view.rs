@@ -96,6 +96,15 @@ impl<'a> View<'a> {
     pub fn is_allowed(self, principal: &Principal, permission: &RequiredPermission) -> bool {
         self.state.policy.rights(principal, self.state.now).is_some_and(|rights| rights.allows(permission))
     }
+    /// Returns whether the roles of those who set up an automatic write still allow it. They outlast any token. An empty
+    /// list allows everything, because it was recorded without authentication.
+    #[must_use]
+    pub fn roles_allow(self, roles: &[Box<str>], permissions: &[RequiredPermission]) -> bool {
+        roles.is_empty() || {
+            let rights = self.state.policy.rights_of_roles(roles);
+            permissions.iter().all(|permission| rights.allows(permission))
+        }
+    }
     /// Rejects a session ID from an earlier epoch.
     ///
     /// # Errors

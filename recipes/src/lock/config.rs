@@ -42,6 +42,12 @@ impl Default for Config {
     }
 }
 
+/// Returns the key of a lock's configuration, for [`crate::Condition::Unchanged`].
+#[must_use]
+pub fn settings_key(name: &str) -> coracle_store::Key {
+    Lock::new(name).part(CONFIG)
+}
+
 /// Returns the lock's configuration, if it has one.
 pub(super) fn get(lock: &Lock, view: View<'_>) -> Option<Config> {
     view.get(&lock.part(CONFIG)).map(|record| decoded(&record.value))

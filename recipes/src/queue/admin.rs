@@ -80,13 +80,16 @@ pub(super) fn configure(
 ) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
     let mut queue_txn = QueueTxn::open(txn, queue);
+    let level = queue_txn.txn.level();
     let key = queue_txn.keys.config();
     let before = queue_txn.config.clone();
     let is_new = queue_txn.txn.get(&key).is_none();
 
     match config {
         Some(mut config) => {
-            config.ttl = config.ttl.filter(|_| queue_txn.txn.level().expires_queues());
+            config.ttl.take_if(|_| !level.expires_queues());
+            config.max_bytes.take_if(|_| !level.limits_queue_bytes());
+            config.is_retention_set.take_if(|_| !level.keeps_owed_messages());
             check(queue, &config)?;
             config.flow = change.apply_to(before.flow(), config.kind)?;
             check_kind_change(&queue_txn, &config)?;
@@ -107,7 +110,8 @@ pub(super) fn configure(
         }
     }
 
-    if before.retention != queue_txn.config.retention && queue_txn.head.retention.is_some() {
+    let needs_timer = queue_txn.head.retention.is_some() || level.keeps_owed_messages();
+    if before.retention_limit(level) != queue_txn.config.retention_limit(level) && needs_timer {
         move_retention_timer(&mut queue_txn);
     }
     queue_txn.on_flow_changed(before.flow());
@@ -134,12 +138,13 @@ fn check_config_quota(
         .check_quota(purpose, if is_new { KEY_OVERHEAD + key.as_bytes().len() + 512 + room } else { room })
 }
 
-/// Sets the retention timer to when the oldest message expires under the current configuration.
+/// Sets the retention timer to when the oldest message expires under the current configuration. Without a retention,
+/// an earlier timer fires and does nothing.
 fn move_retention_timer(queue_txn: &mut QueueTxn<'_, '_>) {
     let oldest = queue_txn.txn.view().forward_from_prefix(queue_txn.keys.bodies()).next();
     let sent = oldest.map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
-    if let Some(sent) = sent {
-        queue_txn.set_retention_timer(sent.after(queue_txn.config.retention).max(queue_txn.txn.now()));
+    if let Some(end) = sent.and_then(|sent| queue_txn.retention_end(sent)) {
+        queue_txn.set_retention_timer(end.max(queue_txn.txn.now()));
     }
 }
 

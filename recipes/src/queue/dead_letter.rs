@@ -90,15 +90,19 @@ impl QueueTxn<'_, '_> {
         origin
     }
 
-    /// Enforces `max_length` before a send: rejects it, or dead-letters the oldest messages of the lowest priority.
-    pub fn enforce_max_length(&mut self) -> Result<(), StoreRejection> {
-        let Some(most) = self.config.max_length else { return Ok(()) };
+    /// Enforces `max_length` and `max_bytes` before a value of this size is sent: rejects it, or dead-letters the oldest
+    /// messages of the lowest priority.
+    pub fn make_room(&mut self, bytes: u64) -> Result<(), StoreRejection> {
+        if let Some(limit) = self.config.max_bytes.filter(|most| bytes > *most) {
+            return Err(StoreRejection::OutOfBounds { what: "max_bytes".into(), limit, actual: bytes });
+        }
 
         let mut gone = 0;
         // If the excess is too large for one entry, each new message evicts two: one for itself and one more.
-        while self.head.length() >= most && (gone < 2 || !self.is_over_budget()) {
+        while let Some(full) = self.lack_of_room(bytes)
+            && (gone < 2 || !self.is_over_budget())
+        {
             gone += 1;
-            let full = Rejection::Full { length: self.head.length(), max_length: most };
             if self.config.overflow == Overflow::Reject || self.config.kind == Kind::Barrier {
                 return Err(full.into());
             }
@@ -117,6 +121,16 @@ impl QueueTxn<'_, '_> {
         }
 
         Ok(())
+    }
+
+    /// Returns the limit that a value of this size would exceed.
+    fn lack_of_room(&self, bytes: u64) -> Option<Rejection> {
+        let length = self.head.length();
+        if let Some(max_length) = self.config.max_length.filter(|most| length >= *most) {
+            return Some(Rejection::Full { length, max_length });
+        }
+        let max_bytes = self.config.max_bytes.filter(|most| self.head.bytes + bytes > *most)?;
+        Some(Rejection::BytesExceeded { bytes: self.head.bytes, max_bytes })
     }
 
     /// Returns the oldest ready message of the lowest priority, with its state key.

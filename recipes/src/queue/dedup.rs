@@ -61,7 +61,7 @@ impl QueueTxn<'_, '_> {
     fn has_expired(&self, id: MessageId) -> bool {
         self.record(id).is_none_or(|record| {
             let MessageBody { sent, expires, .. } = decoded(&record.value);
-            expires.into_iter().chain([sent.after(self.config.retention)]).any(|at| at <= self.txn.now())
+            self.end_of_life(sent, expires).is_some_and(|at| at <= self.txn.now())
         })
     }
 

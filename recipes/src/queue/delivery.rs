@@ -261,8 +261,7 @@ impl QueueTxn<'_, '_> {
             self.delete_message(id, &body, ItemOutcome::Dropped, EventCause::Expired);
             self.count_dropped();
             self.leave_group(id, &body);
-        } else if mortal && (failure.fatal || (failure.counted && most > 0 && history.deliveries >= most)) {
-            let why = if failure.fatal { "fatal" } else { "max_deliveries" };
+        } else if mortal && let Some(why) = self.reason_to_give_up(&body, &history, failure, most) {
             if self.is_over_budget() {
                 self.explain_failure(&self.keys.delayed(id), failure);
                 return self.defer_dead_letter(id, history, why);
@@ -282,6 +281,29 @@ impl QueueTxn<'_, '_> {
             }
             self.retry(id, &body, history, failure, delay);
         }
+    }
+
+    /// Returns why a failed message gets no further delivery, if that is so.
+    fn reason_to_give_up(
+        &self,
+        body: &MessageBody<'_>,
+        history: &DeliveryHistory,
+        failure: &DeliveryFailure<'_>,
+        max_deliveries: u32,
+    ) -> Option<&'static str> {
+        if failure.fatal {
+            return Some("fatal");
+        }
+        if failure.counted && max_deliveries > 0 && history.deliveries >= max_deliveries {
+            return Some("max_deliveries");
+        }
+
+        // A run that misses its starting deadline is recorded by its schedule.
+        let expires = body.expires.filter(|_| body.schedule.is_none());
+        let delay = self.retry_delay(history, failure);
+        let is_too_late = delay.0 > 0
+            && self.end_of_life(body.sent, expires).is_some_and(|end| end <= self.txn.now().after(delay));
+        (is_too_late && self.txn.level().dead_letters_late_retries()).then_some(crate::DELAYED_PAST_EXPIRY)
     }
 
     /// Returns the delay that the consumer has requested, or else the queue's backoff.

@@ -109,11 +109,12 @@ impl QueueTxn<'_, '_> {
 
     /// Rejects a delay that is at least as long as the queue's retention or the message's TTL.
     pub fn check_delay(&self, delay: Millis, ttl: Option<Millis>) -> Result<(), Rejection> {
-        let retention = self.config.retention;
-        match ttl {
+        match (self.config.retention_limit(self.txn.level()), ttl) {
             _ if !self.txn.level().checks_message_delay() => Ok(()),
-            _ if delay >= retention => Err(Rejection::DelayPastRetention { delay, retention }),
-            Some(ttl) if delay >= ttl => Err(Rejection::DelayPastTtl { delay, ttl }),
+            (Some(retention), _) if delay >= retention => {
+                Err(Rejection::DelayPastRetention { delay, retention })
+            }
+            (_, Some(ttl)) if delay >= ttl => Err(Rejection::DelayPastTtl { delay, ttl }),
             _ => Ok(()),
         }
     }

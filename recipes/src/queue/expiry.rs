@@ -3,9 +3,8 @@
 //! The TTL starts again with every write, and runs only while the deletion would lose nothing and hide no loss.
 
 use super::barrier::DeliveryMode;
-use super::keys::QueueKeys;
 use super::txn::QueueTxn;
-use super::{delete, read, timers};
+use super::{delete, size, timers};
 use crate::EventCause;
 use crate::event_detail::explain;
 use crate::losses::{self, Object};
@@ -32,14 +31,11 @@ impl QueueTxn<'_, '_> {
             return;
         }
 
-        let name = self.keys.name();
-        let dead = read::dead_letter(&self.config, &name)
-            .and_then(|dead| read::head(self.txn.view(), &QueueKeys::new(&dead)));
-        if dead.is_some_and(|head| head.length() > 0) {
+        if size::dead_letter_bytes(self.txn.view(), &self.keys, &self.config) > 0 {
             return self.finish();
         }
 
-        let deleted = delete::delete(self.txn, &name);
+        let deleted = delete::delete(self.txn, &self.keys.name());
         debug_assert!(deleted.is_ok(), "a configured queue can be deleted");
         explain(self.txn, &self.keys.config(), EventCause::Expired, "");
     }

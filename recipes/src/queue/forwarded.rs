@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 use super::keys::QueueKeys;
 use super::state::{DeliveryHistory, QueueHead};
 use super::txn::{NewMessage, QueueTxn};
-use super::{Config, Header, Kind, Rejection, TopicSource, check_queue, read};
+use super::{Config, Header, Kind, Rejection, TopicSource, check_queue, read, size};
 use crate::topic::{LocatedMessage, forwarding};
 
 /// A queue without ready messages takes this many from the reserve of a full quota, so that its workers can make progress.
@@ -25,19 +25,22 @@ const EXCESS_PERCENT_IF_SHORT: u64 = 90;
 /// Why a queue cannot take a subscription's next message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeldBack {
-    /// The queue has reached its `max_length`.
+    /// The queue has reached its `max_length` or `max_bytes`.
     QueueFull,
     /// The queue has become a barrier queue.
     WrongKind,
     /// A role of the principal that configured the subscription has reached its byte limit or its write rate.
     RoleLimit,
     Quota,
+    /// Those roles may no longer read the topics or write the queue.
+    Denied,
 }
 
 /// Why a queue takes no forwarded message, whoever forwards it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Obstacle {
-    Full,
+    /// Contains the size of the value, if that is what does not fit.
+    Full(Option<u64>),
     WrongKind,
     Quota(Occupancy),
 }
@@ -72,7 +75,7 @@ pub(crate) struct ForwardTarget<'t> {
 impl From<Obstacle> for HeldBack {
     fn from(obstacle: Obstacle) -> Self {
         match obstacle {
-            Obstacle::Full => Self::QueueFull,
+            Obstacle::Full(_) => Self::QueueFull,
             Obstacle::WrongKind => Self::WrongKind,
             Obstacle::Quota(_) => Self::Quota,
         }
@@ -111,19 +114,23 @@ pub(crate) fn check_forward_target(view: View<'_>, queue: &str) -> Result<(), St
     Ok(())
 }
 
-/// Returns why a queue would not take the first message of a batch.
-pub(crate) fn obstacle(view: View<'_>, queue: &str) -> Option<Obstacle> {
+/// Returns why a queue would not take the first message of a batch, whose value has this many bytes.
+pub(crate) fn obstacle(view: View<'_>, queue: &str, bytes: u64) -> Option<Obstacle> {
     let keys = QueueKeys::new(queue);
     let head = read::head(view, &keys).unwrap_or_default();
-    check_room(view, &read::config(view, &keys, queue), &head).err()
+    check_room(view, &read::config(view, &keys, queue), &head, bytes).err()
 }
 
-fn check_room(view: View<'_>, config: &Config, head: &QueueHead) -> Result<(), Obstacle> {
+fn check_room(view: View<'_>, config: &Config, head: &QueueHead, bytes: u64) -> Result<(), Obstacle> {
     if config.kind == Kind::Barrier {
         return Err(Obstacle::WrongKind);
     }
     if config.max_length.is_some_and(|most| head.length() >= most) {
-        return Err(Obstacle::Full);
+        return Err(Obstacle::Full(None));
+    }
+    // An empty queue takes a message of any size, or that one would hold back all others for ever.
+    if head.length() > 0 && config.max_bytes.is_some_and(|most| head.bytes + bytes > most) {
+        return Err(Obstacle::Full(Some(bytes)));
     }
 
     let occupancy = Occupancy::of(head);
@@ -144,7 +151,7 @@ impl<'t, 'a> ForwardWriter<'t, 'a> {
     pub fn check(&self, found: &LocatedMessage) -> Result<(), Obstacle> {
         let QueueTxn { txn, config, head, .. } = &self.queue_txn;
         let may_use_reserve = self.had_none_ready && self.added < MAX_MESSAGES_FROM_RESERVE;
-        match check_room(txn.view(), config, head) {
+        match check_room(txn.view(), config, head, found.message.body.len() as u64) {
             Err(Obstacle::Quota(Occupancy::Ready))
                 if may_use_reserve && txn.view().has_reserve_for_messaging() =>
             {
@@ -166,7 +173,7 @@ impl<'t, 'a> ForwardWriter<'t, 'a> {
     /// Returns the size by which the allowance judges the queue with this message.
     pub fn size_with(&self, found: &LocatedMessage) -> u64 {
         let QueueTxn { txn, keys, config, head, .. } = &self.queue_txn;
-        read::backlog_size(txn.view(), keys, config, head) + found.message.body.len() as u64
+        size::backlog_size(txn.view(), keys, config, head) + found.message.body.len() as u64
     }
 
     pub fn add(&mut self, found: &LocatedMessage) {
@@ -195,7 +202,8 @@ impl QueueTxn<'_, '_> {
     /// Wakes the subscriptions that forward into the queue, if it may take a message that it has refused.
     pub(super) fn wake_forwarding(&mut self) {
         let before = &self.before;
-        let has_more_room = self.config.max_length.is_some() && self.head.length() < before.length();
+        let has_more_room = (self.config.max_length.is_some() && self.head.length() < before.length())
+            || (self.config.max_bytes.is_some() && self.head.bytes < before.bytes);
         if has_more_room || Occupancy::of(&self.head) < Occupancy::of(before) {
             forwarding::on_queue_changed(self.txn, &self.keys.name());
         }
@@ -209,7 +217,7 @@ impl ForwardTarget<'_> {
         let config = read::config(view, &keys, self.queue);
         let head = read::head(view, &keys).unwrap_or_default();
 
-        match check_room(view, &config, &head) {
+        match check_room(view, &config, &head, 0) {
             Ok(()) | Err(Obstacle::Quota(_)) if view.is_at_byte_limit(self.principal) => {
                 Err(HeldBack::RoleLimit)
             }

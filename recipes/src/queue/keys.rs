@@ -179,6 +179,11 @@ impl QueueKeys {
         (tag == IN_FLIGHT).then_some((queue, id))
     }
 
+    /// Returns the prefix of the queue that a key belongs to, and whether the key is that of a message's body.
+    pub fn split_owner(key: &Key) -> Option<(&[u8], bool)> {
+        split(key).map(|(queue, tag, _)| (queue, tag == BODY))
+    }
+
     /// Returns the incarnation that a message key belongs to.
     pub fn incarnation_of(key: &Key) -> Option<u64> {
         let (_, rest) = names::split(key.name())?;

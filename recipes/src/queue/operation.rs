@@ -1,7 +1,7 @@
 //! The operations and the configuration of queues.
 
 use coracle_store::command::Attach;
-use coracle_store::{ContentType, Millis, Revision, SessionId, Value};
+use coracle_store::{ContentType, FeatureLevel, Millis, Revision, SessionId, Value};
 use minicbor::{Decode, Encode};
 
 use super::barrier::{BarrierQueueConfig, Control};
@@ -276,6 +276,7 @@ pub struct Config {
     pub dead_letter: Option<Box<str>>,
     #[n(4)]
     pub retry: Option<Backoff>,
+    /// Use [`Self::retention_limit`], which knows whether this applies.
     #[n(5)]
     pub retention: Millis,
     /// The maximum number of messages. With `None`, only the quota limits it.
@@ -301,6 +302,28 @@ pub struct Config {
     /// The queue is deleted once it has been [unused](super::expiry) for this long. Requires feature level 12.
     #[n(14)]
     pub ttl: Option<Millis>,
+    /// The maximum total size of the message values. Requires feature level 13.
+    #[n(15)]
+    pub max_bytes: Option<u64>,
+    /// Marks a `retention` that was set to [`UNSET_RETENTION`].
+    #[n(16)]
+    pub is_retention_set: Option<bool>,
+}
+
+/// The stored `retention` of a queue that has none. Below feature level 13, it applies like any other.
+pub const UNSET_RETENTION: Millis = Millis(14 * 24 * 3_600_000);
+
+impl Config {
+    /// Returns the retention, if one was set.
+    #[must_use]
+    pub fn named_retention(&self) -> Option<Millis> {
+        (self.retention != UNSET_RETENTION || self.is_retention_set.is_some()).then_some(self.retention)
+    }
+
+    /// Returns the age at which a message is dropped.
+    pub(super) fn retention_limit(&self, level: FeatureLevel) -> Option<Millis> {
+        if level.keeps_owed_messages() { self.named_retention() } else { Some(self.retention) }
+    }
 }
 
 /// Exponential backoff. The delay after the nth failed delivery is `min * factor^(n-1)`, at most `max`.
@@ -323,7 +346,7 @@ impl Default for Config {
             max_deliveries: 5,
             dead_letter: None,
             retry: None,
-            retention: Millis(14 * 24 * 3_600_000),
+            retention: UNSET_RETENTION,
             max_length: None,
             overflow: Overflow::Reject,
             dedup_window: Millis(300_000),
@@ -333,6 +356,8 @@ impl Default for Config {
             implied: None,
             flow: None,
             ttl: None,
+            max_bytes: None,
+            is_retention_set: None,
         }
     }
 }

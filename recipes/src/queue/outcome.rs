@@ -309,4 +309,12 @@ pub enum Rejection {
         #[n(1)]
         filling: u64,
     },
+    /// The message's value does not fit within the queue's `max_bytes`.
+    #[n(15)]
+    BytesExceeded {
+        #[n(0)]
+        bytes: u64,
+        #[n(1)]
+        max_bytes: u64,
+    },
 }

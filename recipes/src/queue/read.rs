@@ -201,23 +201,6 @@ pub fn expected_bytes(view: View<'_>, queue: &str, max: Option<u32>) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX).min(VALUE_BYTES)
 }
 
-/// Estimates how much of the quota a queue's messages and its dead letters use, in bytes.
-#[must_use]
-pub fn size_with_dead_letters(view: View<'_>, queue: &str) -> u64 {
-    let keys = QueueKeys::new(queue);
-    backlog_size(view, &keys, &config(view, &keys, queue), &head(view, &keys).unwrap_or_default())
-}
-
-/// Like [`size_with_dead_letters`], for a queue whose counts are not stored yet.
-pub(super) fn backlog_size(view: View<'_>, keys: &QueueKeys, config: &Config, own: &QueueHead) -> u64 {
-    /// What the keys of a plain message count beside its value.
-    const MESSAGE_OVERHEAD: u64 = 460;
-
-    let size = |head: &QueueHead| head.bytes + head.length() * MESSAGE_OVERHEAD;
-    let dead = dead_letter(config, &keys.name()).and_then(|name| head(view, &QueueKeys::new(&name)));
-    size(own) + dead.as_ref().map_or(0, size)
-}
-
 pub(super) fn receiver_state(view: View<'_>, queue: &str, ticket: Ticket) -> ReceiverState {
     let keys = QueueKeys::new(queue);
     if view.get(&keys.assignment(ticket)).is_some() {

@@ -118,7 +118,7 @@ impl QueueTxn<'_, '_> {
 
     pub fn record_run_end(&mut self, id: MessageId, body: &MessageBody<'_>, cause: EventCause) {
         let Some(name) = body.schedule else { return };
-        let is_retained = body.sent.after(self.config.retention) > self.txn.now();
+        let is_retained = self.retention_end(body.sent).is_none_or(|end| end > self.txn.now());
         let (result, reason) = match cause {
             EventCause::Acked => (RunState::Succeeded, ""),
             EventCause::Expired if body.expires.is_some() && is_retained => {

@@ -8,7 +8,7 @@ use super::state::DeliveryHistory;
 use super::txn::{NewMessage, QueueTxn};
 use super::{
     Kind, MAX_HEADERS, MAX_SEND_BATCH, Message, Outcome, Rejection, Send, SendingSchedule, Sent, check_queue,
-    read,
+    size,
 };
 use crate::check_bounds;
 
@@ -101,7 +101,7 @@ pub(super) fn send_one(
     }
 
     queue_txn.check_delay(message.delay, message.ttl)?;
-    queue_txn.enforce_max_length()?;
+    queue_txn.make_room(message.value.len() as u64)?;
     check_send_quota(queue_txn, message, schedule.is_some())?;
 
     let now = queue_txn.txn.now();
@@ -149,7 +149,7 @@ fn check_send_quota(
     }
 
     let QueueTxn { txn, keys, config, head, .. } = queue_txn;
-    txn.check_send_quota(bytes, |view| read::backlog_size(view, keys, config, head) + bytes as u64)
+    txn.check_send_quota(bytes, |view| size::backlog_size(view, keys, config, head) + bytes as u64)
 }
 
 /// Estimates how many bytes of the quota a message and its state keys use. It never underestimates.

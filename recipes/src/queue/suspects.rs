@@ -39,9 +39,8 @@ impl QueueTxn<'_, '_> {
         }
 
         // The message must not expire while it waits.
-        let retained = body.sent.after(self.config.retention);
-        let lifetime = body.expires.map_or(retained, |at| at.min(retained)).since(now);
-        Millis(MAX_WAIT.0.min(lifetime.0 / 2).max(backoff.0))
+        let lifetime = self.end_of_life(body.sent, body.expires).map_or(u64::MAX, |end| end.since(now).0);
+        Millis(MAX_WAIT.0.min(lifetime / 2).max(backoff.0))
     }
 
     /// Ends the wait of the next suspect if the first has left the queue.

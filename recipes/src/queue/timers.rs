@@ -126,7 +126,7 @@ fn enforce_retention(queue_txn: &mut QueueTxn<'_, '_>) {
         let Some((key, record)) = oldest else { return };
         let id = MessageId::from_bytes(&key.as_bytes()[key.as_bytes().len() - 12..]);
         let body: MessageBody<'_> = decoded(&record.value);
-        let at = body.sent.after(queue_txn.config.retention);
+        let Some(at) = queue_txn.retention_end(body.sent) else { return };
         let Some(id) = id.filter(|_| at <= queue_txn.txn.now()) else {
             return queue_txn.set_retention_timer(at);
         };

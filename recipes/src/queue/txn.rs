@@ -201,10 +201,22 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         self.txn.put(self.keys.body(id), encoded(&body), draft.content_type, None);
         self.count_message(&body, |totals| &mut totals.sent);
 
-        if self.head.retention.is_none() {
-            self.set_retention_timer(self.txn.now().after(self.config.retention));
+        if self.head.retention.is_none()
+            && let Some(at) = self.retention_end(body.sent)
+        {
+            self.set_retention_timer(at);
         }
         body
+    }
+
+    /// Returns when the queue's retention drops a message that was sent at this time.
+    pub fn retention_end(&self, sent: Timestamp) -> Option<Timestamp> {
+        Some(sent.after(self.config.retention_limit(self.txn.level())?))
+    }
+
+    /// Returns when a message is dropped, by the retention or by a TTL that `expires`.
+    pub fn end_of_life(&self, sent: Timestamp, expires: Option<Timestamp>) -> Option<Timestamp> {
+        expires.into_iter().chain(self.retention_end(sent)).min()
     }
 
     /// Stores the changed place of an item that has not been released. `record` is its present body.

@@ -1,7 +1,7 @@
 //! Creates, changes, pauses, resumes and deletes schedules.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
-use coracle_store::{Cause, ContentType, Purpose, Rejection as StoreRejection, Timestamp, Txn};
+use coracle_store::{Cause, ContentType, Principal, Purpose, Rejection as StoreRejection, Timestamp, Txn};
 
 use super::state::{self, DEFINITION, STATE, Schedule, State};
 use super::{Definition, MAX_VALUE_BYTES, Outcome, Rejection, Target, Timing, UPCOMING};
@@ -12,13 +12,21 @@ const STATE_BYTES: usize = 700;
 
 pub(super) fn put(
     txn: &mut Txn<'_>,
+    principal: &Principal,
     name: &str,
     definition: &Definition,
     times: Vec<Timestamp>,
 ) -> Result<Outcome, StoreRejection> {
     check_put(txn, name, definition, &times)?;
     let before = state::read(txn.view(), name);
-    if before.as_ref().is_some_and(|before| before.definition == *definition) {
+    let roles = Some(txn.view().role_names(principal))
+        .filter(|roles| txn.level().checks_authors() && !roles.is_empty());
+    if let Some(before) = before.as_ref().filter(|before| before.definition == *definition) {
+        // Repeating the definition takes over a schedule that has no author, or whose author has lost access.
+        let needs_author = before.state.roles.is_none() || before.missing_permission(txn.view()).is_some();
+        if needs_author && roles != before.state.roles {
+            state::write(txn, name, &State { roles, ..before.state.clone() });
+        }
         return Ok(Outcome::Put { is_new: false });
     }
 
@@ -34,7 +42,7 @@ pub(super) fn put(
 
     let is_new = before.is_none();
     let is_same_timing = before.as_ref().is_some_and(|before| before.definition.timing == definition.timing);
-    let mut state = before.map_or_default(|before| before.state);
+    let mut state = State { roles, ..before.map_or_default(|before| before.state) };
     let times = match times.first() {
         _ if is_same_timing => state.upcoming.clone(),
         None => return Err(Rejection::NeverDue.into()),

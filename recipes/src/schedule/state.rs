@@ -1,11 +1,12 @@
 //! Reads and writes the keys of a schedule, and keeps the index of due times in step with them.
 
+use coracle_store::auth::{NameSet, RequiredPermission, Verb};
 use coracle_store::{Cause, ContentType, Key, Millis, Record, Revision, Selection, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::{Definition, RESOURCE_TYPE, Run, RunState, Totals};
-use crate::encode_value;
+use super::{Definition, RESOURCE_TYPE, Run, RunState, Target, Totals};
 use crate::shared::names;
+use crate::{auth, encode_value, queue, topic};
 
 pub(super) const DEFINITION: u8 = b'c';
 pub(super) const STATE: u8 = b's';
@@ -54,6 +55,9 @@ pub struct State {
     /// The `timing_starts` from before the clocks were set back. Nothing is owed for earlier times, so they never fire late.
     #[n(10)]
     pub catches_up_after: Option<Timestamp>,
+    /// The roles of whoever defined the schedule, which must still allow its messages. Recorded from feature level 13.
+    #[n(11)]
+    pub(super) roles: Option<Vec<Box<str>>>,
 }
 
 impl State {
@@ -71,6 +75,25 @@ impl State {
             .last()
             .filter(stuck)
             .or(latest.filter(|run| matches!(run.state, RunState::Failed | RunState::Missed)))
+    }
+}
+
+impl Schedule {
+    /// Returns the permission to write the target, if the roles of the schedule's author no longer have it.
+    pub(super) fn missing_permission(&self, view: View<'_>) -> Option<RequiredPermission> {
+        let required = Verb::Write.on(self.definition.target.names());
+        let roles = self.state.roles.as_deref().unwrap_or_default();
+        (!view.roles_allow(roles, std::slice::from_ref(&required))).then_some(required)
+    }
+}
+
+impl Target {
+    /// Returns the target's name in access rules.
+    pub(crate) fn names(&self) -> NameSet {
+        match self {
+            Self::Queue(name) => auth::object(queue::RESOURCE_TYPE, name),
+            Self::Topic(name) => auth::object(topic::RESOURCE_TYPE, name),
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Applies the leader's steps, and sends a schedule's message.
 
+use coracle_store::auth::Denial;
 use coracle_store::{InjectedBug, Millis, Principal, Rejection as StoreRejection, Revision, Timestamp, Txn};
 
 use super::state::{self, Schedule, State};
@@ -125,11 +126,16 @@ fn send(
     txn: &mut Txn<'_>,
     principal: &Principal,
     name: &str,
-    Schedule { definition, state, .. }: &mut Schedule,
+    schedule: &mut Schedule,
     labels: Labels<'_>,
     time: Timestamp,
     start_within: Option<Millis>,
 ) -> Result<Run, StoreRejection> {
+    if let Some(permission) = schedule.missing_permission(txn.view()) {
+        return Err(Denial::MissingPermission(permission).into());
+    }
+
+    let Schedule { definition, state, .. } = schedule;
     let headers = [("schedule", name), ("schedule-run", labels.id), ("schedule-time", labels.time)];
 
     let run = match &definition.target {

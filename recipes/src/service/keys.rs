@@ -181,8 +181,12 @@ impl ServiceKeys {
             .unwrap_or_else(|| self.instances(view, None).filter(is_permanent).count() as u64)
     }
 
+    pub fn settings_key(&self) -> Key {
+        self.key(SETTINGS, &[])
+    }
+
     pub fn settings(&self, view: View<'_>) -> Option<Settings> {
-        view.get(&self.key(SETTINGS, &[])).map(|record| decoded(&record.value))
+        view.get(&self.settings_key()).map(|record| decoded(&record.value))
     }
 
     pub fn error_reports(&self, view: View<'_>, id: &str) -> Option<ErrorReports> {

@@ -251,7 +251,8 @@ pub fn configure(txn: &mut Txn<'_>, service: &str, settings: &Settings) -> Resul
         txn.check_quota(Purpose::Coordination, coracle_store::limits::KEY_OVERHEAD + service.len() + 32)?;
     }
 
-    let strategy = settings.strategy.or(before.and_then(|before| before.strategy));
+    let kept = before.and_then(|before| before.strategy).filter(|_| !txn.level().changes_single_settings());
+    let strategy = settings.strategy.or(kept);
     keys.set_settings(txn, Some(&Settings { strategy, ..settings.clone() }));
     Ok(Outcome::Configured { is_new })
 }

@@ -159,3 +159,9 @@ pub(crate) fn key(at: Timestamp, recipe: ResourceType, what: &[u8]) -> Key {
 pub(crate) fn object_timer_key(at: Timestamp, object: &[u8], kind: u8, of: &[u8]) -> Key {
     Key::new(RESOURCE_TYPE, &at.0.to_be_bytes()).extended(&[object, &[kind], of])
 }
+
+/// Returns the prefix of the object in an [`object_timer_key`], if the timer is one of this recipe.
+pub(crate) fn object_of(key: &Key, recipe: ResourceType) -> Option<&[u8]> {
+    let (_, what) = Some(payload_of(key)).filter(|(of, _)| *of == recipe)?;
+    Some(&key.name()[8..][..=super::names::encoded_length(what)?])
+}

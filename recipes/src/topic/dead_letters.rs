@@ -2,19 +2,24 @@
 //!
 //! A few are published immediately. The rest are stored under the subscription as pending dead letters, and a timer
 //! publishes them in later entries. A message counts as dead from the moment it is given up.
+//!
+//! Each subscription makes its own copy, and no default limit removes it. So from feature level 13, messages wait to be
+//! dead-lettered while the state is far beyond the quota.
 
 use coracle_store::auth::Verb;
-use coracle_store::{Cause, Principal, Revision, Txn, View};
+use coracle_store::{Cause, Millis, Principal, Revision, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::delivery::DeadLetterInfo;
+use super::delivery::{DeadLetterInfo, delay};
+use super::limits::{Overflow, Retention};
 use super::log::{TopicHandle, decoded, put};
 use super::position::MessagePosition;
 use super::read::{self, LocatedMessage};
-use super::retention::{self, Overflow, PublishSummary, Retention, TopicTimer, next_entry_time};
+use super::retention::{self, PublishSummary};
 use super::subscription::{Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
-use super::{Message, NewTopicMessage, RESOURCE_TYPE, subject, unconsumed};
+use super::timers::{TopicTimer, next_entry_time};
+use super::{Message, NewTopicMessage, RESOURCE_TYPE, retired, subject, unconsumed};
 use crate::auth;
 use crate::losses::{self, Object};
 use crate::shared::timer;
@@ -24,6 +29,10 @@ const MAX_PER_ENTRY: usize = 64;
 const MAX_BYTES_PER_ENTRY: usize = 1_100_000;
 /// The limit for one timer is lower, because many timers fire in one entry.
 const MAX_BYTES_PER_TIMER: usize = 16 * 1024;
+/// Dead letters are published within this [excess](View::has_excess_below). Forwarding to empty queues can go further.
+const EXCESS_PERCENT: u64 = 50;
+/// How often a message that lacks the space to become a dead letter is tried again.
+const RETRY_DELAY: Millis = Millis(10_000);
 
 /// The remaining budget for publishing dead letters in the current entry.
 pub(super) struct DeadLetters {
@@ -92,14 +101,18 @@ pub(super) fn move_to_dead_letters(
     subscription: &mut Subscription,
     (position, delivery, reason): (MessagePosition, &InFlight, &str),
 ) {
-    subscription.dead += 1;
     let Some(bytes) = stored_size(txn, &delivery.topic, position) else {
+        subscription.dead += u64::from(!txn.level().counts_only_dead_letters());
         if txn.level().numbers_losses() {
             subscription.record_missed(txn.view(), keys.subject, &delivery.topic, position);
         }
         return;
     };
+    if !has_space(txn.view()) {
+        return delay(txn, keys, subscription, (position, delivery.clone()), RETRY_DELAY);
+    }
 
+    subscription.dead += 1;
     let to = subscription.settings.dead_letter_topic(&keys.subscription_name()).into();
     let InFlight { topic, deliveries, .. } = delivery;
     let letter =
@@ -109,7 +122,11 @@ pub(super) fn move_to_dead_letters(
         return publish(txn, keys, position, letter);
     }
     put(txn, keys.dead_letter(position), &letter);
-    schedule_continuation(txn, keys);
+    schedule_continuation(txn, keys, next_entry_time(txn));
+}
+
+fn has_space(view: View<'_>) -> bool {
+    !view.level().keeps_owed_messages() || view.has_excess_below(EXCESS_PERCENT)
 }
 
 /// Publishes the next batch of a subscription's pending dead letters.
@@ -118,8 +135,14 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>) {
     while let Some((position, letter, since)) = first_pending(txn, keys) {
         let bytes = stored_size(txn, &letter.topic, position);
         if !dead_letters.admits(bytes.unwrap_or_default()) {
-            return schedule_continuation(txn, keys);
+            return schedule_continuation(txn, keys, next_entry_time(txn));
         }
+        if !has_space(txn.view()) {
+            // All timers that wait for space have the same deadline, so they do not pile up.
+            let at = Timestamp((txn.now().0 / RETRY_DELAY.0 + 1) * RETRY_DELAY.0);
+            return schedule_continuation(txn, keys, at);
+        }
+
         txn.delete(&keys.dead_letter(position), Cause::Command);
         if bytes.is_some() {
             publish(txn, keys, position, letter);
@@ -148,15 +171,16 @@ fn record_missed(
     let record = txn.get(&keys.record()).filter(|record| record.create_revision <= since);
     let Some(mut subscription) = record.map(|record| decoded::<Subscription>(&record.value)) else { return };
     subscription.record_missed(txn.view(), keys.subject, topic, position);
+    subscription.dead -= u64::from(txn.level().counts_only_dead_letters() && subscription.dead > 0);
     if txn.level().counts_all_losses() || TopicHandle::new(topic).has_lost(txn.view(), position.seq) {
         losses::add(txn, &Object::Subscription(keys.subscription_name()), 1);
     }
     keys.store(txn, &subscription);
 }
 
-fn schedule_continuation(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>) {
+fn schedule_continuation(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, at: Timestamp) {
     let alarm = TopicTimer::DeadLetter { subject: keys.subject.into(), name: keys.name.into() };
-    timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &alarm.encode());
+    timer::set(txn, at, RESOURCE_TYPE, &alarm.encode());
 }
 
 /// Returns the stored size of a message, or `None` if retention has removed it.
@@ -176,6 +200,7 @@ fn publish(
     else {
         return;
     };
+    retired::on_finished(txn, &topic, position.seq);
 
     let Message { key, headers, body, dead: before, trace, .. } = message;
     let before = before.filter(|_| txn.level().dead_letter_history()).map(|dead| {
@@ -195,11 +220,7 @@ fn publish(
 
     let topic = TopicHandle::new(&to);
     let mut log = topic.open(txn);
-    let bounds = topic.retention(txn.view()).unwrap_or_default();
-    // A message larger than `max_bytes` is kept until the next one is published.
-    let keeps_oversized = txn.level().keeps_oversized_dead_letter();
-    let max_bytes = bounds.max_bytes.map(|most| if keeps_oversized { most.max(draft.size()) } else { most });
-    let retention = Retention { max_bytes, overflow: Overflow::DropOldest, ..bounds };
+    let retention = limits_for(txn, topic.retention(txn.view()).unwrap_or_default(), &draft);
 
     let published = PublishSummary::of(std::slice::from_ref(&draft));
     topic.append(txn, &mut log, vec![draft], trace);
@@ -207,4 +228,17 @@ fn publish(
     let kept = retention::enforce(txn, &topic, &mut log, &retention, &published);
     debug_assert!(kept.is_ok(), "`DropOldest` never rejects a publish");
     topic.save(txn, log);
+}
+
+/// Returns the limits that apply when a dead letter is published, none of which rejects it.
+fn limits_for(txn: &Txn<'_>, stored: Retention, letter: &NewTopicMessage) -> Retention {
+    let overflow = Overflow::DropOldest;
+    if stored.overflow == Overflow::Reject && txn.level().keeps_owed_messages() {
+        // The topic's owner has chosen that its size removes nothing.
+        return Retention { max_bytes: None, max_messages: None, overflow, ..stored };
+    }
+
+    // A message larger than `max_bytes` is kept until the next one is published.
+    let least = if txn.level().keeps_oversized_dead_letter() { letter.size() } else { 0 };
+    Retention { max_bytes: stored.max_bytes.map(|most| most.max(least)), overflow, ..stored }
 }

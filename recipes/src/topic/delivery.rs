@@ -11,14 +11,15 @@ use coracle_store::{
 use minicbor::{Decode, Encode};
 
 use super::dead_letters::{DeadLetters, move_to_dead_letters};
-use super::log::{decoded, put};
+use super::log::{TopicHandle, decoded, put};
 use super::position::MessagePosition;
+use super::read::MessageMetadata;
 use super::settings::VISIBILITY_MS;
 use super::subscription::{Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, Returned, SubscriptionKeyKind, SubscriptionKeys};
-use super::{Message, Outcome, Rejection, forwarding, suspects, unconsumed};
+use super::{Message, Outcome, Rejection, forwarding, retired, suspects, unconsumed};
 use crate::shared::suspects::MAX_WAIT;
-use crate::{check_bounds, encode_value, encoded};
+use crate::{DELAYED_PAST_EXPIRY, check_bounds, encode_value, encoded};
 
 /// Maximum number of messages in one receive.
 pub const MAX_RECEIVE_BATCH: usize = 100;
@@ -258,9 +259,10 @@ pub(super) fn acknowledge(
     subscription: &mut Subscription,
     receipt: Receipt,
 ) -> bool {
-    let acked = remove_in_flight(txn, keys, subscription, receipt).is_some();
-    subscription.acked += u64::from(acked);
-    acked
+    let Some(delivery) = remove_in_flight(txn, keys, subscription, receipt) else { return false };
+    subscription.acked += 1;
+    retired::on_finished(txn, &delivery.topic, receipt.position.seq);
+    true
 }
 
 fn apply_nack(
@@ -274,14 +276,10 @@ fn apply_nack(
     delivery.deliveries -= u64::from(nack.uncounted);
     unconsumed::count_failed(txn, keys, &mut delivery);
 
-    if nack.fatal {
-        move_to_dead_letters(
-            txn,
-            dead_letters,
-            keys,
-            subscription,
-            (receipt.position, &delivery, &nack.reason),
-        );
+    let is_too_late = expires_within(txn, &delivery.topic, receipt.position.seq, nack.delay);
+    if nack.fatal || is_too_late {
+        let reason = if is_too_late && nack.reason.is_empty() { DELAYED_PAST_EXPIRY } else { &nack.reason };
+        move_to_dead_letters(txn, dead_letters, keys, subscription, (receipt.position, &delivery, reason));
     } else if nack.delay.0 > 0 && !is_out_of_attempts(subscription, delivery.deliveries) {
         delay(txn, keys, subscription, (receipt.position, delivery), nack.delay);
     } else {
@@ -294,6 +292,19 @@ fn apply_nack(
         );
     }
     true
+}
+
+/// Returns whether a message's TTL, or a `max_age` that was set, would remove it before a delay ends.
+fn expires_within(txn: &Txn<'_>, topic: &str, seq: u64, delay: Millis) -> bool {
+    if delay.0 == 0 || !txn.level().dead_letters_late_retries() {
+        return false;
+    }
+
+    let topic = TopicHandle::new(topic);
+    let Some(record) = topic.message(txn.view(), seq) else { return false };
+    let MessageMetadata { time, expires, .. } = decoded(&record.value);
+    let max_age = topic.retention(txn.view()).and_then(|retention| retention.age_limit(txn.level()));
+    expires.into_iter().chain(max_age.map(|age| time.after(age))).any(|end| end <= txn.now().after(delay))
 }
 
 /// Delays a message whose delivery has ended. It counts as in flight meanwhile.

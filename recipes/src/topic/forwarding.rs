@@ -14,33 +14,38 @@
 //! | `y` subject, name | empty | Each forwarding subscription |
 //! | `b`, `e`, `a`, `A` | | See [`behind`] |
 //! | `q`, `p` | | See [`feed`] |
-//! | `v` queue, topic | empty | Retention has spared a message for that queue, or for the next round if it has no name |
+//! | `v`, `V` | | See [`spared`] |
+//! | `D` | | See [`denied`] |
 
 mod behind;
+mod denied;
 mod feed;
 mod legacy;
 mod round;
 mod source;
+mod spared;
 mod turn;
 
-use coracle_store::{Cause, ContentType, Key, Principal, Revision, Timestamp, Txn, Value, View};
+use coracle_store::{Cause, Key, Principal, Revision, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::log::{self, MessageIdentity, decoded, global_key, put};
+use super::log::{self, decoded, global_key, put, put_marker};
 use super::position::{MessagePosition, PublishId};
-use super::retention::{TopicTimer, next_entry_time};
-use super::subscription::{Subscription, SubscriptionName};
-use super::{RESOURCE_TYPE, subject_index};
+use super::subject_index;
+use super::subscription::{self, Subscription, SubscriptionName};
 use crate::queue::HeldBack;
-use crate::shared::{names, timer};
+use crate::shared::names;
 use behind::{Behind, Replay};
+pub(crate) use denied::on_roles_changed;
+pub(super) use denied::{can_take_over, resume_denied};
+use feed::Feed;
 pub(super) use feed::on_message_removed;
-use feed::{Feed, Wait};
 pub(crate) use feed::{check_invariants, on_queue_changed};
+pub(super) use spared::spares;
+use spared::{resume_retention, spared_for};
 
 const PROGRESS: u8 = b'x';
 const FORWARDING: u8 = b'y';
-const SPARED: u8 = b'v';
 
 /// How far all forwarding subscriptions are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -63,11 +68,14 @@ pub(crate) fn advance(txn: &mut Txn<'_>) {
     if txn.level().merges_forwarding() { round::advance(txn) } else { legacy::advance(txn) }
 }
 
-/// Returns why a subscription's queue does not take its next message, if that is so.
+/// Returns why a subscription's next message is not forwarded, if that is so.
 #[must_use]
 pub fn held_back(view: View<'_>, name: &SubscriptionName) -> Option<HeldBack> {
     if !view.level().merges_forwarding() {
         return legacy::held_back(view, name);
+    }
+    if denied::is_denied(view, name, &subscription::read(view, name)?) {
+        return Some(HeldBack::Denied);
     }
     Feed::read(view, &Behind::read(view, name)?.queue)?.held_back(view)
 }
@@ -83,8 +91,17 @@ pub fn forwarding_subscriptions<'a>(
     view: View<'a>,
     after: Option<&SubscriptionName>,
 ) -> impl Iterator<Item = SubscriptionName> + use<'a> {
-    let all = global_key(FORWARDING, &[]);
-    let start = after.map_or_else(|| all.clone(), |name| key(FORWARDING, name).extended(&[&[0]]));
+    subscriptions_in(view, FORWARDING, after)
+}
+
+/// Lists the subscriptions after `after` that have a [`key`] with this tag.
+fn subscriptions_in<'a>(
+    view: View<'a>,
+    tag: u8,
+    after: Option<&SubscriptionName>,
+) -> impl Iterator<Item = SubscriptionName> + use<'a> {
+    let all = global_key(tag, &[]);
+    let start = after.map_or_else(|| all.clone(), |name| key(tag, name).extended(&[&[0]]));
     let keys = view.seek(&start).take_while(move |(key, _)| key.as_bytes().starts_with(all.as_bytes()));
     keys.filter_map(|(key, _)| name_of(key))
 }
@@ -140,6 +157,7 @@ pub(super) fn stop(txn: &mut Txn<'_>, name: &SubscriptionName) {
 
 /// Takes a subscription out of its queue's feed, for which it may have been the obstacle.
 fn withdraw(txn: &mut Txn<'_>, name: &SubscriptionName) -> Option<Behind> {
+    denied::forget(txn, name);
     let behind = Behind::take(txn, name)?;
     if behind::first(txn.view(), &behind.queue).is_some() {
         Feed::request_turn(txn, &behind.queue);
@@ -147,7 +165,7 @@ fn withdraw(txn: &mut Txn<'_>, name: &SubscriptionName) -> Option<Behind> {
         Feed::set_wait(txn, &behind.queue, None, None);
     }
 
-    resume_retention(txn, &spared_for(&behind.queue));
+    spared::resume_all_for_queue(txn, &behind.queue);
     Some(behind)
 }
 
@@ -171,50 +189,6 @@ pub(super) fn upgrade(txn: &mut Txn<'_>, name: &SubscriptionName, subscription: 
     }
 }
 
-/// Returns whether retention must leave a message, because it has yet to be forwarded. If so, retention runs again once
-/// forwarding has made progress.
-pub(super) fn spares(txn: &mut Txn<'_>, topic: &log::TopicHandle<'_>, seq: u64) -> bool {
-    let Some(progress) = Progress::read(txn.view()) else { return false };
-    let Some(record) = topic.message(txn.view(), seq) else { return false };
-    let message = MessageIdentity::of(seq, record);
-    if !txn.level().merges_forwarding() {
-        return legacy::spares(txn, progress, topic.name, message.position.revision);
-    }
-
-    let queue = if message.position.revision > progress.examined {
-        is_forwarded(txn.view(), topic.name).then(Box::default)
-    } else {
-        behind::queue_awaiting(txn, topic.name, &message)
-    };
-    let Some(queue) = queue else { return false };
-
-    put_marker(txn, spared_for(&queue).extended(&[topic.name.as_bytes()]));
-
-    // A paced feed may have no turn before its time is up.
-    let shrink = TopicTimer::Shrink(topic.name.into()).encode();
-    let end = message.published.after(feed::PACING_GRACE);
-    let is_paced = Feed::read(txn.view(), &queue).is_some_and(|feed| matches!(feed.wait, Wait::Role(_)));
-    if is_paced && !timer::is_set(txn.view(), end, RESOURCE_TYPE, &shrink) {
-        timer::set(txn, end, RESOURCE_TYPE, &shrink);
-    }
-    true
-}
-
-fn spared_for(queue: &str) -> Key {
-    global_key(SPARED, &names::encode(queue))
-}
-
-/// Lets retention look again at the topics whose names follow `prefix` in a key.
-fn resume_retention(txn: &mut Txn<'_>, prefix: &Key) {
-    let spared: Vec<Key> =
-        txn.view().forward_from_prefix(prefix.clone()).map(|(key, _)| key.clone()).collect();
-    for key in spared {
-        txn.delete(&key, Cause::Command);
-        let topic = String::from_utf8_lossy(&key.as_bytes()[prefix.as_bytes().len()..]);
-        timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &TopicTimer::Shrink(topic.into()).encode());
-    }
-}
-
 impl Progress {
     fn read(view: View<'_>) -> Option<Self> {
         view.get(&global_key(PROGRESS, &[])).map(|record| decoded(&record.value))
@@ -232,12 +206,6 @@ fn publishes_after(
     revision: Revision,
 ) -> impl Iterator<Item = (PublishId, log::Publication)> {
     log::publications(view, PublishId { revision: revision.next(), number: 0 })
-}
-
-fn put_marker(txn: &mut Txn<'_>, key: Key) {
-    if txn.get(&key).is_none() {
-        txn.put(key, Value::from(&[][..]), ContentType::Binary, None);
-    }
 }
 
 fn key(tag: u8, name: &SubscriptionName) -> Key {

@@ -2,8 +2,8 @@
 
 use super::log::{TopicHandle, decoded};
 use super::position::MessagePosition;
-use super::retention::TopicTimer;
 use super::subscription_keys::{InFlight, SubscriptionKeys};
+use super::timers::TopicTimer;
 use super::{Message, subscription};
 use crate::invariants::{Checked, Object};
 
@@ -22,6 +22,10 @@ fn check_log(topic: &Object<'_>) -> Checked {
         handle.messages_from(view, 0).map(|(seq, record)| (seq, decoded(&record.value))).collect();
     topic.check_count("count", state.count, messages.iter())?;
     topic.check_equal("bytes", &state.bytes, &messages.iter().map(|(_, message)| message.size()).sum())?;
+
+    let upto = state.retired.map_or(0, |retired| retired.upto);
+    let unretired = messages.iter().filter(|(seq, _)| *seq > upto).map(|(_, message)| message.size());
+    topic.check_equal("unretired bytes", &state.unretired_bytes(), &unretired.sum())?;
 
     let mut keyed: Vec<_> =
         messages.iter().filter_map(|(seq, it)| Some((it.key.as_deref()?.to_owned(), *seq))).collect();

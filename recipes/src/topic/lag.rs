@@ -107,7 +107,7 @@ fn lag_from_counters(view: View<'_>, name: &SubscriptionName, it: &Subscription)
     }
 
     let log = topic.log(view)?;
-    let (first, _) = topic.messages_from(view, log.floor + 1).next()?;
+    let (first, _) = topic.messages_from(view, 0).next()?;
     // Replaced and expired messages leave holes in the seqs, and so does a restore. They may be on either side.
     let has_holes = next != first && log.count != log.last_seq - first + 1;
     let messages = usize::try_from(log.count.saturating_sub(next - first)).ok()?;

@@ -7,11 +7,13 @@ use minicbor::{Decode, Encode};
 use super::lost_keys::UnknownKeyLoss;
 use super::position::{MessagePosition, PublishId};
 use super::read::MessageMetadata;
-use super::retention::{self, TopicTimer};
+use super::retired::Retired;
 use super::subscription::SubscriptionName;
 use super::superseded::{self, Superseded};
+use super::timers::TopicTimer;
 use super::{
     DeadLetterInfo, Message, NewTopicMessage, RESOURCE_TYPE, Retention, interests, legacy, losses, lost_keys,
+    retention, shortage,
 };
 use crate::encode_value;
 use crate::shared::{names, timer};
@@ -51,7 +53,8 @@ pub struct TopicState {
     /// The total size of the retained messages.
     #[n(2)]
     pub bytes: u64,
-    /// No message up to this seq is retained: retention removed it, or it belonged to a deleted topic of this name.
+    /// The newest seq that retention removed, or that belonged to a deleted topic of this name. Earlier messages remain
+    /// only if they were [owed](super::owed).
     #[n(3)]
     pub floor: u64,
     /// The revision of the newest message that retention removed.
@@ -85,6 +88,11 @@ pub struct TopicState {
     /// The retained messages that `max_per_key` has replaced, and that wait to be forwarded.
     #[n(13)]
     pub(super) superseded: Option<Superseded>,
+    #[n(14)]
+    pub(super) retired: Option<Retired>,
+    /// The time under which the topic is listed for a [shortage](super::shortage).
+    #[n(15)]
+    pub(super) listed: Option<Timestamp>,
 }
 
 /// One publish in the order over all topics: the messages `first..first + count` of a topic. The record exists as long
@@ -103,9 +111,9 @@ pub(super) struct Publication {
 
 /// The fields of a message that are needed to remove it, decoded without copying.
 #[derive(Debug, Decode)]
-struct MessageFootprint<'b> {
+pub(super) struct MessageFootprint<'b> {
     #[n(0)]
-    time: Timestamp,
+    pub time: Timestamp,
     #[n(1)]
     number: u64,
     #[b(2)]
@@ -117,7 +125,7 @@ struct MessageFootprint<'b> {
     #[b(5)]
     body: &'b ByteSlice,
     #[n(6)]
-    dead: Option<DeadLetterInfo>,
+    pub dead: Option<DeadLetterInfo>,
 }
 
 /// What decides which subscriptions a message is for.
@@ -142,7 +150,7 @@ impl MessageIdentity {
 }
 
 impl MessageFootprint<'_> {
-    fn size(&self) -> u64 {
+    pub fn size(&self) -> u64 {
         super::size(self.body, self.key, &self.headers)
     }
 }
@@ -254,8 +262,8 @@ impl<'n> TopicHandle<'n> {
         view.get(&self.key(MESSAGE, &seq.to_be_bytes())).map(|record| &**record)
     }
 
-    pub fn oldest_seq(&self, view: View<'_>, log: &TopicState) -> Option<u64> {
-        self.messages_from(view, log.floor + 1).next().map(|(seq, _)| seq)
+    pub fn oldest_seq(&self, view: View<'_>) -> Option<u64> {
+        self.messages_from(view, 0).next().map(|(seq, _)| seq)
     }
 
     pub fn newest<'a>(&self, view: View<'a>) -> Option<(u64, &'a Record)> {
@@ -347,6 +355,7 @@ impl<'n> TopicHandle<'n> {
         }
         log.count -= 1;
         log.bytes -= message.size();
+        log.forget_retired(seq, message.size());
         superseded::forget(txn, self, log, seq, message.size());
 
         let publish_id = PublishId { revision: record.mod_revision, number: message.number };
@@ -365,13 +374,20 @@ impl<'n> TopicHandle<'n> {
         })
     }
 
-    /// Records that the oldest message is gone, so that readers are told of a gap.
+    /// Records that retention has removed a message, so that readers are told of a gap.
     pub fn raise_floor(&self, txn: &mut Txn<'_>, log: &mut TopicState, lost: &MessageIdentity) {
         let place = lost.position;
         interests::record_loss(txn, self.name, lost);
+        if place.seq < log.floor {
+            log.lost = Some(0);
+            return;
+        }
+
         if txn.level().numbers_losses() {
             lost_keys::record_loss(txn, self, log, lost.key.as_deref(), place);
-            log.spare(place.seq);
+            if log.retired.is_none() || self.oldest_seq(txn.view()).is_none_or(|oldest| oldest > place.seq) {
+                log.spare(place.seq);
+            }
             log.floor_number = Some(place.number);
             log.lost = Some(0);
         }
@@ -393,6 +409,12 @@ impl<'n> TopicHandle<'n> {
         let retention = self.retention(txn.view());
         let bounds = retention.clone().unwrap_or_default();
         retention::rearm(txn, self, &mut log, &bounds);
+        shortage::enlist(txn, self, &mut log, &bounds);
+        if log.count == 0 {
+            shortage::delist(txn, self, &mut log);
+            log.retired = None;
+        }
+
         if log.count > 0 || retention.is_some() {
             return put(txn, key, &log);
         }
@@ -505,6 +527,13 @@ pub(super) fn put_number(txn: &mut Txn<'_>, key: Key, number: u64) {
 
 pub(super) fn put(txn: &mut Txn<'_>, key: Key, value: &impl Encode<()>) {
     txn.put(key, encode_value(&value), ContentType::Binary, None);
+}
+
+/// Writes a key without a value, unless it exists.
+pub(super) fn put_marker(txn: &mut Txn<'_>, key: Key) {
+    if txn.get(&key).is_none() {
+        txn.put(key, Value::from(&[][..]), ContentType::Binary, None);
+    }
 }
 
 pub(super) fn last_number(key: &Key) -> u64 {

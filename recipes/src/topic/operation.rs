@@ -180,6 +180,9 @@ pub enum Rejection {
         messages: u64,
         #[n(1)]
         bytes: u64,
+        /// The topic, if it can make room by removing handled messages.
+        #[n(2)]
+        topic: Option<Box<str>>,
     },
     #[n(3)]
     NoTopic,

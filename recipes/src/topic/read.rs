@@ -273,7 +273,8 @@ pub fn oldest(view: View<'_>, subject: &str) -> MessagePosition {
         return MessagePosition::after(before_first(view));
     }
     let topic = TopicHandle::new(subject);
-    MessagePosition::after_seq(topic.log(view).unwrap_or_else(|| topic.initial_state(view)).floor)
+    let floor = topic.log(view).unwrap_or_else(|| topic.initial_state(view)).floor;
+    MessagePosition::after_seq(topic.oldest_seq(view).map_or(floor, |oldest| floor.min(oldest - 1)))
 }
 
 fn before_first(view: View<'_>) -> Revision {
@@ -329,7 +330,7 @@ pub fn before_time(view: View<'_>, subject: &str, time: Timestamp) -> MessagePos
             .next()
             .map(|(_, record)| decoded::<MessageMetadata<'_>>(&record.value).time)
     };
-    MessagePosition::after_seq(first_at(log.floor + 1, log.last_seq + 1, time, published) - 1)
+    MessagePosition::after_seq(first_at(oldest(view, subject).seq + 1, log.last_seq + 1, time, published) - 1)
 }
 
 /// Finds by binary search the first number in `low..=high` whose time is not before `time`. `of` returns the time of a
@@ -353,7 +354,7 @@ pub fn bounds(view: View<'_>, topic: &str) -> Option<Retention> {
 pub fn read(view: View<'_>, subject: &str) -> Option<TopicDetails> {
     let topic = TopicHandle::new(subject);
     let log = topic.log(view);
-    let first = topic.messages_from(view, log.as_ref().map_or(0, |log| log.floor + 1)).next();
+    let first = topic.messages_from(view, 0).next();
     let first = first.map(|(seq, record)| (seq, decoded::<MessageMetadata<'_>>(&record.value).time));
     let subscriptions = subscription::count(view, subject);
     (log.is_some() || subscriptions > 0).then(|| TopicDetails {

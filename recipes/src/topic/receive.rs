@@ -14,7 +14,7 @@ use super::settings::Mode;
 use super::subscription::{MAX_IN_FLIGHT, Subscription, SubscriptionName, pending};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::wakeup::is_cursor_stale;
-use super::{Outcome, Rejection, gaps, interests, losses, skip, suspects, unconsumed};
+use super::{Outcome, Rejection, gaps, interests, losses, retired, skip, suspects, unconsumed};
 use crate::{check_bounds, encode_value};
 
 /// A receive stops after the message that brings the total size of the bodies to this many bytes.
@@ -317,6 +317,7 @@ impl ReceiveContext<'_> {
             subscription.in_flight += 1;
         } else {
             subscription.acked += 1;
+            retired::on_finished(txn, &topic, position.seq);
         }
 
         let receipt = Receipt { position, delivered };

@@ -10,6 +10,8 @@ use super::{forwarding, unconsumed};
 pub(super) enum Removal {
     /// It is the oldest, and exceeds `max_age`, `max_bytes` or `max_messages`.
     Retention,
+    /// It is [retired](super::retired), and nobody is owed it. Only streams can miss it.
+    Handled,
     /// It is the oldest of a topic that is being deleted. That cancels it, as a purge would, so it is no loss.
     Deletion,
     Ttl,
@@ -26,7 +28,13 @@ pub(super) fn remove(
     reason: Removal,
 ) -> bool {
     let Some(message) = topic.take(txn, log, seq) else { return false };
-    if matches!(reason, Removal::Retention | Removal::Deletion) {
+    let leaves_gap = match reason {
+        Removal::Retention | Removal::Deletion => true,
+        // The gap up to the floor already includes an earlier message.
+        Removal::Handled => seq > log.floor,
+        Removal::Ttl | Removal::Replacement => false,
+    };
+    if leaves_gap {
         topic.raise_floor(txn, log, &message);
     }
 

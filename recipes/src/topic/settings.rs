@@ -74,7 +74,7 @@ impl Settings {
 /// A change of settings. The state machine applies it to the stored ones, so it undoes no concurrent change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct SettingsChange {
-    /// Whether omitted settings return to their defaults. `forward_to` never does, because released clients omit it.
+    /// Whether omitted settings return to their defaults. `forward_to` never does.
     #[n(0)]
     pub resets: bool,
     #[n(1)]
@@ -90,6 +90,12 @@ pub struct SettingsChange {
     /// An empty name stops the forwarding.
     #[n(6)]
     pub forward_to: Option<Box<str>>,
+    /// Set if an omitted `dead_letter` returns to its default. Requires feature level 13.
+    #[n(7)]
+    pub resets_dead_letter: Option<bool>,
+    /// The same for `filter`.
+    #[n(8)]
+    pub resets_filter: Option<bool>,
 }
 
 impl SettingsChange {
@@ -103,7 +109,7 @@ impl SettingsChange {
             max_deliveries: Some(settings.max_deliveries),
             dead_letter: settings.dead_letter,
             filter: settings.filter,
-            forward_to: None,
+            ..Self::default()
         }
     }
 
@@ -116,8 +122,8 @@ impl SettingsChange {
             mode: self.mode.unwrap_or(base.mode),
             visibility: self.visibility.unwrap_or(base.visibility),
             max_deliveries: self.max_deliveries.unwrap_or(base.max_deliveries),
-            dead_letter: self.dead_letter.or(base.dead_letter),
-            filter: self.filter.or(base.filter),
+            dead_letter: self.dead_letter.or(base.dead_letter.filter(|_| self.resets_dead_letter.is_none())),
+            filter: self.filter.or(base.filter.filter(|_| self.resets_filter.is_none())),
             forward_to: forward_to.filter(|queue| !queue.is_empty()),
         }
     }

@@ -10,7 +10,8 @@ use super::position::MessagePosition;
 use super::settings::{Mode, Settings, SettingsChange, check_settings};
 use super::subscription::{COUNT, MAX_SUBSCRIPTIONS, Start, Subscription, SubscriptionName, count};
 use super::{
-    Outcome, Rejection, dead_letters, forwarding, interests, lost_keys, read, subject, suspects, unconsumed,
+    Outcome, Rejection, dead_letters, forwarding, interests, lost_keys, owed, read, retired, subject,
+    suspects, unconsumed,
 };
 use crate::losses::{self, Object};
 use crate::{check_bounds, queue};
@@ -65,8 +66,13 @@ pub(super) fn subscribe(
     if before.as_ref() != Some(&subscription) {
         keys.store(txn, &subscription);
     }
-    if before.is_none() {
-        count_new(txn, &name.subject);
+
+    let needs_review = match &before {
+        Some(before) => before.settings.filter != subscription.settings.filter,
+        None => count_new(txn, &name.subject) == 1,
+    };
+    if needs_review {
+        retired::review(txn, &name.subject);
     }
     Ok(Outcome::Subscribed { is_new: before.is_none(), subscription })
 }
@@ -99,12 +105,13 @@ fn create(txn: &mut Txn<'_>, name: &SubscriptionName, start: Start) -> Result<Su
     Ok(new_subscription(txn, name, start))
 }
 
-/// Counts a subscription that has just been stored.
-fn count_new(txn: &mut Txn<'_>, subject: &str) {
+/// Counts a subscription that has just been stored. Returns how many its subject now has.
+fn count_new(txn: &mut Txn<'_>, subject: &str) -> u64 {
     let stored = log::number(txn.view(), &TopicHandle::new(subject).key(COUNT, &[]));
     // Without a stored count, the subscriptions are listed, and that includes the new one.
     let all = if stored > 0 { stored + 1 } else { count(txn.view(), subject) };
     recount(txn, subject, all);
+    all
 }
 
 /// Starts, stops or restarts the forwarding of a subscription whose settings were `before`.
@@ -127,11 +134,12 @@ fn update_forwarding(
         dead_letters::record_choice(txn.view(), principal, name, subscription);
     }
 
-    if is_redirected {
+    let is_taken_over = forwarding::can_take_over(txn.view(), principal, name, subscription);
+    if is_redirected || is_taken_over {
         subscription.forwarder_roles = Some(Vec::new());
         suspects::release_all(txn, name, subscription);
     }
-    if is_redirected || has_new_filter {
+    if is_redirected || is_taken_over || has_new_filter {
         // Whoever changes the filter decides how much is forwarded too.
         let earlier = subscription.forwarder_roles.take().unwrap_or_default();
         let roles: BTreeSet<_> = earlier.into_iter().chain(txn.view().role_names(principal)).collect();
@@ -169,6 +177,7 @@ fn prepare_for_settings(
     }
 
     if txn.level().records_losses_by_interest() && subscription.settings.filter != settings.filter {
+        owed::on_filter_change(txn, name, subscription);
         unconsumed::leave(txn, name, subscription);
         subscription.settle_losses(txn.view(), name);
         interests::deregister(txn, name, subscription);
@@ -198,6 +207,7 @@ fn new_subscription(txn: &Txn<'_>, name: &SubscriptionName, start: Start) -> Sub
         forwarder: None,
         forwarder_roles: None,
         is_dead_letter_denied: None,
+        is_lapsed: None,
     };
 
     subscription.reset_gap_tracking(txn, name, start);
@@ -236,6 +246,7 @@ pub(super) fn seek(
     }
 
     keys.store(txn, &subscription);
+    retired::review(txn, &name.subject);
     Ok(Outcome::Subscribed { is_new: false, subscription })
 }
 
@@ -254,6 +265,8 @@ pub(super) fn unsubscribe(txn: &mut Txn<'_>, name: &SubscriptionName) -> bool {
     unconsumed::leave(txn, name, &subscription);
     losses::remove(txn, &Object::Subscription(name.clone()));
     forwarding::stop(txn, name);
+    owed::on_unsubscribed(txn, name);
+    retired::review(txn, &name.subject);
     true
 }
 

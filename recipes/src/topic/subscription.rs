@@ -80,6 +80,9 @@ pub struct Subscription {
     /// Set while the subscription forwards, if whoever chose its dead-letter topic may not write that.
     #[n(18)]
     pub(super) is_dead_letter_denied: Option<bool>,
+    /// Set while the subscription is [lapsed](super::upgrade), so that it is owed nothing.
+    #[n(19)]
+    pub(super) is_lapsed: Option<bool>,
 }
 
 /// Identifies a subscription.
@@ -257,4 +260,30 @@ impl Subscription {
         let filter = self.settings.filter.as_deref();
         !given_up && filter.is_none_or(|filter| key.is_some_and(|key| subject::covers(filter, key)))
     }
+}
+
+/// Scans a subscription's backlog after `after` for a message up to the revision `upto` that `filter` does not match.
+/// The result is `ready` if there is one.
+#[must_use]
+pub fn excluded_by(
+    view: View<'_>,
+    name: &SubscriptionName,
+    filter: &str,
+    after: MessagePosition,
+    upto: Revision,
+) -> PendingScan {
+    const LIMITS: ScanLimits =
+        ScanLimits { messages: 256, bytes: 1024 * 1024, scanned: 1_024, whole_revisions: false };
+    let Some(subscription) = read(view, name) else {
+        return PendingScan { ready: false, upto: after, scanned: 0, end: true };
+    };
+
+    let order = |position: &MessagePosition| super::unconsumed::comparable(&name.subject, *position);
+    let from = std::cmp::max_by_key(after, subscription.cursor, order);
+    let scan = super::skip::matching(view, name, &subscription, from, LIMITS);
+
+    let (earlier, later): (Vec<_>, Vec<_>) = scan.found.iter().partition(|it| it.position.revision <= upto);
+    let is_matched = |key: Option<&str>| key.is_some_and(|key| subject::covers(filter, key));
+    let ready = earlier.iter().any(|it| !is_matched(it.message.key.as_deref()));
+    PendingScan { ready, upto: scan.upto, scanned: scan.scanned, end: scan.end || !later.is_empty() }
 }

@@ -18,8 +18,8 @@ use minicbor::{Decode, Encode};
 use super::RESOURCE_TYPE;
 use super::log::{TopicHandle, decoded, put};
 use super::position::MessagePosition;
-use super::retention::{TopicTimer, next_entry_time};
 use super::subscription::{Subscription, SubscriptionName};
+use super::timers::{TopicTimer, next_entry_time};
 use crate::shared::{names, timer};
 
 pub(super) const SUBSCRIPTION: u8 = b'u';
@@ -148,6 +148,24 @@ impl<'n> SubscriptionKeys<'n> {
     pub fn first_returned(&self, view: View<'_>) -> Option<(MessagePosition, Returned)> {
         let (key, record) = view.with_prefix(self.all_returned()).next()?;
         Some((MessagePosition::from_key(key), decoded(&record.value)))
+    }
+
+    /// Returns the first message that is in flight, requeued, or about to become a dead letter.
+    pub fn first_unsettled(&self, view: View<'_>, subscription: &Subscription) -> Option<MessagePosition> {
+        let kinds = [
+            (subscription.in_flight > 0).then(|| self.all_in_flight()),
+            (subscription.returned > 0).then(|| self.all_returned()),
+            (subscription.dead > 0).then(|| self.dead_letters()),
+        ];
+        let first = |all: Key| Some(MessagePosition::from_key(view.forward_from_prefix(all).next()?.0));
+        kinds.into_iter().flatten().filter_map(first).min()
+    }
+
+    /// Returns whether this message is in flight, requeued, or about to become a dead letter.
+    pub fn is_unsettled(&self, view: View<'_>, position: MessagePosition) -> bool {
+        [Self::in_flight, Self::returned, Self::dead_letter]
+            .iter()
+            .any(|key| view.get(&key(self, position)).is_some())
     }
 
     /// Sets the timer that ends a delivery's visibility timeout or delay.

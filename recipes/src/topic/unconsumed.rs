@@ -28,8 +28,8 @@ use crate::encode_value;
 use crate::losses::{self, Object};
 use crate::shared::names;
 
-const TALLIES: u8 = b't';
-const FORWARDING_TALLIES: u8 = b'o';
+pub(super) const TALLIES: u8 = b't';
+pub(super) const FORWARDING_TALLIES: u8 = b'o';
 /// The tag of a topic's dead letters that no subscription has received. It is followed by the seq.
 const UNRECEIVED: u8 = b'e';
 
@@ -90,7 +90,7 @@ pub(super) fn count_removed(
     reason: Removal,
 ) {
     let indexes: &[u8] = match reason {
-        Removal::Deletion => &[],
+        Removal::Deletion | Removal::Handled => &[],
         Removal::Replacement => &[FORWARDING_TALLIES],
         Removal::Retention | Removal::Ttl => &[TALLIES, FORWARDING_TALLIES],
     };
@@ -109,7 +109,7 @@ pub(super) fn count_removed(
     let Some(origin) = &removed.dead_letter_of else { return };
     let is_unreceived = txn.delete(&unreceived_key(topic, removed.position.seq), Cause::Command);
     let is_lost = match reason {
-        Removal::Deletion => false,
+        Removal::Deletion | Removal::Handled => false,
         _ if is_unreceived => !is_counted,
         Removal::Replacement => false,
         // Dead letters from below feature level 12 have no mark.
@@ -141,6 +141,11 @@ pub(super) fn mark_received(txn: &mut Txn<'_>, found: &LocatedMessage) {
     if found.message.dead.is_some() {
         txn.delete(&unreceived_key(&TopicHandle::new(&found.topic), found.position.seq), Cause::Command);
     }
+}
+
+/// Returns whether a dead letter has yet to be received by any subscription.
+pub(super) fn is_unreceived(view: View<'_>, topic: &TopicHandle<'_>, seq: u64) -> bool {
+    view.get(&unreceived_key(topic, seq)).is_some()
 }
 
 fn unreceived_key(topic: &TopicHandle<'_>, seq: u64) -> Key {
@@ -335,6 +340,6 @@ impl TallyKeys {
 }
 
 /// Keeps only what orders the messages of a subject. The cursor in a single topic may have no revision.
-fn comparable(subject: &str, position: MessagePosition) -> MessagePosition {
+pub(super) fn comparable(subject: &str, position: MessagePosition) -> MessagePosition {
     if subject::is_pattern(subject) { position } else { MessagePosition::after_seq(position.seq) }
 }

@@ -1,23 +1,73 @@
-//! Converts the subscriptions from below feature level 12, all in one entry.
+//! Converts the subscriptions from lower feature levels.
+//!
+//! A subscription that is already losing messages when level 13 begins is *lapsed*: it is owed nothing until its next
+//! receive. It was probably abandoned, and its backlog would otherwise fill the quota because of the upgrade.
 
-use coracle_store::Txn;
+use coracle_store::{FeatureLevel, Txn, View};
 
 use super::subscription::{self, Subscription, SubscriptionName};
-use super::{RESOURCE_TYPE, dead_letters, forwarding, suspects, unconsumed};
-use crate::shared::names;
+use super::timers::{TopicTimer, next_entry_time};
+use super::{RESOURCE_TYPE, dead_letters, forwarding, retired, suspects, unconsumed};
+use crate::shared::{names, timer};
 
-pub(crate) fn upgrade_subscriptions(txn: &mut Txn<'_>) {
+/// Maximum number of subscriptions and subjects that one entry examines for [`find_lapsed`].
+const MAX_EXAMINED: usize = 64;
+
+/// See [`coracle_store::Program::upgrade`].
+pub(crate) fn upgrade(txn: &mut Txn<'_>, before: FeatureLevel) {
+    if txn.level().merges_forwarding() && !before.merges_forwarding() {
+        convert_all_to_level_12(txn);
+    }
+    if txn.level().keeps_owed_messages() && !before.keeps_owed_messages() {
+        find_lapsed(txn, None);
+    }
+}
+
+/// Marks the lapsed subscriptions in one batch after `after`, and continues with a timer. Finally reviews all topics.
+pub(super) fn find_lapsed(txn: &mut Txn<'_>, after: Option<SubscriptionName>) {
+    // The empty subject holds the keys that span all topics.
+    let mut name = after.unwrap_or_else(|| SubscriptionName { subject: "".into(), name: "".into() });
+
+    for _ in 0..MAX_EXAMINED {
+        let Some(next) = next_name(txn.view(), name) else { return retired::review(txn, ">") };
+        name = next;
+
+        let mut keys = name.keys();
+        if let Some(subscription) = keys.load(txn.view())
+            && subscription.has_unreported_gap(txn.view(), &name)
+        {
+            keys.store(txn, &Subscription { is_lapsed: Some(true), ..subscription });
+        }
+    }
+
+    timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &TopicTimer::FindLapsed(name).encode());
+}
+
+/// Returns the next subscription of the same subject, or else the next subject with an empty name.
+fn next_name(
+    view: View<'_>,
+    SubscriptionName { subject, name }: SubscriptionName,
+) -> Option<SubscriptionName> {
+    if let Some(next) = subscription::names(view, &subject, Some(&name), 1).pop() {
+        return Some(SubscriptionName { subject, name: next.into() });
+    }
+    let subject = names::list(view, RESOURCE_TYPE, "", Some(&subject), 1).pop()?;
+    Some(SubscriptionName { subject: subject.into(), name: "".into() })
+}
+
+/// Level 12 did this in one entry, so a replay must too.
+fn convert_all_to_level_12(txn: &mut Txn<'_>) {
     // The empty name holds the keys that span all topics.
     for subject in names::list(txn.view(), RESOURCE_TYPE, "", Some(""), usize::MAX) {
         for own in subscription::names(txn.view(), &subject, None, usize::MAX) {
             let name = SubscriptionName { subject: subject.as_str().into(), name: own.into() };
             let subscription = subscription::read(txn.view(), &name).expect("it was just listed");
-            upgrade(txn, &name, subscription);
+            convert_to_level_12(txn, &name, subscription);
         }
     }
 }
 
-fn upgrade(txn: &mut Txn<'_>, name: &SubscriptionName, mut subscription: Subscription) {
+fn convert_to_level_12(txn: &mut Txn<'_>, name: &SubscriptionName, mut subscription: Subscription) {
     // A subscription from below level 11 starts to count its losses.
     unconsumed::record_tallied(txn, name, &subscription);
     let Some(forwarder) = subscription.forwarder.take() else { return };

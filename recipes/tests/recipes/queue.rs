@@ -8,6 +8,7 @@ mod large;
 mod limits;
 mod losses;
 mod model;
+mod owed;
 mod properties;
 mod replacement;
 mod steps;

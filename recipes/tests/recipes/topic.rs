@@ -5,6 +5,7 @@ mod forwarding;
 mod gaps;
 pub(crate) mod golden_commands;
 mod model;
+mod owed;
 mod properties;
 mod unconsumed;
 mod unrelated;

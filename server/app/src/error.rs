@@ -117,6 +117,12 @@ impl ApiError {
         self
     }
 
+    /// Names the subscription that a topic's backlog is waiting for.
+    pub(crate) fn with_subscription(mut self, subject: &str, name: &str) -> Self {
+        self.0.detail = format!("{} subscription={subject}/{name}", self.detail);
+        self
+    }
+
     /// Marks an error that occurred after an entry was proposed: the request may have been applied, or may still be.
     #[must_use]
     pub fn with_unknown_effect(mut self) -> Self {

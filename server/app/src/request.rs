@@ -16,6 +16,7 @@ mod parts;
 pub mod read;
 pub(crate) mod renewal_update;
 pub mod scan;
+mod settings;
 pub mod shared_entry;
 pub mod text_filter;
 pub(crate) mod undo;

@@ -20,7 +20,8 @@ pub enum SubscriptionMode {
 
 shared_fields! {
     subscription_spec_fields:
-    /// Body of `PUT /v1/topics/{topic}/subscriptions/{name}`. Absent fields take their defaults.
+    /// Body of `PUT /v1/topics/{topic}/subscriptions/{name}`. An omitted setting keeps its value, and `null` returns it to its
+    /// default.
     #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SubscriptionConfig"))]
     #[serde(deny_unknown_fields, default)]
@@ -46,8 +47,7 @@ shared_fields! {
         #[serde(skip_serializing_if = "Option::is_none")]
         pub dead_letter: Option<String>,
         /// The queue that gets each matching message exactly once and in order, with its key as the group. The
-        /// subscription then has no receivers. If absent, the stored value stays, and an empty name stops the
-        /// forwarding. Requires feature level 11.
+        /// subscription then has no receivers. An empty name stops the forwarding.
         #[added]
         #[serde(skip_serializing_if = "Option::is_none")]
         pub forward_to: Option<String>,
@@ -132,7 +132,7 @@ shared_fields! {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum HeldBack {
-    /// The queue has reached its `max_length`.
+    /// The queue has reached its `max_length` or `max_bytes`.
     QueueFull,
     /// The queue has become a barrier queue.
     QueueKindMismatch,
@@ -140,6 +140,8 @@ pub enum HeldBack {
     LimitReached,
     /// The cluster's quota is full.
     QuotaExceeded,
+    /// The roles of the principal that set `forward_to` may no longer read the topics or write the queue.
+    PermissionDenied,
     /// A reason that this version does not know.
     #[serde(other)]
     #[cfg_attr(feature = "schema", schemars(skip))]

@@ -412,8 +412,9 @@ impl Locks {
         self.client.request_json(ClaimTarget::new(&LOCKS, name).release(session)).await
     }
 
+    /// Changes a lock's settings. Those that are `None` keep their values, and zero is the default of each.
     pub async fn configure(&self, name: &str, config: &LockConfig) -> Result<Lock, Error> {
-        self.client.request_json(ApiCall::write(Method::PUT, lock_path(name)).json(config)?).await
+        self.client.request_json(ApiCall::settings(lock_path(name), &[]).json(config)?).await
     }
 
     /// Acquires several locks atomically: all or none. The caller must keep `session` alive. Dropping the future

@@ -5,6 +5,7 @@ mod job;
 mod search;
 mod send;
 
+use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use coracle_api::queue::{
 };
 use coracle_api::{DeleteResult, Deleted, ReceiptResults, Value};
 use reqwest::Method;
+use serde::Serialize;
+use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use crate::call::{ApiCall, MAX_LONG_POLL};
@@ -118,32 +121,40 @@ impl Queue {
         self.client.request_json(ApiCall::get(self.path("/sources"))).await
     }
 
-    /// Replaces the queue's configuration. Settings of flow control that are `None` keep their values, and the
-    /// others require feature level 8. To copy another queue, pass its [`QueueInfo::full_config`].
-    ///
-    /// This resumes a paused queue unless `config.paused` is set. [`Queue::declare`] keeps the pause.
+    /// Creates the queue, or changes its settings. A field that has its `Default` value keeps the stored setting, so use
+    /// [`Self::reset_config`] to turn `single_active` off, or to return `kind` or `overflow` to its default.
     #[doc(alias = "configure")]
     pub async fn set_config(&self, config: &QueueSpec) -> Result<QueueInfo, Error> {
-        self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
+        self.reset_config(&[], config).await
     }
 
-    /// Like [`Queue::set_config`], but never resumes a paused queue. Use it in code that runs at every start.
+    /// The same as [`Self::set_config`].
     pub async fn declare(&self, config: &QueueSpec) -> Result<QueueInfo, Error> {
-        let invalid = |error: serde_json::Error| Error::Invalid(error.to_string());
+        self.set_config(config).await
+    }
+
+    /// Like [`Self::set_config`], but first returns the named settings to their defaults. `"all"` names every setting.
+    /// To copy another queue, pass `"all"` and its [`QueueInfo::full_config`].
+    pub async fn reset_config(&self, settings: &[&str], config: &QueueSpec) -> Result<QueueInfo, Error> {
         // Raw values keep the exact text of a finalizer.
-        let mut fields: std::collections::BTreeMap<String, Box<serde_json::value::RawValue>> =
-            serde_json::to_string(config).and_then(|text| serde_json::from_str(&text)).map_err(invalid)?;
-        fields.remove("paused");
-        // Below feature level 9, the server resumes the queue if the field is absent.
-        let is_paused = async || match self.info().await {
-            Err(error) if error.error_code() == Some(coracle_api::ErrorCode::QueueNotFound) => Ok(false),
-            Err(Error::Shown(_)) => Ok(false),
-            info => info.map(|info| info.config.paused),
+        let fields_of = |config: &QueueSpec| {
+            let fields = serde_json::to_string(config).and_then(|text| serde_json::from_str(&text));
+            fields.map_err(|error| Error::Invalid(error.to_string()))
         };
-        if config.paused || is_paused().await? {
-            fields.insert("paused".to_owned(), serde_json::value::to_raw_value(&true).map_err(invalid)?);
-        }
-        self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(&fields)?).await
+        let unset: BTreeMap<String, Box<RawValue>> = fields_of(&QueueSpec::default())?;
+        let mut fields: BTreeMap<String, Box<RawValue>> = fields_of(config)?;
+
+        fields.retain(|name, value| unset.get(name).is_none_or(|unset| unset.get() != value.get()));
+        self.set_config_json(settings, &fields).await
+    }
+
+    /// Like [`Self::reset_config`], for a JSON object that has exactly the settings to change.
+    pub async fn set_config_json(
+        &self,
+        reset: &[&str],
+        config: &(impl Serialize + Sync),
+    ) -> Result<QueueInfo, Error> {
+        self.client.request_json(ApiCall::settings(self.path(""), reset).json(config)?).await
     }
 
     /// Changes the settings of flow control that are not `None`, and keeps all others. Requires feature level 8.

@@ -150,16 +150,20 @@ impl Service {
             .await
     }
 
-    /// Replaces the service's configuration. A strategy of `None` keeps the current one.
+    /// Changes the service's settings. Those that are `None` keep their values.
     #[doc(alias = "configure")]
     pub async fn set_config(&self, config: &ServiceSpec) -> Result<ServiceInfo, Error> {
-        self.client.request_json(ApiCall::write(Method::PUT, service_path(&self.name)).json(config)?).await
+        self.reset_config(&[], config).await
     }
 
-    /// Like [`Self::set_config`], but settings that are `None` stay as they are.
+    /// The same as [`Self::set_config`].
     pub async fn amend_config(&self, config: &ServiceSpec) -> Result<ServiceInfo, Error> {
-        let call = ApiCall::write(Method::PUT, service_path(&self.name)).flag("merge", true);
-        self.client.request_json(call.json(config)?).await
+        self.set_config(config).await
+    }
+
+    /// Like [`Self::set_config`], but first returns the named settings to their defaults. `"all"` names every setting.
+    pub async fn reset_config(&self, settings: &[&str], config: &ServiceSpec) -> Result<ServiceInfo, Error> {
+        self.client.request_json(ApiCall::settings(service_path(&self.name), settings).json(config)?).await
     }
 
     /// Resets the configuration to the defaults.

@@ -108,15 +108,19 @@ impl Topic {
         self.client.request_json(ApiCall::get(self.path(""))).await
     }
 
+    /// Changes the topic's limits. Those that are `None` keep their values.
     pub async fn configure(&self, config: &TopicConfig) -> Result<TopicView, Error> {
-        self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
+        self.reset_config(&[], config).await
     }
 
-    /// Like [`Self::configure`], but settings that are `None` stay as they are.
+    /// The same as [`Self::configure`].
     pub async fn amend(&self, config: &TopicConfig) -> Result<TopicView, Error> {
-        self.client
-            .request_json(ApiCall::write(Method::PUT, self.path("")).flag("merge", true).json(config)?)
-            .await
+        self.configure(config).await
+    }
+
+    /// Like [`Self::configure`], but first returns the named settings to their defaults. `"all"` names every setting.
+    pub async fn reset_config(&self, settings: &[&str], config: &TopicConfig) -> Result<TopicView, Error> {
+        self.client.request_json(ApiCall::settings(self.path(""), settings).json(config)?).await
     }
 
     /// Deletes the topic's messages, configuration and subscriptions.

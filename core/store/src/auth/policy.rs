@@ -174,6 +174,17 @@ impl Policy {
         Some(holder.rights.get_or_init(shared))
     }
 
+    /// Returns the rights that these roles give together. A role that no longer exists gives none.
+    pub(crate) fn rights_of_roles(&self, names: &[Box<str>]) -> Arc<Rights> {
+        if !self.is_auth_enabled {
+            return self.unrestricted.clone();
+        }
+
+        let roles = || names.iter().filter_map(|name| self.roles.get(name)).collect::<Vec<_>>();
+        let rights = || Arc::new(Rights::from_roles(&roles()));
+        self.shared_rights.get(names).map_or_else(rights, |shared| shared.rights.get_or_init(rights).clone())
+    }
+
     pub(super) fn is_admin(&self, principal: &Principal) -> bool {
         self.principals
             .get(principal)

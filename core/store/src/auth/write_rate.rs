@@ -200,6 +200,7 @@ impl Txn<'_> {
     }
 
     /// Rejects this entry while the writes on behalf of the caller's roles are ahead of their rate, if it `may_add` to them.
+    /// Only feature level 12 does that.
     pub fn yield_to_automatic_writes(&mut self, may_add: impl FnOnce(View<'_>) -> bool) {
         if self.state.write_rates.is_charging() && may_add(self.view()) {
             self.state.write_rates.yields_to_automatic = true;

@@ -5,6 +5,7 @@ mod verify;
 use std::sync::Arc;
 
 pub use self::verify::RowVerifier;
+use crate::accounts::Accounts;
 use crate::auth::{Policy, WriteRates};
 use crate::checkpoint::chunk;
 use crate::checkpoint::head::HeadRow;
@@ -162,6 +163,7 @@ impl Loader {
             etcd_compact_revision: head.etcd_compact_revision.unwrap_or_default(),
             keys: KeyMap::build(self.keys),
             derived_timers: DerivedTimers::new(self.program.derived_timer()),
+            accounts: Accounts::new(self.program.account_of()),
             compacted: head.compacted,
             compacted_by_client: head.compacted_by_client,
             reserve_used: head.reserve_used.unwrap_or_default(),
@@ -208,6 +210,7 @@ fn build_indexes(state: &mut State) -> Result<(), LoadError> {
         }
         state.deadlines.on_key_changed(key, None, Some(record));
         state.derived_timers.on_key_changed(key, None, Some(record));
+        state.accounts.on_key_changed(key, None, Some(record));
         state.sessions.on_key_changed(key, None, Some(record));
         state.waiters.on_key_changed(key, None, Some(record));
         state.version_policies.on_key_changed(key, Some(record));

@@ -61,6 +61,9 @@ pub(crate) struct PendingRestore {
     /// that cluster may have issued long ones.
     #[n(2)]
     pub may_be_short: Option<bool>,
+    /// The feature level of the source, if it was restored at level 13 or later.
+    #[n(3)]
+    pub source_level: Option<crate::FeatureLevel>,
 }
 
 impl Store {

@@ -73,7 +73,9 @@ fn escaped(tag: u8, plain: &Key) -> Key {
     Key::new(ResourceType::VERSIONS, &name)
 }
 
-pub(super) fn policy_key(prefix: &Key) -> Key {
+/// Returns the key that stores the policy of a versioned prefix.
+#[must_use]
+pub fn policy_key(prefix: &Key) -> Key {
     Key::new(ResourceType::VERSIONS, &[POLICY]).extended(&[prefix.name()])
 }
 

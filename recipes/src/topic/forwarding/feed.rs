@@ -49,9 +49,9 @@ pub(super) enum Wait {
     /// Only for a round with time to spare.
     #[n(0)]
     Turn,
-    /// For the queue to get shorter, or to be reconfigured.
+    /// For the queue to get shorter, or to be reconfigured. Contains the size of a value that its `max_bytes` has refused.
     #[n(1)]
-    Queue,
+    Queue(#[n(0)] Option<u64>),
     /// For the quota to have space for such a queue, or the allowance for one of that size. The size is rounded up to a
     /// power of two, so that there are few different waits.
     #[n(2)]
@@ -65,9 +65,15 @@ impl Wait {
     /// `size` is that of the queue with the message that it has refused.
     pub fn of(obstacle: Obstacle, size: u64) -> Self {
         match obstacle {
-            Obstacle::Full | Obstacle::WrongKind => Self::Queue,
+            Obstacle::Full(bytes) => Self::Queue(bytes),
+            Obstacle::WrongKind => Self::Queue(None),
             Obstacle::Quota(occupancy) => Self::Quota(occupancy, size.next_power_of_two()),
         }
+    }
+
+    /// Returns why the queue would still refuse the message that caused this wait.
+    pub fn obstacle(&self, view: View<'_>, queue: &str) -> Option<Obstacle> {
+        queue::obstacle(view, queue, if let Self::Queue(Some(bytes)) = self { *bytes } else { 0 })
     }
 
     pub fn is_over(&self, view: View<'_>) -> bool {
@@ -78,7 +84,7 @@ impl Wait {
     fn end(&self, view: View<'_>) -> Option<Timestamp> {
         match self {
             Self::Turn => Some(view.now()),
-            Self::Queue => None,
+            Self::Queue(_) => None,
             Self::Quota(occupancy, size) => {
                 (occupancy.has_space(view) || queue::has_allowance_for(view, *size)).then(|| view.now())
             }
@@ -87,7 +93,8 @@ impl Wait {
     }
 
     fn prefix(&self) -> Key {
-        global_key(BY_WAIT, &encoded(self))
+        let kind = if let Self::Queue(_) = self { &Self::Queue(None) } else { self };
+        global_key(BY_WAIT, &encoded(kind))
     }
 }
 
@@ -124,7 +131,9 @@ impl Feed {
     pub fn held_back(&self, view: View<'_>) -> Option<HeldBack> {
         match self.wait {
             Wait::Role(_) => Some(HeldBack::RoleLimit),
-            Wait::Turn | Wait::Queue | Wait::Quota(..) => queue::obstacle(view, &self.queue).map(Into::into),
+            Wait::Turn | Wait::Queue(_) | Wait::Quota(..) => {
+                self.wait.obstacle(view, &self.queue).map(Into::into)
+            }
         }
     }
 
@@ -133,7 +142,7 @@ impl Feed {
     pub fn may_await(&self, view: View<'_>, is_recent: bool) -> bool {
         match self.wait {
             Wait::Turn | Wait::Quota(..) => true,
-            Wait::Queue => false,
+            Wait::Queue(_) => false,
             Wait::Role(_) => is_recent && self.wait.end(view).is_some(),
         }
     }
@@ -160,7 +169,8 @@ pub(in crate::topic) fn on_message_removed(txn: &mut Txn<'_>, position: MessageP
 
 /// Tells a queue's feed, if it has one, that the queue may take a message that it has refused.
 pub(crate) fn on_queue_changed(txn: &mut Txn<'_>, queue: &str) {
-    if Feed::read(txn.view(), queue).is_some_and(|feed| matches!(feed.wait, Wait::Queue | Wait::Quota(..))) {
+    if Feed::read(txn.view(), queue).is_some_and(|feed| matches!(feed.wait, Wait::Queue(_) | Wait::Quota(..)))
+    {
         Feed::set_wait(txn, queue, Some(Wait::Turn), None);
     }
 }
@@ -200,9 +210,9 @@ pub(crate) fn check_invariants(view: View<'_>) -> Checked {
     check_equal("the queues with a feed", &queues, &behind::queues(view).collect())?;
 
     let is_stuck = |feed: &&Feed| {
-        matches!(feed.wait, Wait::Queue | Wait::Quota(..))
+        matches!(feed.wait, Wait::Queue(_) | Wait::Quota(..))
             && !feed.wait.is_over(view)
-            && queue::obstacle(view, &feed.queue).is_none()
+            && feed.wait.obstacle(view, &feed.queue).is_none()
     };
     check_equal("the feed that waits in vain", &feeds.iter().find(is_stuck), &None)
 }

@@ -6,7 +6,7 @@ use coracle_store::{Millis, Revision, Timestamp, Txn, View};
 
 use super::behind::Behind;
 use super::feed::{self, Feed, Wait};
-use super::{FORWARDING, Progress, name_of, publishes_after, resume_retention, spared_for, turn};
+use super::{FORWARDING, Progress, denied, name_of, publishes_after, resume_retention, spared_for, turn};
 use crate::shared::timer::ENTRY_COST_BUDGET;
 use crate::topic::log::global_key;
 use crate::topic::position::MessagePosition;
@@ -80,7 +80,9 @@ pub(super) fn examine_publishes(view: View<'_>, mut examined: Revision) -> (Revi
 /// Selects the subscriptions that were not behind, and so have forwarded everything up to the revision `done`.
 fn wake(view: View<'_>, names: Vec<SubscriptionName>, done: Revision) -> Woken {
     let mut woken = Woken::new();
-    for name in names.into_iter().filter(|name| !Behind::exists(view, name)) {
+    for name in
+        names.into_iter().filter(|name| !Behind::exists(view, name) && !denied::is_suspended(view, name))
+    {
         let subscription = subscription::read(view, &name).expect("the index matches the subscriptions");
         let behind = Behind::new(&subscription, MessagePosition::after(done));
         woken.entry(behind.queue.clone()).or_default().push((name, behind));

@@ -5,13 +5,14 @@ use std::collections::VecDeque;
 use coracle_store::{Cause, Revision, Txn, View};
 
 use super::behind::Behind;
+use super::denied;
 use crate::topic::log::{MessageIdentity, TopicHandle};
 use crate::topic::position::MessagePosition;
 use crate::topic::read::{self, LocatedMessage, ScanLimits};
 use crate::topic::skip::{self, Lookups};
 use crate::topic::subscription::{Subscription, SubscriptionName};
 use crate::topic::subscription_keys::SubscriptionKeys;
-use crate::topic::{gaps, losses, subject, unconsumed};
+use crate::topic::{gaps, losses, retired, subject, unconsumed};
 
 /// What is read ahead is wasted if the turn ends first. So a source begins with one message, and doubles that up to these limits.
 const READ_AHEAD: ScanLimits =
@@ -36,7 +37,8 @@ impl Source {
     /// Opens a subscription that has just been `woken`, or else is stored as behind.
     pub fn open(txn: &mut Txn<'_>, name: SubscriptionName, woken: Option<Behind>) -> Self {
         let mark = txn.history_mark();
-        let behind = woken.or_else(|| Behind::take(txn, &name)).expect("the index matches the subscriptions");
+        let mut behind =
+            woken.or_else(|| Behind::take(txn, &name)).expect("the index matches the subscriptions");
         let stored = name.keys().load(txn.view()).expect("a subscription that is behind exists");
         let mut subscription = stored.clone();
         gaps::report(txn, &name, &mut subscription);
@@ -45,6 +47,10 @@ impl Source {
         if subject::is_pattern(&name.subject) {
             // The publishes in between were examined, and none matched.
             subscription.cursor = subscription.cursor.max(behind.passed);
+        }
+        if denied::is_denied(txn.view(), &name, &subscription) {
+            denied::suspend(txn, &name);
+            behind.passed = END;
         }
 
         Self {
@@ -108,6 +114,7 @@ impl Source {
             unconsumed::count_expired(txn, &self.name, 1);
         } else {
             unconsumed::mark_received(txn, &found);
+            retired::on_finished(txn, &found.topic, found.position.seq);
             self.subscription.delivered += 1;
             self.subscription.acked += 1;
             self.subscription.last_read = Some(txn.now());

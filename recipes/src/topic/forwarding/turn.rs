@@ -11,8 +11,8 @@ use super::behind::{self, Behind};
 use super::feed::{Feed, Wait};
 use super::round::SCANNED_PER_COST;
 use super::source::Source;
-use super::{resume_retention, spared_for};
-use crate::queue::{self, ForwardWriter};
+use super::spared;
+use crate::queue::ForwardWriter;
 use crate::shared::timer::ENTRY_COST_BUDGET;
 use crate::topic::position::MessagePosition;
 use crate::topic::skip::Lookups;
@@ -73,8 +73,8 @@ pub(super) fn take(
 
     let wait = match refusal {
         // Waiting receivers may have taken messages since.
-        Some(Wait::Queue | Wait::Quota(..)) => {
-            Some(queue::obstacle(txn.view(), queue).map_or(Wait::Turn, |it| Wait::of(it, merge.refused_size)))
+        Some(wait @ (Wait::Queue(_) | Wait::Quota(..))) => {
+            Some(wait.obstacle(txn.view(), queue).map_or(Wait::Turn, |it| Wait::of(it, merge.refused_size)))
         }
         Some(wait) => Some(wait),
         None => behind::first(txn.view(), queue).map(|_| Wait::Turn),
@@ -84,7 +84,7 @@ pub(super) fn take(
     // If no other subscription waits behind the message, its removal is not worth a turn.
     let blocker = merge.blocker.filter(|_| behind::has_several(txn.view(), queue));
     Feed::set_wait(txn, queue, wait, blocker);
-    resume_retention(txn, &spared_for(queue));
+    spared::resume_for_queue(txn, queue);
     txn.charge_roles(merge.roles.iter().map(|role| &**role), of_queue + txn.history_bytes(mark));
     merge.scanned
 }

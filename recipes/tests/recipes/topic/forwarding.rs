@@ -1,5 +1,6 @@
 //! Tests that a forwarding subscription puts each matching message into its queue once and in order.
 
+mod bytes;
 mod held_back;
 mod merging;
 mod roles;

@@ -55,10 +55,14 @@ impl Queue<'_> {
     fn full(&self) -> Option<AttentionItem> {
         let config = &self.statistics.config;
         let rejects = config.overflow == Overflow::Reject || config.barrier.is_some();
-        let max_length = config.max_length.filter(|max| rejects && self.length() >= *max)?;
+        let bytes = self.statistics.bytes;
+        let by_length = config.max_length.filter(|max| self.length() >= *max).map(|max| ("max_length", max));
+        // It has no room for another message of its average size.
+        let by_size = config.max_bytes.filter(|max| bytes + bytes / self.length().max(1) > *max);
+        let (limit, max) = by_length.or(by_size.map(|max| ("max_bytes", max))).filter(|_| rejects)?;
+
         let remedy = if config.paused { "Resume it" } else { "Check its consumers" };
-        let text =
-            format!("is full, and rejects new messages. {remedy}, or raise its max_length of {max_length}.");
+        let text = format!("is full, and rejects new messages. {remedy}, or raise its {limit} of {max}.");
         Some(self.subject.problem(Kind::Full, None, &text))
     }
 

@@ -2,13 +2,14 @@
 
 use coracle_api::AttentionItem;
 use coracle_raft::node::PinnedReader;
+use coracle_recipes::queue::HeldBack;
 use coracle_recipes::topic::{
     self, LagCounter, LostMessages, Overflow, PendingLag, Subscription, SubscriptionName,
 };
 use coracle_store::{HistoryError, Revision, Timestamp, View};
 
 use super::losses::dismissible;
-use super::{Assessment, Kind, Rules, Subject, quantity, quoted, shell_word};
+use super::{Assessment, Cutoff, Kind, Rules, Subject, quantity, quoted, shell_word};
 
 /// The number of subscriptions that are read per acquisition of the state lock.
 const BATCH_SIZE: usize = 32;
@@ -26,16 +27,7 @@ pub(crate) async fn assess(
     slices: &mut usize,
 ) -> Result<Assessment, HistoryError> {
     let subject = Subject::new(topic::NAME, name);
-    let fills_quota = |view: View<'_>| {
-        let log = topic::read(view, name)?.log?;
-        let remedy = if topic::is_forwarded(view, name) {
-            "Consume the queues that it is forwarded to, and lower its retention limits"
-        } else {
-            "Lower its retention limits"
-        };
-        rules.fills_quota(subject, log.bytes, remedy)
-    };
-    let (full, large) = reader.read(|view| (full(view, subject), fills_quota(view))).await?;
+    let (full, large) = reader.read(|view| (full(view, subject), fills_quota(rules, view, subject))).await?;
 
     let mut subscriptions = Vec::<PendingLag>::new();
     let mut findings = Findings::default();
@@ -58,7 +50,11 @@ pub(crate) async fn assess(
     let is_notable = lags.has_found_lag();
     let lagging = lags.finish().filter_map(|(name, it, lag)| Some((lag.oldest?, name, it)));
     let oldest = lagging.chain(requeued).min_by_key(|(since, _, it)| (*since, it.in_flight));
-    let lag = oldest.and_then(|(since, name, it)| lag(rules, subject, &name, &it, since));
+    let is_denied = |view: View<'_>| {
+        oldest.as_ref().is_some_and(|(_, name, _)| topic::held_back(view, name) == Some(HeldBack::Denied))
+    };
+    let is_denied = reader.read(is_denied).await?;
+    let lag = oldest.and_then(|(since, name, it)| lag(rules, subject, &name, &it, since, is_denied));
 
     let problems = [full, large, lag].into_iter().flatten().chain(lost).chain(dead).collect();
     Ok(Assessment { problems, is_notable })
@@ -120,11 +116,34 @@ async fn count_lags(
     Ok(lags)
 }
 
-/// A topic is full if it has no room for another message of its average size.
+/// Names the subscription that a large topic is waiting for. Handled messages that give way are no problem.
+fn fills_quota(rules: &Rules, view: View<'_>, subject: Subject<'_>) -> Option<AttentionItem> {
+    let details = topic::read(view, subject.name)?;
+    let bytes = details.log?.bytes;
+    let lower_limits = rules.fills_quota(subject, bytes, "Lower its retention limits")?;
+
+    let Some(name) = topic::awaiting_subscription(view, subject.name) else {
+        return Some(lower_limits).filter(|_| !topic::gives_way(view, subject.name));
+    };
+    let remedy = format!(
+        "Its messages are waiting for the subscription {} of {}. Consume or delete that subscription, or limit the topic",
+        quoted(&name.name),
+        quoted(&name.subject)
+    );
+    let mut problem = rules.fills_quota(subject, bytes, &remedy)?;
+    problem.subscription = (*name.subject == *subject.name).then(|| name.name.into());
+    Some(problem)
+}
+
+/// A topic is full if it has no room for another message of its average size, and has no handled message to remove.
 fn full(view: View<'_>, subject: Subject<'_>) -> Option<AttentionItem> {
     let details = topic::read(view, subject.name)?;
     let log = details.log?;
     let retention = details.retention.filter(|it| it.overflow == Overflow::Reject)?;
+    if log.unretired_bytes() > 0 && topic::gives_way(view, subject.name) {
+        return None;
+    }
+
     let is_full = retention.max_messages.is_some_and(|max| log.count >= max)
         || retention.max_bytes.is_some_and(|max| log.bytes + log.bytes / log.count.max(1) > max);
     let text = format!(
@@ -140,9 +159,16 @@ fn lag(
     name: &SubscriptionName,
     subscription: &Subscription,
     since: Timestamp,
+    is_denied: bool,
 ) -> Option<AttentionItem> {
     let is_consumed = subscription.in_flight > 0 || subscription.last_read > Some(rules.stalled.time);
-    let (kind, cutoff, state) = if subscription.settings.forward_to.is_some() {
+    let (kind, cutoff, state) = if is_denied {
+        (
+            Kind::Backlog,
+            Cutoff { time: rules.now, ..rules.stalled },
+            "whose author's roles may no longer read the topic or write the queue. Grant that again, set the subscription again with other credentials, or delete it",
+        )
+    } else if subscription.settings.forward_to.is_some() {
         (
             Kind::Backlog,
             rules.stalled,
@@ -230,7 +256,7 @@ fn dead_letters(
     }
 
     let text = format!(
-        "has dead letters{source}. Read why with {}, and fix the cause. They stay in the topic {} until they expire. \
+        "has dead letters{source}. Read why with {}, and fix the cause. They stay in the topic {} until you consume or delete it. \
          To retry failed messages, let the subscription forward into a queue.",
         Subject::new(topic::NAME, &holder).command("sub --from first"),
         quoted(&holder)

@@ -58,11 +58,11 @@ impl Redactor<'_> {
     fn redact_rejection(self, operation: &Operation, rejection: &mut Rejection) {
         let Rejection::Program(bytes) = rejection else { return };
         let without_counts = match recipes::Rejection::decode(bytes) {
-            Ok(recipes::Rejection::Queue(queue::Rejection::Full { .. })) => {
-                queue::Rejection::Full { length: 0, max_length: 0 }.into()
-            }
+            Ok(recipes::Rejection::Queue(
+                queue::Rejection::Full { .. } | queue::Rejection::BytesExceeded { .. },
+            )) => queue::Rejection::Full { length: 0, max_length: 0 }.into(),
             Ok(recipes::Rejection::Topic(topic::Rejection::Full { .. })) => {
-                topic::Rejection::Full { messages: 0, bytes: 0 }.into()
+                topic::Rejection::Full { messages: 0, bytes: 0, topic: None }.into()
             }
             _ => return,
         };

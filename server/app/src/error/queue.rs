@@ -21,6 +21,11 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             let detail = format!("the queue is full length={length} max={max}");
             ApiError::new(ErrorCode::QueueFull, detail).with("length", length).with("max", max)
         }
+        Rejection::BytesExceeded { bytes, max_bytes } => {
+            let detail =
+                format!("the queue has no room for a value of this size bytes={bytes} max_bytes={max_bytes}");
+            ApiError::new(ErrorCode::QueueFull, detail)
+        }
         Rejection::ReceiptStale(receipt) => {
             let detail = format!(
                 "the receipt is stale: its delivery was already settled, timed out or never existed id={}",

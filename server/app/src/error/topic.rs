@@ -18,8 +18,8 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             ApiError::new(ErrorCode::SeqMismatch, detail).with("last_seq", actual)
         }
         // The counts were redacted for a principal without read permission.
-        Rejection::Full { messages: 0, bytes: 0 } => ApiError::new(ErrorCode::TopicFull, "the topic is full: the publish would exceed its retention limits"),
-        Rejection::Full { messages, bytes } => {
+        Rejection::Full { messages: 0, bytes: 0, .. } => ApiError::new(ErrorCode::TopicFull, "the topic is full: the publish would exceed its retention limits"),
+        Rejection::Full { messages, bytes, .. } => {
             let detail = format!("the topic is full: the publish would exceed its retention limits messages={messages} bytes={bytes}");
             ApiError::new(ErrorCode::TopicFull, detail).with("messages", messages).with("bytes", bytes)
         }

@@ -117,8 +117,25 @@ pub(super) async fn name_largest<T>(
 
         match readable.chain(destinations).max_by_key(|it| it.bytes(view)) {
             Some(it @ Destination::Queue(name)) => error.with_backlog("queue", name, it.bytes(view)),
-            Some(it @ Destination::Topic(name)) => error.with_backlog("topic", name, it.bytes(view)),
+            Some(it @ Destination::Topic(name)) => {
+                let error = error.with_backlog("topic", name, it.bytes(view));
+                match readable_subscription(view, principal, name) {
+                    Some(it) => error.with_subscription(&it.subject, &it.name),
+                    None => error,
+                }
+            }
             None => error,
         }
     }))
+}
+
+/// Returns the subscription that causes a topic's backlog, if the principal may list it.
+fn readable_subscription(
+    view: View<'_>,
+    principal: &Principal,
+    topic: &str,
+) -> Option<topic::SubscriptionName> {
+    let is_readable =
+        |it: &topic::SubscriptionName| Destination::Topic(it.subject.clone()).is_readable(view, principal);
+    topic::awaiting_subscription(view, topic).filter(is_readable)
 }

@@ -218,6 +218,12 @@ pub async fn configure(
 ) -> Result<AppReply<ServiceConfigured>, ApiError> {
     if settings.strategy.is_some() {
         app.require_rule(FeatureLevel::service_strategies, caller.deadline).await?;
+    } else if app
+        .node
+        .read(|store| service::settings(store.view(), name))
+        .is_some_and(|it| it.strategy.is_some())
+    {
+        app.require_rule(FeatureLevel::changes_single_settings, caller.deadline).await?;
     }
     let done = app.run_recipe(caller, Operation::Configure(name.into(), settings)).await?;
     app.catch_up(done.revision).await?;

@@ -1,6 +1,7 @@
 //! Topics: logs of messages that every reader can follow, and their durable subscriptions.
 
 mod consume;
+mod filter;
 mod forwarding;
 mod messages;
 mod receive;

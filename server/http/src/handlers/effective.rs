@@ -21,6 +21,10 @@ use super::{auth, queues, schedules, services, topics, versions};
 use crate::request::names;
 use crate::response::wire;
 
+/// The limits of a topic's handled messages, unless others are set.
+pub const DEFAULT_MAX_AGE: Span = Span::from_millis_saturating(recipes::topic::DEFAULT_MAX_AGE.0);
+pub const DEFAULT_MAX_BYTES: u64 = recipes::topic::DEFAULT_MAX_BYTES;
+
 fn detail(error: impl Into<HttpError>) -> String {
     error.into().0.detail.trim_end_matches(" in=body name=body").to_owned()
 }
@@ -67,7 +71,7 @@ pub fn queue(name: &str, wanted: QueueSpec) -> Result<QueueSpec, String> {
 }
 
 pub fn topic(wanted: &api::TopicConfig) -> Result<api::TopicConfig, String> {
-    let retention = topics::retention(wanted, &recipes::topic::Retention::default()).map_err(detail)?;
+    let retention = topics::retention(wanted).map_err(detail)?;
     Ok(topics::body::config(&retention))
 }
 
@@ -153,11 +157,7 @@ pub fn is_past_schedule(name: &str, wanted: api::ScheduleConfig) -> bool {
 }
 
 pub fn service(wanted: &api::ServiceSpec) -> Result<api::ServiceSpec, String> {
-    let settings =
-        services::parse::settings(wanted, &recipes::service::Settings::default()).map_err(detail)?;
-    let mut config = wire::service_config(&settings);
-    config.strategy = wire::service_strategy(&settings);
-    Ok(config)
+    Ok(services::body::full_config(&services::parse::settings(wanted).map_err(detail)?))
 }
 
 /// The parameters of a versioned prefix.

@@ -10,12 +10,14 @@ use coracle_recipes::lock::{
     self, Acquire, AcquireMany, Config, LockClaimRef, MAX_ENCLOSING_SESSIONS, MAX_HOLD_MS, MAX_LOCK_DELAY_MS,
     MAX_LOCKS_PER_CLAIM, Mode,
 };
+use coracle_store::Store;
 
 use crate::endpoint::operation::documented_as;
 use crate::handlers::prelude::*;
 use crate::handlers::shared::claims::{
     self, ClaimBody, ClaimOptions, ClaimRef, NOTE, OWNER, REASON, WaitParams,
 };
+use crate::handlers::shared::settings::{self, SettingsBody, SettingsParams};
 use crate::hints;
 use crate::request::names;
 
@@ -45,7 +47,7 @@ fn routes() -> Routes {
             .watches::<api::Lock>()
             .problems(&[LockNotFound]),
         Endpoint::put("/v1/locks/{name}", configure, Object(Verb::Configure))
-            .summary("Set a lock's `lock_delay`, `min_hold` and `max_hold`, or reset them with `{}`.")
+            .summary("Change a lock's `lock_delay`, `min_hold` or `max_hold`.")
             .description(
                 "This does not acquire the lock. The response to a request without a body has a `warning`.",
             )
@@ -230,15 +232,27 @@ documented_as!(ConfiguredLock, api::Lock);
 
 async fn configure(
     PathParams(name): PathParams<String>,
-    Write(call, caller, body): Write<OptionalJson<api::LockConfig>>,
+    QueryParams(params): QueryParams<SettingsParams>,
+    Write(call, caller, body): Write<SettingsBody<api::LockConfig>>,
 ) -> ApiResult<ConfiguredLock> {
     // Without a body this changes nothing, and its success looks like a grant.
-    let warning = body.is_empty().then_some(hints::ACQUIRE_LOCK);
-    let body = body
-        .settings(&call, |view| lock::read(view, &name, 0).is_some_and(|it| it.config.is_some()))
-        .await
-        .map_err(|error| hints::for_rejected_input(call.endpoint, error))?;
+    let warning = (body.is_empty() && params.reset.is_empty()).then_some(hints::ACQUIRE_LOCK);
+    let patch = body.with(params)?;
+    let read =
+        |store: &Store| lock::read(store.view(), &name, 0).and_then(|it| it.config).unwrap_or_default();
+    let write = |caller, stored| {
+        let wanted = patch.apply_to(&body::config(&stored)).and_then(|config| checked_config(&config));
+        async { Ok(app::configure(&call.state, caller, &name, wanted?).await?) }
+    };
 
+    let done = settings::change(&call.state, &caller, lock::settings_key(&name), read, write).await?;
+    let lock = body::configured(&name, &done.outcome);
+    let created = done.outcome.is_new && lock.config.is_some();
+    let reply = Reply::written(&done, &ConfiguredLock { warning, lock });
+    Ok(reply.created_if(created).header(respond::WARNING, warning))
+}
+
+fn checked_config(wanted: &api::LockConfig) -> HandlerResult<Config> {
     let time = |what: &str, span: Option<Span>, most: u64| match span {
         Some(span) if span.as_millis() > most => {
             let most = Span::from_millis_saturating(most);
@@ -246,15 +260,9 @@ async fn configure(
         }
         span => Ok(Millis(span.unwrap_or_default().as_millis())),
     };
-    let config = Config {
-        lock_delay: time("lock_delay", body.lock_delay, MAX_LOCK_DELAY_MS)?,
-        min_hold: time("min_hold", body.min_hold, MAX_HOLD_MS)?,
-        max_hold: time("max_hold", body.max_hold, MAX_HOLD_MS)?,
-    };
-
-    let done = app::configure(&call.state, caller, &name, config).await?;
-    let lock = body::configured(&name, &done.outcome);
-    let created = done.outcome.is_new && lock.config.is_some();
-    let reply = Reply::written(&done, &ConfiguredLock { warning, lock });
-    Ok(reply.created_if(created).header(respond::WARNING, warning))
+    Ok(Config {
+        lock_delay: time("lock_delay", wanted.lock_delay, MAX_LOCK_DELAY_MS)?,
+        min_hold: time("min_hold", wanted.min_hold, MAX_HOLD_MS)?,
+        max_hold: time("max_hold", wanted.max_hold, MAX_HOLD_MS)?,
+    })
 }

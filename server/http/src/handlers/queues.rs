@@ -19,10 +19,11 @@ use coracle_app::resources::queue::{self as app, QUEUE, QUEUES, QueueSnapshot};
 use coracle_app::resources::topic::TOPICS;
 use coracle_recipes::queue::barrier::{Control, ControlAction, OnBreak};
 use coracle_recipes::queue::{self, MAX_DURATION};
-use coracle_store::View;
+use coracle_store::Store;
 
 use crate::handlers::prelude::*;
 use crate::handlers::shared::claims;
+use crate::handlers::shared::settings::{self, SettingsBody, SettingsParams};
 use crate::response::wire::session;
 
 pub fn group() -> RouteGroup {
@@ -56,7 +57,7 @@ fn routes() -> Routes {
         Endpoint::get("/v1/queues/{name}/sources", sources, Object(Verb::Read))
             .summary("List the subscriptions that forward into a queue."),
         Endpoint::put("/v1/queues/{name}", configure, Object(Verb::Configure))
-            .summary("Configure a queue.")
+            .summary("Create a queue, or change its settings.")
             .audited(Audit::InFile)
             .with_values()
             .example_body(r#"{"visibility":"1m","max_deliveries":3}"#)
@@ -131,16 +132,20 @@ async fn sources(
 
 async fn configure(
     PathParams(name): PathParams<String>,
-    Write(call, caller, config::ConfigBody { body, keeps_pause }): Write<config::ConfigBody>,
+    QueryParams(params): QueryParams<SettingsParams>,
+    Write(call, caller, body): Write<SettingsBody<wire::QueueSpec>>,
 ) -> ApiResult<wire::QueueInfo> {
-    // Flow control is left out, because a request without a body keeps it.
-    let has_settings = |view: View<'_>| {
-        queue::Config { flow: None, ..queue::config(view, &name) } != queue::default_config(&name)
+    let patch = body.with(params)?;
+    let read = |store: &Store| queue::config(store.view(), &name);
+    let write = |caller, stored| {
+        let wanted = config::changed(&call.state, &name, stored, &patch);
+        async {
+            let (config, flow) = wanted?;
+            Ok(app::configure(&call.state, caller, &name, config, flow).await?)
+        }
     };
-    let wanted = body.settings(&call, has_settings).await?;
-    let flow = flow::from_json(wanted.flow())?;
-    let config = config::from_json(Some(&call.state), &name, wanted)?;
-    let done = app::configure(&call.state, caller, &name, config, flow, keeps_pause).await?;
+
+    let done = settings::change(&call.state, &caller, queue::settings_key(&name), read, write).await?;
     let is_new = done.outcome.is_new;
     let done = done.map(|configured| body::queue(&name, configured.queue));
     Ok(Reply::written(&done, &done.outcome).created_if(is_new))

@@ -1,7 +1,7 @@
 //! Handlers for `/v1/services`: register, renew, deregister, drain and report instances, and configure services.
 
 mod address;
-mod body;
+pub(super) mod body;
 mod filter_hints;
 mod overrides;
 pub mod parse;
@@ -12,15 +12,15 @@ pub mod read;
 use coracle_api::ErrorCode::{InstanceNotFound, InstanceReplaced, ServiceNotFound, SessionExpired};
 use coracle_app::resources::service as app;
 use coracle_recipes::service::{
-    InstanceRef, InstanceUpdate, MAX_DURATION_MS, Register, SCALE, Settings, Status, settings,
+    self, InstanceRef, InstanceUpdate, MAX_DURATION_MS, Register, SCALE, Status,
 };
-use coracle_store::{Attach, ClaimId};
+use coracle_store::{Attach, ClaimId, Store};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::handlers::prelude::*;
 use crate::handlers::sessions;
 use crate::handlers::shared::holds;
-use crate::handlers::shared::objects::MergeParams;
+use crate::handlers::shared::settings::{self, SettingsBody, SettingsParams};
 
 pub fn group() -> RouteGroup {
     let description =
@@ -256,19 +256,17 @@ async fn report(
 
 async fn configure(
     PathParams(name): PathParams<String>,
-    QueryParams(merge): QueryParams<MergeParams>,
-    Write(call, caller, body): Write<OptionalJson<api::ServiceSpec>>,
+    QueryParams(params): QueryParams<SettingsParams>,
+    Write(call, caller, body): Write<SettingsBody<api::ServiceSpec>>,
 ) -> ApiResult<api::ServiceInfo> {
-    let config = body
-        .settings(&call, |view| settings(view, &name).is_some_and(|it| it != Settings::default()))
-        .await?;
-    let before = if merge.prepare(&call, &app::SERVICES.selection(&name)?).await? {
-        call.state.read_object(&app::SERVICES, &name).await?.value.and_then(|service| service.settings)
-    } else {
-        None
+    let patch = body.with(params)?;
+    let read = |store: &Store| service::settings(store.view(), &name).unwrap_or_default();
+    let write = |caller, stored| {
+        let wanted = patch.apply_to(&body::full_config(&stored)).and_then(|config| parse::settings(&config));
+        async { Ok(app::configure(&call.state, caller, &name, wanted?).await?) }
     };
-    let settings = parse::settings(&config, &before.unwrap_or_default())?;
-    let done = app::configure(&call.state, caller, &name, settings).await?;
+
+    let done = settings::change(&call.state, &caller, service::settings_key(&name), read, write).await?;
     let app::ServiceConfigured { service, is_new } = &done.outcome;
     Ok(Reply::written(&done, &body::service(&name, service.clone())).created_if(*is_new))
 }

@@ -7,4 +7,5 @@ pub mod holds;
 pub mod list;
 pub mod messages;
 pub mod objects;
+pub mod settings;
 pub mod watch;

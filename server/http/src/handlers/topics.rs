@@ -11,10 +11,13 @@ mod stream;
 pub mod subscriptions;
 
 use coracle_app::resources::topic::{self as app, TOPICS};
-use coracle_recipes::topic::{MAX_PER_KEY, Overflow, Retention, TopicDetails, bounds};
+use coracle_recipes::topic::{
+    self, DEFAULT_MAX_AGE, DEFAULT_MAX_BYTES, MAX_PER_KEY, Overflow, Retention, TopicDetails,
+};
+use coracle_store::Store;
 
 use crate::handlers::prelude::*;
-use crate::handlers::shared::objects::MergeParams;
+use crate::handlers::shared::settings::{self, SettingsBody, SettingsParams};
 
 pub fn group() -> RouteGroup {
     let description = "Publish and subscribe: message logs with dot-separated names, patterns, retention and durable \
@@ -43,7 +46,7 @@ fn routes() -> Routes {
             .watches::<api::Topic>()
             .problems(&[ErrorCode::TopicNotFound]),
         Endpoint::put("/v1/topics/{topic}", configure, Object(Verb::Configure))
-            .summary("Set a topic's retention limits.")
+            .summary("Change a topic's retention limits.")
             .description(
                 "`max_per_key: 1` turns the topic into a table of current values, without an age limit.",
             )
@@ -84,45 +87,54 @@ async fn show(
 
 async fn configure(
     PathParams(name): PathParams<String>,
-    QueryParams(merge): QueryParams<MergeParams>,
-    Write(call, caller, body): Write<OptionalJson<api::TopicConfig>>,
+    QueryParams(params): QueryParams<SettingsParams>,
+    Write(call, caller, body): Write<SettingsBody<api::TopicConfig>>,
 ) -> ApiResult<api::Topic> {
-    let config =
-        body.settings(&call, |view| bounds(view, &name).is_some_and(|it| it != Retention::default())).await?;
-    let before = if merge.prepare(&call, &TOPICS.selection(&name)?).await? {
-        call.state.read_object(&TOPICS, &name).await?.value.and_then(|topic| topic.retention)
-    } else {
-        None
+    let patch = body.with(params)?;
+    let read = |store: &Store| topic::bounds(store.view(), &name).unwrap_or_default();
+    let write = |caller, stored| {
+        let wanted = patch.apply_to(&body::config(&stored)).and_then(|mut config| {
+            config
+                .keep_handled
+                .take_if(|_| config.overflow != Some(api::Overflow::Reject) && !patch.sets("keep_handled"));
+            retention(&config)
+        });
+        async { Ok(app::configure(&call.state, caller, &name, wanted?).await?) }
     };
-    let retention = retention(&config, &before.unwrap_or_default())?;
-    let done = app::configure(&call.state, caller, &name, retention).await?;
+
+    let done = settings::change(&call.state, &caller, topic::settings_key(&name), read, write).await?;
     let is_new = done.outcome.is_new;
     let done = done.map(|configured| body::topic(&name, configured.topic));
     Ok(Reply::written(&done, &done.outcome).created_if(is_new))
 }
 
-/// Builds the retention limits from `config`, taking omitted ones from `base`.
-pub fn retention(config: &api::TopicConfig, base: &Retention) -> HandlerResult<Retention> {
+/// Validates a topic's limits, and converts them to their stored form. Omitted ones get their defaults.
+pub fn retention(config: &api::TopicConfig) -> HandlerResult<Retention> {
     // Zero means no limit.
     let bound = |most: u64| (most > 0).then_some(most);
-    let max_per_key = config.max_per_key.map_or(base.max_per_key, bound);
+    let max_per_key = config.max_per_key.and_then(bound);
     if max_per_key.is_some_and(|most| most > MAX_PER_KEY) {
         return Err(bad_body(format!("max_per_key: must be at most {MAX_PER_KEY}")));
     }
 
+    let rejects = config.overflow == Some(api::Overflow::Reject);
+    let keeps_handled = config.keep_handled == Some(true);
+    if keeps_handled && !rejects {
+        return Err(bad_body("keep_handled: requires overflow=reject"));
+    }
+
     // A table of current values has no age limit, unless one was requested.
-    let becomes_table = max_per_key.is_some() && base.max_per_key.is_none();
-    let age = if becomes_table && base.max_age == Retention::default().max_age { None } else { base.max_age };
+    let default_age = max_per_key.is_none().then_some(DEFAULT_MAX_AGE);
+    let max_age = config.max_age.map(|age| bound(age.as_millis()).map(Millis));
     Ok(Retention {
-        max_age: config.max_age.map_or(age, |age| bound(age.as_millis()).map(Millis)),
-        max_bytes: config.max_bytes.map_or(base.max_bytes, bound),
-        max_messages: config.max_messages.map_or(base.max_messages, bound),
+        max_age: max_age.unwrap_or(default_age),
+        max_bytes: config.max_bytes.map_or(Some(DEFAULT_MAX_BYTES), bound),
+        max_messages: config.max_messages.and_then(bound),
         max_per_key,
-        overflow: match config.overflow {
-            None => base.overflow,
-            Some(api::Overflow::DropOldest) => Overflow::DropOldest,
-            Some(api::Overflow::Reject) => Overflow::Reject,
-        },
+        overflow: if rejects { Overflow::Reject } else { Overflow::DropOldest },
+        is_age_set: (max_age == Some(Some(DEFAULT_MAX_AGE))).then_some(true),
+        is_size_set: (config.max_bytes == Some(DEFAULT_MAX_BYTES)).then_some(true),
+        removes_handled: (rejects && !keeps_handled).then_some(true),
     })
 }
 

@@ -7,12 +7,15 @@ use std::cmp::Reverse;
 use coracle_api::ErrorCode::{AlreadyExists, Compacted, CursorExpired, RevisionMismatch};
 use coracle_app::resources::kv::cursor_name;
 use coracle_app::resources::versions as app;
+use coracle_store::Store;
 use coracle_store::versions::Scope;
+use coracle_store::versions::policy_key;
 use coracle_store::{Key, ResourceType, Selection, limits};
 
 use crate::handlers::keys::check_key;
 use crate::handlers::prelude::*;
 use crate::handlers::shared::list::{CURSOR, LIMIT};
+use crate::handlers::shared::settings;
 use crate::response::cursor::{ListCursor, list_hash};
 
 pub fn group() -> RouteGroup {
@@ -252,9 +255,9 @@ async fn policies(
 
 params! { struct SetPolicyParams {
     policy: PolicyParams,
-    /// The number of versions per key, including the current one. The default is 20.
-    keep: u64 = number(1, limits::KEY_VERSIONS).or(KEEP_DEFAULT),
-    /// How long a deleted key keeps its versions. The default is 30 days.
+    /// The number of versions per key, including the current one. If omitted, it stays as it is, or is 20 for a new prefix.
+    keep: Option<u64> = number(1, limits::KEY_VERSIONS),
+    /// How long a deleted key keeps its versions. If omitted, it stays as it is, or is 30 days for a new prefix.
     keep_deleted: Option<Millis> = duration(KEEP_DELETED_MIN, KEEP_DELETED_MAX),
 }}
 
@@ -263,9 +266,18 @@ async fn set_policy(
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::VersionPolicy> {
     let prefix = authorized_prefix(&mut call, params.policy).await?;
-    let keep = params.keep;
-    let keep_deleted = params.keep_deleted.unwrap_or(KEEP_DELETED_DEFAULT);
-    let done = app::set_policy(&call.state, caller, prefix.clone(), keep, keep_deleted).await?;
+    let read = |store: &Store| {
+        let stored = store.versions().policies().find(|(it, _)| **it == prefix);
+        stored.map_or((KEEP_DEFAULT, KEEP_DELETED_DEFAULT), |(_, it)| (it.keep, it.keep_deleted))
+    };
+    let write = |caller, (keep, keep_deleted): (u64, Millis)| {
+        let keep = params.keep.unwrap_or(keep);
+        let keep_deleted = params.keep_deleted.unwrap_or(keep_deleted);
+        let written = app::set_policy(&call.state, caller, prefix.clone(), keep, keep_deleted);
+        async { Ok(written.await?) }
+    };
+
+    let done = settings::change(&call.state, &caller, policy_key(&prefix), read, write).await?;
     Ok(Reply::written(&done, &body::policy(&prefix, &done.outcome)))
 }
 

@@ -7,8 +7,6 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use coracle_api::{ErrorCode, Problem, text};
-use coracle_app::request::read::Freshness;
-use coracle_store::{Selection, View};
 use http::{HeaderMap, header};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
@@ -54,36 +52,17 @@ impl<T: DeserializeOwned + JsonSchema + Send> Payload for OptionalJson<T> {
 }
 
 impl<T> OptionalJson<T> {
-    pub fn is_empty(&self) -> bool {
-        self.value.is_none()
-    }
-
     /// Rejects an empty body. The error message shows `example`.
     pub fn required(self, example: &str) -> HandlerResult<T> {
         self.value.ok_or_else(|| bad_body(format!("the body is empty; send a JSON object such as {example}")))
     }
 
-    /// Returns settings that replace those of an object.
-    ///
-    /// A request without a body gets the defaults. It is rejected if `has_settings` reports that the object has other
-    /// settings, so that they are not reset by accident.
-    pub async fn settings(self, call: &Context, has_settings: impl Fn(View<'_>) -> bool) -> HandlerResult<T>
-    where
-        T: Default,
-    {
-        if let Some(settings) = self.value {
-            return Ok(settings);
+    /// Returns `None` for a request without a body, but rejects one that was meant to send a file.
+    pub fn unless_blank(self) -> HandlerResult<Option<T>> {
+        if self.value.is_none() && self.is_blank_file {
+            return Err(bad_body("the body is empty; send the settings as JSON"));
         }
-        if self.is_blank_file {
-            return Err(bad_body("the body is empty; send the settings as JSON, or {} for the defaults"));
-        }
-        call.await_freshness(&Selection::All, Freshness::default()).await?;
-        if call.state.state_matches(has_settings) {
-            return Err(bad_body(
-                "a body is required to replace existing settings; send {} to reset them to the defaults",
-            ));
-        }
-        Ok(T::default())
+        Ok(self.value)
     }
 }
 

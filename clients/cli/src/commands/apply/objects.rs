@@ -3,24 +3,27 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use coracle_client::Coracle;
-use coracle_client::api::queue::{QueueDedup, QueueKind, QueueOrder, QueueSpec};
+use coracle_client::api::queue::{QueueKind, QueueSpec};
 use coracle_client::api::{
-    Instant, Limit, Overflow, ScheduleConfig, ServiceSpec, Span, SubscriptionInfo, SubscriptionSpec,
+    Instant, Overflow, ScheduleConfig, ServiceSpec, Span, SubscriptionInfo, SubscriptionSpec, Topic,
     TopicConfig,
 };
-use coracle_server::effective::{self, Versioning};
+use coracle_server::effective::{self, DEFAULT_MAX_AGE, DEFAULT_MAX_BYTES, Versioning};
 
 use super::file::{Entry, Section, declared};
 use super::step::{Planned, Step, found};
 use crate::support::bytes_arg::readable;
 use crate::support::exit::Failure::{self, Usage};
 
+/// The file is declarative, so a setting that it omits returns to its default.
+const ALL: &[&str] = &["all"];
+
 pub async fn queue<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
     if entry.fields.contains_key("paused") {
         return Err(Usage("paused: cannot be declared; use `coracle queue pause` and `resume`".into()));
     }
 
-    let mut wanted: QueueSpec = entry.parse()?;
+    let wanted: QueueSpec = entry.parse()?;
     let queue = client.queue(&entry.name);
     let mut after = effective::queue(&entry.name, wanted.clone()).map_err(Usage)?;
 
@@ -38,50 +41,78 @@ pub async fn queue<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
         } else {
             stored.oldest_age.unwrap_or_default()
         };
-        let drops_at = |it: &QueueSpec| it.max_length.filter(|_| it.overflow == Overflow::DropOldest);
+        let drops_at =
+            |it: &QueueSpec, limit: Option<u64>| limit.filter(|_| it.overflow == Overflow::DropOldest);
         keep_data(
             "queue config",
             &[
                 ("retention", cuts(before.retention, after.retention, age_at_delivery)),
-                ("max_length", cuts(drops_at(&before), drops_at(&after), stored.length)),
+                (
+                    "max_length",
+                    cuts(
+                        drops_at(&before, before.max_length),
+                        drops_at(&after, after.max_length),
+                        stored.length,
+                    ),
+                ),
+                (
+                    "max_bytes",
+                    cuts(
+                        drops_at(&before, before.max_bytes),
+                        drops_at(&after, after.max_bytes),
+                        stored.bytes,
+                    ),
+                ),
             ],
         )?;
-
-        // The server keeps the settings of flow control that are omitted.
-        wanted.order = wanted.order.or(before.order.and(Some(QueueOrder::Arrival)));
-        wanted.group_concurrency = wanted.group_concurrency.or(before.group_concurrency.and(Some(1)));
-        wanted.max_in_flight = wanted.max_in_flight.or(before.max_in_flight.and(Some(0)));
-        wanted.rate = wanted.rate.or(before.rate.and(Some(Limit::Unlimited)));
-        wanted.dedup = wanted.dedup.or(before.dedup.and(Some(QueueDedup::Window)));
     }
 
     let before = stored.filter(|it| it.configured).map(|it| it.full_config());
-    Step::new(before, after, async move { queue.declare(&wanted).await.map(|_| true) })
+    Step::new(before, after, async move { queue.reset_config(ALL, &wanted).await.map(|_| true) })
 }
 
 pub async fn topic<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
-    let wanted: TopicConfig = entry.parse()?;
+    let mut wanted: TopicConfig = entry.parse()?;
     let topic = client.topic(&entry.name);
-    let after = effective::topic(&wanted).map_err(Usage)?;
+    effective::topic(&wanted).map_err(Usage)?;
 
     let stored = found(topic.show().await)?;
+    // Turning this off deletes data, so the file must say so.
+    let keeps_handled = stored.as_ref().and_then(|it| it.config.as_ref()?.keep_handled);
+    if wanted.overflow == Some(Overflow::Reject) {
+        wanted.keep_handled = wanted.keep_handled.or(keeps_handled);
+    }
+
+    let after = effective::topic(&wanted).map_err(Usage)?;
     if let Some(stored) = &stored {
-        let before = stored.config.clone().unwrap_or_default();
-        // A topic that rejects new messages can be above its limits, which it must meet once it drops old ones.
-        let met = |limit: Option<u64>| limit.filter(|_| before.overflow == after.overflow);
-        keep_data(
-            "topic config",
-            &[
-                ("max_age", cuts(before.max_age, after.max_age, stored.first_time.map_or_default(age))),
-                ("max_bytes", cuts(met(before.max_bytes), after.max_bytes, stored.bytes)),
-                ("max_messages", cuts(met(before.max_messages), after.max_messages, stored.messages)),
-                ("max_per_key", cuts(before.max_per_key, after.max_per_key, stored.messages)),
-            ],
-        )?;
+        keep_data("topic config", &topic_cuts(stored, &after))?;
     }
 
     let before = stored.filter(|it| it.configured).and_then(|it| it.config);
-    Step::new(before, after, async move { topic.configure(&wanted).await.map(|_| true) })
+    Step::new(before, after, async move { topic.reset_config(ALL, &wanted).await.map(|_| true) })
+}
+
+/// Returns for each limit of a topic whether its new value would delete data.
+fn topic_cuts(stored: &Topic, after: &TopicConfig) -> [(&'static str, bool); 4] {
+    let before = stored.config.clone().unwrap_or_default();
+    let oldest = stored.first_time.map_or_default(age);
+
+    // A default removes handled messages, so a topic can be beyond it. Returning to one is a cut, and so is setting one.
+    let max_age = |it: &TopicConfig| Some(it.max_age.unwrap_or(DEFAULT_MAX_AGE)).filter(|age| !age.is_zero());
+    let max_bytes =
+        |it: &TopicConfig| Some(it.max_bytes.unwrap_or(DEFAULT_MAX_BYTES)).filter(|bytes| *bytes > 0);
+    let age_before = max_age(&before).filter(|_| before.max_age.is_some() || after.max_age.is_none());
+    let bytes_before = max_bytes(&before).filter(|_| before.max_bytes.is_some() || after.max_bytes.is_none());
+
+    // A topic that rejects new messages can be above its limits, which it must meet once it drops old ones.
+    let met = |limit: Option<u64>| limit.filter(|_| before.overflow == after.overflow);
+    let drops = after.overflow != Some(Overflow::Reject);
+    [
+        ("max_age", cuts(age_before, max_age(after), oldest)),
+        ("max_bytes", drops && cuts(met(bytes_before), max_bytes(after), stored.bytes)),
+        ("max_messages", drops && cuts(met(before.max_messages), after.max_messages, stored.messages)),
+        ("max_per_key", cuts(before.max_per_key, after.max_per_key, stored.messages)),
+    ]
 }
 
 pub async fn subscription<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {
@@ -103,13 +134,10 @@ pub async fn subscription<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[
         wanted.from = None;
     }
     after.from.clone_from(&wanted.from);
-    // The server keeps a queue that is omitted. Older servers reject the field, even if it is empty.
-    let is_forwarding = before.as_ref().is_some_and(|it| it.forward_to.is_some());
-    wanted.forward_to = after.forward_to.clone().or(is_forwarding.then(String::new));
 
     let planned = after.dead_letter.clone();
     let write = async move {
-        let stored = subscription.set_config(&wanted).await?.dead_letter;
+        let stored = subscription.reset_config(ALL, &wanted).await?.dead_letter;
         if planned.is_some_and(|planned| planned != stored) {
             let warning = format!(
                 "dead_letter: is {stored:?}, because whoever set up the forwarding may not write the default; declare one"
@@ -174,14 +202,7 @@ pub async fn service<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
     let service = client.service(&entry.name);
     let after = effective::service(&wanted).map_err(Usage)?;
     let before = found(service.instances().await)?.and_then(|it| it.config);
-    // The server keeps a strategy that is omitted.
-    let needs_reset = wanted.strategy.is_none() && before.as_ref().is_some_and(|it| it.strategy.is_some());
-    Step::new(before, after, async move {
-        if needs_reset {
-            service.reset().await?;
-        }
-        service.set_config(&wanted).await.map(|_| true)
-    })
+    Step::new(before, after, async move { service.reset_config(ALL, &wanted).await.map(|_| true) })
 }
 
 pub async fn versioning<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {

@@ -82,21 +82,9 @@ pub async fn run(connection: &Connection, command: VersioningCommand) -> Result<
     }
 }
 
-async fn set(connection: &Connection, mut args: VersioningSetArgs) -> Result<(), Failure> {
+async fn set(connection: &Connection, args: VersioningSetArgs) -> Result<(), Failure> {
     let kv = connection.client()?.kv();
     let prefix = bytes(&args.prefix);
-
-    // The server resets an omitted setting, which would remove versions if the default is lower.
-    if args.keep.is_none() || args.keep_deleted.is_none() {
-        if connection.curl {
-            report!("coracle: this request resets the settings that you did not specify to their defaults");
-        } else if let Some(old) =
-            kv.version_policies().await?.iter().find(|it| it.prefix.as_bytes() == prefix)
-        {
-            args.keep.get_or_insert(old.keep);
-            args.keep_deleted.get_or_insert(old.keep_deleted);
-        }
-    }
 
     let mut set = kv.set_version_policy(prefix);
     if let Some(keep) = args.keep {

@@ -138,11 +138,12 @@ impl std::str::FromStr for TopicStartArg {
 pub struct TopicConfigArgs {
     /// Name of the topic
     topic: String,
-    /// Maximum age of retained messages, 24h unless configured; 0 means no limit
+    /// Age at which messages are removed, even if a subscription still needs them; 0 means no limit [default: handled
+    /// messages are removed after 24h]
     #[arg(long, value_name = "DURATION")]
     max_age: Option<Span>,
-    /// Maximum total size of bodies, keys and headers, plus 256 bytes per message, 64MiB unless configured; 0 means
-    /// no limit
+    /// Maximum total size of bodies, keys and headers, plus 256 bytes per message; 0 means no limit [default:
+    /// handled messages are removed beyond 64MiB]
     #[arg(long, value_name = "SIZE")]
     max_bytes: Option<ByteSize>,
     /// Maximum number of retained messages; 0 means no limit
@@ -151,9 +152,12 @@ pub struct TopicConfigArgs {
     /// Number of newest messages to retain for each key; 0 means no limit
     #[arg(long, value_name = "N")]
     max_per_key: Option<u64>,
-    /// Reject new messages when the topic is full
+    /// Reject new messages when the topic is full of messages that a subscription still needs
     #[arg(long)]
     reject: bool,
+    /// With --reject, whether handled messages also stay and count towards the limits [default: false]
+    #[arg(long, value_name = "BOOL")]
+    keep_handled: Option<bool>,
     /// Drop the oldest messages when the topic is full (the default)
     #[arg(long, conflicts_with = "reject")]
     drop_oldest: bool,
@@ -212,15 +216,16 @@ async fn configure(connection: &Connection, args: TopicConfigArgs) -> Result<(),
             .reject
             .then_some(Overflow::Reject)
             .or(args.drop_oldest.then_some(Overflow::DropOldest)),
+        keep_handled: args.keep_handled,
     };
 
     let topic = connection.client()?.topic(args.topic);
     let topic_info = if args.reset {
-        topic.configure(&config).await?
+        topic.reset_config(&["all"], &config).await?
     } else if config == TopicConfig::default() {
         topic.show().await?
     } else {
-        topic.amend(&config).await?
+        topic.configure(&config).await?
     };
     print_topic(connection, &topic_info)
 }
@@ -331,6 +336,14 @@ pub fn write(out: &mut impl Write, format: OutputFormat, message: &TopicMessage)
     Ok(())
 }
 
+fn describe_limit<T: Default + PartialEq + ToString>(limit: Option<T>, default: &str) -> String {
+    match limit {
+        None => format!("default ({default}, never removes a message that is still needed)"),
+        Some(limit) if limit == T::default() => "no bound".to_owned(),
+        Some(limit) => limit.to_string(),
+    }
+}
+
 fn print_topic(connection: &Connection, topic: &TopicInfo) -> Result<(), Failure> {
     let mut fields = vec![
         ("topic", readable(topic.name.as_bytes())),
@@ -343,14 +356,14 @@ fn print_topic(connection: &Connection, topic: &TopicInfo) -> Result<(), Failure
     fields.push(("subscriptions", topic.subscriptions.to_string()));
 
     if let Some(config) = &topic.config {
-        let or_none = |bound: Option<String>| bound.unwrap_or_else(|| "no bound".to_owned());
-        fields.push(("max age", or_none(config.max_age.map(|age| age.to_string()))));
-        fields.push(("max bytes", or_none(config.max_bytes.map(|bytes| bytes.to_string()))));
+        fields.push(("max age", describe_limit(config.max_age, "24h")));
+        fields.push(("max bytes", describe_limit(config.max_bytes, "64MiB")));
         fields.extend(config.max_messages.map(|most| ("max messages", most.to_string())));
         fields.extend(config.max_per_key.map(|most| ("max per key", most.to_string())));
         if config.overflow == Some(Overflow::Reject) {
             fields.push(("overflow", "reject".to_owned()));
         }
+        fields.extend(config.keep_handled.map(|keeps| ("keep handled", keeps.to_string())));
     }
 
     connection.output().item(topic, &fields)

@@ -38,18 +38,23 @@ impl Subscription {
     /// operator has set, so use this in code that runs at every start.
     #[doc(alias = "amend", alias = "amend_config")]
     pub async fn declare(&self, config: &SubscriptionSpec) -> Result<SubscriptionInfo, Error> {
-        self.put(self.put_call().flag("merge", true).json(config)?).await
+        self.reset_config(&[], config).await
     }
 
-    /// Like [`Self::declare`], but settings that are `None` return to their defaults. Only `forward_to` keeps its value,
-    /// and an empty name stops the forwarding.
+    /// The same as [`Self::declare`].
     #[doc(alias = "configure")]
     pub async fn set_config(&self, config: &SubscriptionSpec) -> Result<SubscriptionInfo, Error> {
-        self.put(self.put_call().json(config)?).await
+        self.declare(config).await
     }
 
-    /// Sends new settings, and passes on the server's warning about those that have no effect.
-    async fn put(&self, call: ApiCall) -> Result<SubscriptionInfo, Error> {
+    /// Like [`Self::declare`], but first returns the named settings to their defaults. `"all"` names every setting.
+    pub async fn reset_config(
+        &self,
+        settings: &[&str],
+        config: &SubscriptionSpec,
+    ) -> Result<SubscriptionInfo, Error> {
+        let call = ApiCall::settings(self.path(""), settings).json(config)?;
+        // The server warns about settings that have no effect.
         let response = self.topic.client.send(call).await?;
         if let Some(warning) = response.text_header("coracle-warning") {
             self.topic.client.warnings.report(warning);

@@ -1,5 +1,7 @@
 //! Tests that forwarding escapes no limit or permission of the team that sets it up.
 
+mod revoked;
+
 use coracle_store::auth::{
     AccessToken, AuthChange, AuthKeyKind, NameSet, Role, RoleLimits, Rule, Verb, Verbs,
 };

@@ -30,7 +30,7 @@ pub struct GenerationControlled {
     pub is_paused: bool,
 }
 
-/// Configures a queue. With `keeps_pause`, from feature level 9 on, `config.paused` is ignored.
+/// Replaces a queue's configuration, and changes its flow control.
 ///
 /// # Errors
 /// The change is not possible while the queue has messages.
@@ -40,15 +40,15 @@ pub async fn configure(
     name: &str,
     config: Config,
     flow: FlowChange,
-    keeps_pause: bool,
 ) -> Result<AppReply<QueueConfigured>, ApiError> {
     if config.ttl.is_some() {
         app.require_rule(FeatureLevel::expires_queues, caller.deadline).await?;
     }
+    if config.max_bytes.is_some() {
+        app.require_rule(FeatureLevel::limits_queue_bytes, caller.deadline).await?;
+    }
 
-    let operation = if keeps_pause && app.has_rule(FeatureLevel::keeps_queue_pause, caller.deadline).await? {
-        Operation::Reconfigure(name.into(), config.clone().into(), flow)
-    } else if flow == FlowChange::default() {
+    let operation = if flow == FlowChange::default() {
         Operation::Configure(name.into(), Some(config.clone()))
     } else {
         app.require_rule(FeatureLevel::queue_flow_control, caller.deadline).await?;

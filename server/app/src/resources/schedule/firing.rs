@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use coracle_api::ErrorCode;
 use coracle_recipes::schedule::{self, Action, Operation, Outcome, Schedule, Step};
 use coracle_store::{Principal, Timestamp};
 use futures::future::join_all;
@@ -73,6 +74,10 @@ async fn take_step(app: &App, step: Step, blocked: Option<Box<str>>) -> bool {
         }
         // Only the state machine's rejections have a revision.
         Err(error) if error.revision.is_none() => return false,
+        Err(error) if error.code == ErrorCode::PermissionDenied => {
+            "its author's roles may no longer write its target; grant that again, or set the schedule again"
+                .to_owned()
+        }
         // The error's detail can have counts that readers of the schedule may not see.
         Err(error) => format!("its target rejects the message with {}", error.code),
     };

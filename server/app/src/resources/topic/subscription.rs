@@ -136,7 +136,7 @@ pub async fn read(app: &App, name: &SubscriptionName) -> Result<(SubscriptionSna
 /// Creates a subscription, or updates its settings.
 ///
 /// # Errors
-/// The topic or pattern has too many subscriptions.
+/// The topic or pattern has too many subscriptions, or a new filter would discard a backlog.
 pub async fn subscribe(
     app: &App,
     caller: Caller,
@@ -147,6 +147,9 @@ pub async fn subscribe(
     begin.check(app, &caller, &name.subject, "from").await?;
     let start = start(app, &caller, &name, begin).await?;
     forwarding::finish_for(app, &caller, &name).await?;
+    if let Some(filter) = &change.filter {
+        super::filter::check_backlog(app, &caller, &name, filter).await?;
+    }
 
     let operation = subscribe_operation(app, &caller, name.clone(), change, start).await?;
     let done = app.run_recipe(caller, operation).await?;
@@ -167,6 +170,9 @@ async fn subscribe_operation(
 ) -> Result<Operation, ApiError> {
     if change.forward_to.as_ref().is_some_and(|queue| !queue.is_empty()) {
         app.require_rule(FeatureLevel::forwards_subscriptions, caller.deadline).await?;
+    }
+    if change.resets_filter.or(change.resets_dead_letter).is_some() {
+        app.require_rule(FeatureLevel::changes_single_settings, caller.deadline).await?;
     }
     // This also brings the node up to date if the level is lower.
     if app.has_rule(FeatureLevel::forwards_subscriptions, caller.deadline).await? {

@@ -55,7 +55,7 @@ pub fn holder_sessions(lock: &mut api::Lock) -> Vec<SessionValidityField<'_>> {
 }
 
 /// Converts a lock's configuration, omitting the settings that are zero.
-fn config(config: &Config) -> api::LockConfig {
+pub fn config(config: &Config) -> api::LockConfig {
     let span = |time: Millis| (time.0 > 0).then(|| wire::span(time));
     api::LockConfig {
         lock_delay: span(config.lock_delay),

@@ -1,44 +1,69 @@
-//! Converts a queue's configuration between JSON and its stored form. Omitted settings get the defaults of an
-//! unconfigured queue.
+//! Converts a queue's configuration between JSON and its stored form.
 
-use bytes::Bytes;
-use coracle_api::{self as api, Span, queue as wire};
+use coracle_api::{self as api, Limit, Span, queue as wire};
 use coracle_app::App;
+use coracle_app::resources::queue::QueueSnapshot;
 use coracle_recipes::queue::barrier::{self, ControlGuard, DeliveryMode};
-use coracle_recipes::queue::{self, Backoff, Config, Kind, MAX_DURATION, MIN_VISIBILITY, Overflow};
+use coracle_recipes::queue::{
+    self, Backoff, Config, FlowChange, Kind, MAX_DURATION, MIN_VISIBILITY, Overflow, UNSET_RETENTION,
+};
 use coracle_store::{Millis, Value};
-use http::HeaderMap;
 
 use super::body::text;
 use super::bounds::{check_range, checked_duration};
-use crate::endpoint::operation::SchemaOf;
-use crate::request::body::{self, BodyKind, Payload};
-use crate::request::call::Context;
-use crate::request::json::{JsonBody, OptionalJson};
+use super::{body, flow};
+use crate::handlers::shared::settings::SettingsPatch;
+use crate::request::body::stored_content_type;
 use crate::request::names::{self, check_names};
 use crate::response::json;
 use crate::response::problem::{HandlerResult, bad_body};
 use crate::response::wire::span;
 
-/// The body of `PUT /v1/queues/{name}`.
-pub struct ConfigBody {
-    pub body: OptionalJson<wire::QueueSpec>,
-    /// The body omits `paused`, which the released type cannot tell from `false`.
-    pub keeps_pause: bool,
+/// Returns the configuration of the queue `name` after a request has changed it.
+pub fn changed(
+    app: &App,
+    name: &str,
+    stored: Config,
+    patch: &SettingsPatch<wire::QueueSpec>,
+) -> HandlerResult<(Config, FlowChange)> {
+    let stored_flow = stored.flow();
+    let statistics = queue::Statistics::fresh(name, stored);
+    let before =
+        body::queue(name, QueueSnapshot { statistics, progress: None, consumers: None }).full_config();
+
+    let mut wanted = patch.apply_to(&before)?;
+    drop_dependent_settings(&mut wanted, &before, patch);
+    if !patch.names("paused") {
+        wanted.paused = before.paused;
+    }
+
+    let flow = flow::replacing(stored_flow, flow::from_json(wanted.flow())?);
+    Ok((from_json(Some(app), name, wanted)?, flow))
 }
 
-impl Payload for ConfigBody {
-    const KIND: BodyKind = BodyKind::Json;
-    const SCHEMA: Option<SchemaOf> = OptionalJson::<wire::QueueSpec>::SCHEMA;
+/// Drops the kept settings that had a meaning only with the previous `kind` or `rate`.
+fn drop_dependent_settings(
+    wanted: &mut wire::QueueSpec,
+    before: &wire::QueueSpec,
+    patch: &SettingsPatch<wire::QueueSpec>,
+) {
+    let is_kept = |setting: &str| !patch.sets(setting);
+    let is_barrier = wanted.kind == wire::QueueKind::Barrier;
+    wanted.barrier.take_if(|_| !is_barrier && is_kept("barrier"));
+    wanted.ttl.take_if(|_| !is_barrier && is_kept("ttl"));
 
-    fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self> {
-        #[derive(serde::Deserialize, schemars::JsonSchema)]
-        struct Pause {
-            paused: Option<bool>,
-        }
-        let body = OptionalJson::parse(bytes, headers, call)?;
-        Ok(Self { body, keeps_pause: !Pause::parse_body(bytes).is_ok_and(|it| it.paused.is_some()) })
-    }
+    wanted.order.take_if(|_| is_barrier && is_kept("order"));
+    wanted.group_concurrency.take_if(|_| is_barrier && is_kept("group_concurrency"));
+    wanted.max_in_flight.take_if(|_| is_barrier && is_kept("max_in_flight"));
+    wanted.rate.take_if(|_| is_barrier && is_kept("rate"));
+    wanted.dedup.take_if(|_| is_barrier && is_kept("dedup"));
+
+    // A burst that equals the count of the rate is its default, and follows the rate.
+    let count = |spec: &wire::QueueSpec| {
+        if let Some(Limit::At(rate)) = spec.rate { Some(rate.count) } else { None }
+    };
+    let follows_rate = count(wanted).is_none() || before.burst == count(before);
+    wanted.burst.take_if(|_| follows_rate && is_kept("burst"));
 }
 
 pub fn to_json(config: &Config) -> wire::QueueConfig {
@@ -56,8 +81,9 @@ pub fn to_json(config: &Config) -> wire::QueueConfig {
             max: span(retry.max),
             factor: retry.factor,
         }),
-        retention: Some(span(config.retention)),
+        retention: config.named_retention().map(span),
         max_length: config.max_length,
+        max_bytes: config.max_bytes,
         overflow: match config.overflow {
             Overflow::Reject => api::Overflow::Reject,
             Overflow::DropOldest => api::Overflow::DropOldest,
@@ -105,7 +131,8 @@ fn barrier(barrier: &barrier::BarrierQueueConfig) -> wire::Barrier {
     }
 }
 
-/// Validates the requested configuration of the queue `name` and converts it to its stored form.
+/// Validates the requested configuration of the queue `name` and converts it to its stored form. Omitted settings get
+/// their defaults.
 pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> HandlerResult<Config> {
     let plain = queue::default_config(name);
     if let Some(dead_letter) = &mut wanted.dead_letter {
@@ -123,6 +150,7 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
     }
     check_range("max_deliveries", wanted.max_deliveries, 0, 1_000)?;
     check_range("max_length", wanted.max_length, 1, u64::MAX)?;
+    check_range("max_bytes", wanted.max_bytes, 1, u64::MAX)?;
     check_range("retry.factor", wanted.retry.map(|retry| retry.factor), 1, 10)?;
 
     Ok(Config {
@@ -139,8 +167,10 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
             max: Millis(retry.max.as_millis()),
             factor: retry.factor,
         }),
-        retention: retention.unwrap_or(plain.retention),
+        retention: retention.unwrap_or(UNSET_RETENTION),
+        is_retention_set: (retention == Some(UNSET_RETENTION)).then_some(true),
         max_length: wanted.max_length,
+        max_bytes: wanted.max_bytes,
         overflow: match wanted.overflow {
             api::Overflow::Reject => Overflow::Reject,
             api::Overflow::DropOldest => Overflow::DropOldest,
@@ -206,7 +236,7 @@ fn barrier_from_json(app: Option<&App>, wanted: wire::Barrier) -> HandlerResult<
         finalizer: wanted.finalizer.map(|finalizer| {
             let value = finalizer.value.unwrap_or_else(|| api::Value::from(""));
             barrier::Finalizer {
-                content_type: body::stored_content_type(&value.content_type, &value.bytes),
+                content_type: stored_content_type(&value.content_type, &value.bytes),
                 value: (!value.bytes.is_empty()).then(|| Value::from(&*value.bytes)),
             }
         }),

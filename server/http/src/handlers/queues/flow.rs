@@ -30,6 +30,22 @@ pub fn from_json(wanted: wire::QueueFlow) -> HandlerResult<FlowChange> {
     })
 }
 
+/// Returns the change from `stored` to the flow control that has only the settings of `wanted`.
+pub fn replacing(stored: Flow, wanted: FlowChange) -> FlowChange {
+    if stored == Flow::default() {
+        return wanted;
+    }
+
+    let defaults = Flow::default();
+    FlowChange {
+        fair: wanted.fair.or(Some(defaults.fair)),
+        group_concurrency: wanted.group_concurrency.or(Some(defaults.group_concurrency)),
+        max_in_flight: wanted.max_in_flight.or(Some(defaults.max_in_flight)),
+        rate: wanted.rate.or(Some(RateChange::Unlimited)),
+        dedup_while_waiting: wanted.dedup_while_waiting.or(Some(defaults.dedup_while_waiting)),
+    }
+}
+
 /// Adds the settings that differ from the defaults, and the limit that holds the ready messages back.
 pub fn add_to(body: &mut wire::QueueInfo, flow: Flow, throttle: Option<Throttle>) {
     body.order = flow.fair.then_some(QueueOrder::Fair);

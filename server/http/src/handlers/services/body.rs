@@ -200,3 +200,10 @@ fn add_value(out: &mut Vec<u8>, value: &impl Serialize) {
     json::string(out, "application/json");
     out.push(b'}');
 }
+
+/// Converts all settings of a service.
+pub fn full_config(settings: &coracle_recipes::service::Settings) -> api::ServiceSpec {
+    let mut config = wire::service_config(settings);
+    config.strategy = wire::service_strategy(settings);
+    config
+}

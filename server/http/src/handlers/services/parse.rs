@@ -93,7 +93,9 @@ pub fn note(note: Option<&str>, invalid: fn(&'static str) -> HttpError) -> Handl
     Ok(Some(note.into()))
 }
 
-pub fn settings(config: &api::ServiceSpec, default: &Settings) -> HandlerResult<Settings> {
+/// Validates a service's settings. Omitted ones get their defaults.
+pub fn settings(config: &api::ServiceSpec) -> HandlerResult<Settings> {
+    let default = Settings::default();
     let most = Span::from_millis_saturating(MAX_DURATION_MS);
     let span = |name: &str, given: Option<Span>, default: Millis| match given {
         Some(span) if span > most => Err(bad_body(format!("{name}: out of range max={most} actual={span}"))),

@@ -3,7 +3,7 @@
 use std::any::Any;
 
 use coracle_app::request::objects::{self, ObjectAtRevision, ObjectLister, ObjectReader};
-use coracle_store::{Selection, View};
+use coracle_store::View;
 use futures::future::BoxFuture;
 use serde::Serialize;
 
@@ -28,12 +28,6 @@ params! {
     struct RawReadParams {
         format: Format = JSON_OR_RAW.when(|input| !input.is_watch),
         mode: ReadOrWatch,
-    }
-
-    struct MergeParams {
-        /// Keep the values that omitted settings had when the request arrived. Otherwise they are reset to their
-        /// defaults.
-        merge: bool,
     }
 
     struct DeletePrefixParams {
@@ -190,15 +184,5 @@ impl Endpoint {
     pub fn deleting_by_prefix(self: Box<Self>, id: &'static str) -> Box<Self> {
         let endpoint = self.audited(Audit::InFile).needs(FeatureLevel::delete_by_prefix);
         endpoint.operation_id(id).example_query("prefix=app/")
-    }
-}
-
-impl MergeParams {
-    /// Whether the current settings are kept. If so, also waits until this node can read them.
-    pub async fn prepare(&self, call: &Context, what: &Selection) -> HandlerResult<bool> {
-        if self.merge {
-            call.await_freshness(what, Freshness::default()).await?;
-        }
-        Ok(self.merge)
     }
 }

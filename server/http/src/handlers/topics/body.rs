@@ -41,12 +41,14 @@ pub fn topic(name: &str, topic: TopicDetails) -> api::Topic {
     }
 }
 
-/// Converts retention limits. An absent field means no limit.
+/// Converts retention limits. A default is omitted, because a copy would turn it into a limit that removes owed messages.
 pub fn config(retention: &Retention) -> api::TopicConfig {
-    let Retention { max_age, max_bytes, max_messages, max_per_key, overflow } = retention;
+    let Retention { max_age, max_bytes, max_messages, max_per_key, overflow, removes_handled, .. } =
+        retention;
     api::TopicConfig {
-        max_age: max_age.map(wire::span),
-        max_bytes: *max_bytes,
+        max_age: (!retention.has_default_age()).then(|| max_age.map_or_default(wire::span)),
+        max_bytes: (!retention.has_default_size()).then(|| max_bytes.unwrap_or(0)),
+        keep_handled: (*overflow == Overflow::Reject && removes_handled.is_none()).then_some(true),
         max_messages: *max_messages,
         max_per_key: *max_per_key,
         overflow: Some(match overflow {
@@ -156,6 +158,7 @@ fn held_back(reason: HeldBack) -> api::HeldBack {
         HeldBack::WrongKind => api::HeldBack::QueueKindMismatch,
         HeldBack::RoleLimit => api::HeldBack::LimitReached,
         HeldBack::Quota => api::HeldBack::QuotaExceeded,
+        HeldBack::Denied => api::HeldBack::PermissionDenied,
     }
 }
 

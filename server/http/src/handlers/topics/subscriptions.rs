@@ -9,7 +9,7 @@ use super::body;
 use super::messages::{Subject, parse_position};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::list::{PageParams, Pagination};
-use crate::handlers::shared::objects::MergeParams;
+use crate::handlers::shared::settings::{SettingsBody, SettingsParams, SettingsPatch};
 
 pub fn routes() -> Routes {
     vec![
@@ -24,7 +24,12 @@ pub fn routes() -> Routes {
             .audited(Audit::InFile)
             .example_body(r#"{"from":"first"}"#)
             .statuses(&[200, 201])
-            .problems(&[SubscriptionNotFound, ErrorCode::QueueKindMismatch, ErrorCode::NotImplemented]),
+            .problems(&[
+                SubscriptionNotFound,
+                ErrorCode::SubscriptionNotEmpty,
+                ErrorCode::QueueKindMismatch,
+                ErrorCode::NotImplemented,
+            ]),
         Endpoint::delete(
             "/v1/topics/{topic}/subscriptions/{name}",
             unsubscribe,
@@ -101,26 +106,44 @@ async fn show(
 
 async fn subscribe(
     PathParams(name): PathParams<SubscriptionName>,
-    QueryParams(merge): QueryParams<MergeParams>,
-    Write(call, caller, body): Write<OptionalJson<api::SubscriptionSpec>>,
+    QueryParams(params): QueryParams<SettingsParams>,
+    Write(call, caller, body): Write<SettingsBody<api::SubscriptionSpec>>,
 ) -> ApiResult<api::SubscriptionInfo> {
-    let mut config = body
-        .settings(&call, |view| {
-            topic::subscription(view, &name)
-                .is_some_and(|it| Settings { forward_to: None, ..it.settings } != Settings::default())
-        })
-        .await?;
+    // The state machine merges the settings of a subscription itself.
+    let patch = body.with(params)?;
+    let mut config = patch.apply_to(&api::SubscriptionSpec::default())?;
     let from = config.from.take();
     config.dead_letter = config.dead_letter.map(|dead| call.state.object_name(topic::NAME, &dead));
     config.forward_to = config.forward_to.map(|name| call.state.object_name(queue::NAME, &name));
 
-    let change = SettingsChange { resets: !merge.merge, ..settings_change(config)? };
+    let change = with_resets(settings_change(config)?, &patch);
     let from = parse_position("from", from.as_deref().unwrap_or("new"), &name.subject).map_err(bad_body)?;
     let done = app::subscribe(&call.state, caller, name, change, from).await?;
 
     let shown = &done.outcome.subscription;
     let reply = Reply::written(&done, &body::subscription(shown)).created_if(done.outcome.is_new);
     Ok(reply.header(respond::WARNING, unused_settings_warning(&shown.subscription.settings)))
+}
+
+/// Adds the settings that return to their defaults to a change.
+fn with_resets(mut change: SettingsChange, patch: &SettingsPatch<api::SubscriptionSpec>) -> SettingsChange {
+    let reset = |setting: &str| patch.resets(setting).then_some(true);
+    change.forward_to = change.forward_to.or(reset("forward_to").map(|_| "".into()));
+
+    let others = ["mode", "visibility", "max_deliveries", "dead_letter", "filter"];
+    if others.iter().all(|setting| patch.sets(setting) || patch.resets(setting)) {
+        return SettingsChange { resets: true, ..change };
+    }
+
+    let defaults = Settings::default();
+    SettingsChange {
+        mode: change.mode.or(reset("mode").map(|_| defaults.mode)),
+        visibility: change.visibility.or(reset("visibility").map(|_| defaults.visibility)),
+        max_deliveries: change.max_deliveries.or(reset("max_deliveries").map(|_| defaults.max_deliveries)),
+        resets_dead_letter: reset("dead_letter"),
+        resets_filter: reset("filter"),
+        ..change
+    }
 }
 
 /// Warns about the settings for receivers, if a forwarding subscription has any.
@@ -162,7 +185,6 @@ pub fn settings_change(config: api::SubscriptionSpec) -> HandlerResult<SettingsC
     }
 
     Ok(SettingsChange {
-        resets: false,
         mode: config.mode.map(|mode| match mode {
             api::SubscriptionMode::Shared => Mode::Shared,
             api::SubscriptionMode::Exclusive => Mode::Exclusive,
@@ -172,6 +194,7 @@ pub fn settings_change(config: api::SubscriptionSpec) -> HandlerResult<SettingsC
         dead_letter: config.dead_letter.map(Into::into),
         filter: config.filter.map(Into::into),
         forward_to: config.forward_to.map(Into::into),
+        ..SettingsChange::default()
     })
 }
 

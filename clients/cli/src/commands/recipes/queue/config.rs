@@ -1,4 +1,4 @@
-//! The `queue config` command, which shows or replaces a queue's configuration, or changes only its flow control.
+//! The `queue config` command, which shows or changes a queue's settings.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +13,28 @@ use crate::support::input;
 pub const EXAMPLES: &str = r#"Examples:
   coracle queue config mail
   coracle queue config mail '{"visibility":"1m","max_deliveries":3}'
+  coracle queue config mail '{"retention":null}'
   coracle queue config mail --order fair --max-in-flight 20 --rate 100/1m
   coracle queue config gather '{"kind":"barrier","barrier":{"size":10,"strict":true,"finalizer":{}}}'
 
-The options set flow control, and take precedence over JSON. Without JSON, the other settings stay as they are."#;
+The options set flow control, and take precedence over JSON. Settings that you do not specify keep their values."#;
+
+type Fields = BTreeMap<String, Box<RawValue>>;
 
 #[derive(Debug, clap::Args)]
 pub struct QueueConfigArgs {
     /// Name of the queue
     queue: String,
-    /// Complete new configuration; omitted settings are reset to their defaults, except `paused` and those of
-    /// flow control. `-` reads standard input
+    /// Settings to change, as a JSON object; null returns a setting to its default. `-` reads standard input
     json: Option<String>,
+    /// Reset the settings that you do not specify to their defaults; a paused queue stays paused
+    #[arg(long)]
+    reset: bool,
     #[command(flatten)]
     flow: FlowArgs,
 }
 
-#[derive(Debug, Default, PartialEq, Eq, clap::Args)]
+#[derive(Debug, clap::Args)]
 struct FlowArgs {
     /// Order among message groups
     #[arg(long, value_enum)]
@@ -69,48 +74,46 @@ enum DedupArg {
 }
 
 impl FlowArgs {
-    /// Returns `flow` with the settings that the options name.
-    fn over(&self, mut flow: QueueFlow) -> QueueFlow {
-        let order = self.order.map(|order| match order {
+    fn to_flow(&self) -> QueueFlow {
+        let mut flow = QueueFlow::default();
+        flow.order = self.order.map(|order| match order {
             OrderArg::Arrival => QueueOrder::Arrival,
             OrderArg::Fair => QueueOrder::Fair,
         });
-        let dedup = self.dedup.map(|dedup| match dedup {
+        flow.dedup = self.dedup.map(|dedup| match dedup {
             DedupArg::Window => QueueDedup::Window,
             DedupArg::WhileWaiting => QueueDedup::WhileWaiting,
         });
-        flow.order = order.or(flow.order);
-        flow.group_concurrency = self.group_concurrency.or(flow.group_concurrency);
-        flow.max_in_flight = self.max_in_flight.or(flow.max_in_flight);
-        flow.dedup = dedup.or(flow.dedup);
-        if self.rate.is_some() {
-            flow.rate = self.rate;
-            flow.burst = self.burst;
-        }
+        flow.group_concurrency = self.group_concurrency;
+        flow.max_in_flight = self.max_in_flight;
+        flow.rate = self.rate;
+        flow.burst = self.burst;
         flow
     }
 }
 
 pub async fn run(connection: &Connection, args: QueueConfigArgs) -> Result<(), Failure> {
     let queue = connection.client()?.queue(&args.queue);
-    let configured = match &args.json {
-        Some(json) => {
-            let bytes = input::value(json)?.bytes;
-            let mut config: QueueSpec = input::json(&bytes, "a configuration")?;
-            let fields: BTreeMap<String, Box<RawValue>> = input::json(&bytes, "a configuration")?;
-            config.set_flow(args.flow.over(config.flow()));
-            if fields.contains_key("paused") {
-                queue.set_config(&config).await?
-            } else {
-                queue.declare(&config).await?
-            }
-        }
-        None if args.flow == FlowArgs::default() => {
-            let config = queue.info().await?.full_config();
-            return connection.output().item(&config, &[("config", serde_json::to_string(&config)?)]);
-        }
-        None => queue.set_flow(&args.flow.over(QueueFlow::default())).await?,
+    let reset: &[&str] = if args.reset { &["all"] } else { &[] };
+    let flow = args.flow.to_flow();
+
+    let configured = if args.json.is_some() || args.reset {
+        let mut fields = args.json.as_deref().map(parse_settings).transpose()?.unwrap_or_default();
+        fields.extend(serde_json::from_str::<Fields>(&serde_json::to_string(&flow)?)?);
+        queue.set_config_json(reset, &fields).await?
+    } else if flow == QueueFlow::default() {
+        let config = queue.info().await?.full_config();
+        return connection.output().item(&config, &[("config", serde_json::to_string(&config)?)]);
+    } else {
+        queue.set_flow(&flow).await?
     };
 
     connection.output().item(&configured, &[("config", serde_json::to_string(&configured.full_config())?)])
+}
+
+/// Validates a JSON argument, and returns exactly the settings that it names.
+fn parse_settings(json: &str) -> Result<Fields, Failure> {
+    let bytes = input::value(json)?.bytes;
+    input::json::<QueueSpec>(&bytes, "a configuration")?;
+    input::json(&bytes, "a configuration")
 }

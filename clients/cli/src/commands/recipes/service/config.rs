@@ -24,7 +24,7 @@ pub struct ServiceConfigArgs {
     /// How long an instance stays ejected
     #[arg(long, value_name = "DURATION")]
     pub eject_for: Option<Span>,
-    /// Strategy of picks that name none, also in the client libraries; only --reset alone removes it
+    /// Strategy of picks that name none, also in the client libraries
     #[arg(long, value_enum)]
     pub strategy: Option<StrategyArg>,
     /// Reset the settings that you do not specify to their defaults
@@ -63,8 +63,8 @@ pub async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Resu
             let config = service.instances().await?.config;
             return show(connection, &config.clone().unwrap_or_default(), config);
         }
-        (false, true) => service.set_config(&config).await?,
-        (false, false) => service.amend_config(&config).await?,
+        (false, true) => service.reset_config(&["all"], &config).await?,
+        (false, false) => service.set_config(&config).await?,
     };
     show(connection, &changed, changed.config.clone())
 }

@@ -243,9 +243,9 @@ async fn set(connection: &Connection, args: SubscriptionSetArgs) -> Result<(), F
     config.forward_to = args.forward_to.or(args.no_forward.then(String::new));
 
     let it = connection.client()?.topic(&args.topic).subscription(&args.name);
-    let subscription_info =
-        if args.reset { it.set_config(&config).await? } else { it.declare(&config).await? };
-    print_subscription(connection, subscription_info).await
+    let reset: &[&str] =
+        if args.reset { &["mode", "filter", "visibility", "max_deliveries", "dead_letter"] } else { &[] };
+    print_subscription(connection, it.reset_config(reset, &config).await?).await
 }
 
 async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Result<(), Failure> {
