@@ -27,7 +27,7 @@ impl Kv {
 
     /// Makes the keys under `prefix` keep their last versions, or replaces the prefix's policy.
     pub fn set_version_policy(&self, prefix: impl AsRef<[u8]>) -> SetVersionPolicy {
-        let call = ApiCall::write(Method::PUT, POLICIES).query("prefix", prefix);
+        let call = ApiCall::settings(POLICIES, &[]).query("prefix", prefix);
         SetVersionPolicy { client: self.client.clone(), call }
     }
 

@@ -11,9 +11,7 @@ pub mod read;
 
 use coracle_api::ErrorCode::{InstanceNotFound, InstanceReplaced, ServiceNotFound, SessionExpired};
 use coracle_app::resources::service as app;
-use coracle_recipes::service::{
-    self, InstanceRef, InstanceUpdate, MAX_DURATION_MS, Register, SCALE, Status,
-};
+use coracle_recipes::service::{self, InstanceRef, InstanceUpdate, MAX_DURATION_MS, Register, SCALE, Status};
 use coracle_store::{Attach, ClaimId, Store};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 

@@ -259,20 +259,22 @@ params! { struct SetPolicyParams {
     keep: Option<u64> = number(1, limits::KEY_VERSIONS),
     /// How long a deleted key keeps its versions. If omitted, it stays as it is, or is 30 days for a new prefix.
     keep_deleted: Option<Millis> = duration(KEEP_DELETED_MIN, KEEP_DELETED_MAX),
+    merge: settings::MergeParams,
 }}
 
 async fn set_policy(
     QueryParams(params): QueryParams<SetPolicyParams>,
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::VersionPolicy> {
-    let prefix = authorized_prefix(&mut call, params.policy).await?;
+    let SetPolicyParams { policy, keep: new_keep, keep_deleted: new_keep_deleted, merge: _merge } = params;
+    let prefix = authorized_prefix(&mut call, policy).await?;
     let read = |store: &Store| {
         let stored = store.versions().policies().find(|(it, _)| **it == prefix);
         stored.map_or((KEEP_DEFAULT, KEEP_DELETED_DEFAULT), |(_, it)| (it.keep, it.keep_deleted))
     };
     let write = |caller, (keep, keep_deleted): (u64, Millis)| {
-        let keep = params.keep.unwrap_or(keep);
-        let keep_deleted = params.keep_deleted.unwrap_or(keep_deleted);
+        let keep = new_keep.unwrap_or(keep);
+        let keep_deleted = new_keep_deleted.unwrap_or(keep_deleted);
         let written = app::set_policy(&call.state, caller, prefix.clone(), keep, keep_deleted);
         async { Ok(written.await?) }
     };

@@ -91,6 +91,16 @@ pub static ALL: &[Disturbance] = &[
         can_be_second: false,
         ..event("upgrade", Need::NoFaultAtLevel11, |scene| Box::pin(machines::upgrade(scene)))
     },
+    Disturbance {
+        first_build: FeatureLevel::MERGED_FORWARDING,
+        can_be_second: false,
+        ..event("rise from level 12", Need::Nothing, |scene| Box::pin(machines::upgrade(scene)))
+    },
+    // An idempotency key does not last that long.
+    Disturbance {
+        timings: &[Timing::Before],
+        ..event("weeks pass", Need::Nothing, |scene| Box::pin(machines::pause_for_weeks(scene)))
+    },
     event("break", Need::BarrierQueue, |scene| Box::pin(operator::break_generation(scene))),
     event("purge", Need::Queue, |scene| Box::pin(operator::purge(scene))),
     event("redrive all", Need::Queue, |scene| Box::pin(operator::redrive(scene))),

@@ -22,6 +22,8 @@ use crate::verdict::Violation;
 pub enum Rule {
     /// An accepted message is handled, dead-lettered, canceled, or reported as lost.
     Accounted,
+    /// If no limit was set, `lost` and `dropped` stay 0.
+    Kept,
     /// A message is delivered only if it was accepted, and ends once, unless a seek repeats it.
     Once,
     /// A value or a batch is delivered in full.
@@ -56,6 +58,7 @@ impl Rule {
     pub fn name(self) -> &'static str {
         match self {
             Self::Accounted => "accounted",
+            Self::Kept => "kept",
             Self::Once => "once",
             Self::Whole => "whole",
             Self::TrueLoss => "true loss",

@@ -1,4 +1,4 @@
-//! The disturbances that act on machines: a restart, a failover, an upgrade and a restore.
+//! The disturbances that act on machines: a restart, a long outage, a failover, an upgrade and a restore.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -6,9 +6,11 @@ use std::rc::Rc;
 use coracle_raft::restore::{RestoreOptions, RestoreSource, restore_cluster};
 use coracle_raft::runtime::files::sim::DataLoss;
 use coracle_recipes::Recipes;
-use coracle_store::{FeatureLevel, Store};
+use coracle_store::{FeatureLevel, Millis, Store};
+use tokio::time::sleep;
 
 use super::ledger::Rule;
+use super::operator::TIMERS;
 use super::scene::Scene;
 use crate::cluster::{Cluster, DATA, Machine, until};
 use crate::rng::SeededRng;
@@ -18,6 +20,7 @@ use crate::{ledger, trace};
 
 /// A cell has at most two restores.
 const RESTORED: [&str; 2] = ["/restored", "/restored-again"];
+const OUTAGE: Millis = Millis(21 * 24 * 3_600_000);
 
 /// Waits until all members serve at the feature level of their build.
 pub async fn start(cluster: &Cluster) -> Verdict {
@@ -45,6 +48,21 @@ pub async fn restart(scene: &Scene) {
         machine.allow_start();
     }
     recover(scene).await;
+}
+
+/// Keeps all machines off for longer than any default limit of a topic or queue has ever been.
+pub async fn pause_for_weeks(scene: &Scene) {
+    let now = async || scene.read("read the log time", |view| view.now()).await;
+    let end = now().await.after(OUTAGE);
+    for machine in scene.cluster.machines() {
+        machine.hold_down();
+        machine.host.clock_ahead.update(|ahead| ahead.saturating_add_unsigned(OUTAGE.0));
+        machine.allow_start();
+    }
+    recover(scene).await;
+
+    sleep(TIMERS).await;
+    Rule::Script.require(now().await >= end, || "log time has not followed the clocks".into());
 }
 
 /// Restarts all machines with the newest build, and waits until the feature level has risen.

@@ -16,6 +16,7 @@ pub struct OldFault {
 
 const LEVEL_10: Build = Build::Older(FeatureLevel::SESSION_COUNTDOWN);
 const LEVEL_11: Build = Build::Older(FeatureLevel::FORWARDING);
+const LEVEL_12: Build = Build::Older(FeatureLevel::MERGED_FORWARDING);
 const TRUNCATED: Build = Build::WithBug(InjectedBug::GenerationTruncated);
 
 pub static OLD_FAULTS: &[OldFault] = &[
@@ -126,6 +127,24 @@ pub static OLD_FAULTS: &[OldFault] = &[
         build: LEVEL_11,
         cell: &["queue with groups", "step 1 ", "full quota / Before"],
         rule: Rule::Isolation,
+    },
+    OldFault {
+        name: "a topic's default age removes unread messages",
+        build: LEVEL_12,
+        cell: &["plain subscription", "step 2 ", "weeks pass"],
+        rule: Rule::Kept,
+    },
+    OldFault {
+        name: "a queue's default retention removes jobs",
+        build: LEVEL_12,
+        cell: &["queue with groups", "step 2 ", "weeks pass"],
+        rule: Rule::Kept,
+    },
+    OldFault {
+        name: "a topic's default age removes messages that wait for a full queue",
+        build: LEVEL_12,
+        cell: &["forwarding into a short queue", "step 3 receive", "weeks pass"],
+        rule: Rule::Kept,
     },
     OldFault {
         name: "a batch ends at 1 MiB",

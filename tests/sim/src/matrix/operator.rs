@@ -39,7 +39,7 @@ pub async fn configure_queue(scene: &Scene, config: Config) {
     let dedup_while_waiting = scene.subject.dedups_while_waiting.then_some(true);
     let request = async move |app, caller| {
         let flow = FlowChange { dedup_while_waiting, ..FlowChange::default() };
-        queue::configure(&app, caller, QUEUE, config.clone(), flow, false).await.map(drop)
+        queue::configure(&app, caller, QUEUE, config.clone(), flow).await.map(drop)
     };
     if scene.subject.queue.is_some() {
         scene.must("configure the queue", request).await;

@@ -40,6 +40,8 @@ pub struct Scene {
     pub round: Cell<u64>,
     /// Whether the subscriptions forward at the moment.
     pub is_forwarding: Cell<bool>,
+    /// Whether someone has set a limit that removes messages, or has deleted some.
+    pub has_limit: Cell<bool>,
     cell: MatrixCell,
     client: Client,
     ledger: RefCell<MessageLedger>,
@@ -60,6 +62,7 @@ impl Scene {
             held: RefCell::default(),
             round: Cell::new(0),
             is_forwarding: Cell::new(cell.subject.forwards() && !cell.subject.switches),
+            has_limit: Cell::new(cell.subject.max_messages.or(cell.subject.max_per_key).is_some()),
             cell,
             ledger: RefCell::default(),
             bulk: RefCell::default(),
@@ -139,6 +142,12 @@ impl Scene {
 
     pub fn ledger(&self) -> RefMut<'_, MessageLedger> {
         self.ledger.borrow_mut()
+    }
+
+    /// Checks a counter of removed messages.
+    pub fn check_kept(&self, counter: &str, count: u64) {
+        let describe = || format!("{counter} is {count}, although no limit was set");
+        Rule::Kept.require(count == 0 || self.has_limit.get(), describe);
     }
 
     /// Whether the disturbed step has begun.

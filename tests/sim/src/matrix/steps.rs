@@ -38,6 +38,7 @@ macro_rules! steps {
 
 steps! {
     SEND: "send", Sends, |scene| send::send(scene, Draft::default());
+    SEND_COMBINED: "send combined", Other, |scene| send::send_combined(scene);
     SEND_GROUP: "send a group", Sends, |scene| send::send(scene, Draft { group: Some("ann"), ..Draft::default() });
     SEND_URGENT: "send with priority", Sends, |scene| send::send(scene, Draft { priority: 9, ..Draft::default() });
     SEND_WITH_ID: "send with a dedup ID", Sends, |scene| send::send(scene, Draft::with_dedup_id());

@@ -109,6 +109,11 @@ pub static ALL: &[Subject] = &[
         steps: &[SEND_WITH_ID, RECEIVE, POSTPONE, SEND_WITH_ID, SEND_WITH_ID, CANCEL],
         ..FIFO
     },
+    Subject {
+        name: "queue with combined sends",
+        steps: &[SEND_COMBINED, RECEIVE, ACK, SEND_COMBINED],
+        ..FIFO
+    },
     Subject { name: "at-most-once queue", acks_on_delivery: true, steps: &[SEND, RECEIVE], ..FIFO },
     Subject {
         name: "queue with acks in receives",

@@ -27,6 +27,10 @@ params! { struct SettingsParams {
     /// Return this setting to its default, unless the body has a value for it. It can be repeated. `all` resets every
     /// setting that the body omits.
     reset: Vec<String> = param().example("all"),
+    merge: MergeParams,
+}}
+
+params! { struct MergeParams {
     /// Has no effect, because omitted settings always keep their values. Servers before 0.1.8 need it to keep them.
     merge: bool,
 }}
@@ -61,7 +65,7 @@ impl<T: JsonSchema> SettingsBody<T> {
 
     /// Combines the body with the settings that the query resets.
     pub fn with(self, params: SettingsParams) -> HandlerResult<SettingsPatch<T>> {
-        let SettingsParams { mut reset, merge: _merge } = params;
+        let SettingsParams { mut reset, merge: MergeParams { merge: _merge } } = params;
         reset.iter().filter(|name| *name != ALL).try_for_each(|name| check_setting::<T>(name))?;
 
         let mut values = self.0.unwrap_or_default();

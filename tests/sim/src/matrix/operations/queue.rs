@@ -205,6 +205,7 @@ pub async fn record_dead_letters(scene: &Scene) {
 pub async fn record_dropped(scene: &Scene) {
     let dropped =
         scene.read("read dropped", |view| queue::read(view, QUEUE).map_or(0, |it| it.dropped)).await;
+    scene.check_kept("dropped", dropped);
     scene.ledger().book(QUEUE).record_removed(dropped);
 }
 

@@ -22,6 +22,7 @@ const TTL: Millis = Millis(300);
 
 /// Displaces all messages of the first topic by one new message.
 pub async fn displace(scene: &Scene) {
+    scene.has_limit.set(true);
     configure_topics(scene, Retention { max_messages: Some(1), ..Retention::default() }).await;
     publish::publish_batch(scene, TOPICS[0], vec![("other.bob".into(), 0)], None).await;
     sleep(TIMERS).await;
@@ -32,6 +33,7 @@ pub async fn displace(scene: &Scene) {
 
 /// Lets all messages and keys expire.
 pub async fn expire(scene: &Scene) {
+    scene.has_limit.set(true);
     queues::expect_removal(scene).await;
     configure_queue(scene, Config { retention: LIFETIME, ..scene.subject.queue_config() }).await;
     configure_topics(scene, Retention { max_age: Some(LIFETIME), ..scene.subject.retention() }).await;
@@ -43,6 +45,7 @@ pub async fn expire(scene: &Scene) {
 }
 
 pub async fn expire_topic(scene: &Scene, name: &'static str) {
+    scene.has_limit.set(true);
     configure_topic(scene, name, Retention { max_age: Some(LIFETIME), ..scene.subject.retention() }).await;
     sleep(EXPIRY).await;
 
@@ -65,6 +68,7 @@ pub async fn expire_dead_letters(scene: &Scene) {
 
 /// Adds a message with a TTL, and returns just after that has ended, when its timer has probably not fired yet.
 pub async fn add_overdue(scene: &Scene) {
+    scene.has_limit.set(true);
     if scene.subject.subscriptions.is_empty() {
         send::send_one(scene, Some(TTL)).await;
     } else {

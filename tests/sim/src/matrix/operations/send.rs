@@ -1,8 +1,11 @@
 //! Sends messages and barrier items to the queue.
 
+use coracle_app::request::shared_entry::SharedEntry;
 use coracle_app::resources::queue as app;
+use coracle_app::{ApiError, App, Caller};
 use coracle_recipes::queue::{self, MAX_SEND_BATCH, Message, Send};
-use coracle_store::{Attach, ContentType, Millis, Value};
+use coracle_store::{Attach, ContentType, IdempotencyKey, Millis, Value};
+use futures::future::{OptionFuture, join, join_all};
 
 use crate::matrix::ledger::{Label, Offer, Position, Rule};
 use crate::matrix::scene::Scene;
@@ -59,6 +62,44 @@ pub async fn send(scene: &Scene, draft: Draft) {
         scene.ledger().book(QUEUE).record_replacement(DEDUP_ID);
     }
     send_bulk(scene, None).await;
+}
+
+/// Sends three messages as independent calls that try to share a log entry. Each has its own idempotency key.
+pub async fn send_combined(scene: &Scene) {
+    let (labels, values): (Vec<_>, Vec<_>) = (0..3).map(|_| scene.ledger().new_message(0)).unzip();
+    for label in &labels {
+        scene.ledger().book(QUEUE).offer(*label, Offer::default());
+    }
+
+    let request = async move |app: App, caller: Caller| {
+        let entry = SharedEntry::new(&app, &caller.principal);
+        let sends = values.iter().enumerate().map(|(index, value)| {
+            let own_key =
+                |it: &IdempotencyKey| IdempotencyKey { key: format!("{}-{index}", it.key).into(), ..*it };
+            let idempotency = caller.idempotency.as_ref().map(own_key);
+            let caller = Caller { idempotency, shared_entry: entry.clone(), ..caller.clone() };
+            let messages = vec![message(value.clone())];
+            let send = Send {
+                queue: QUEUE.into(),
+                messages,
+                attach: Attach::None,
+                generation: None,
+                replaces: None,
+            };
+            app::send(&app, caller, send)
+        });
+
+        let proposal = OptionFuture::from(entry.as_ref().map(|entry| entry.propose(&app, caller.clone())));
+        let (responses, _) = join(join_all(sends), proposal).await;
+        responses.into_iter().map(|response| Ok(response?.revision)).collect::<Result<Vec<_>, ApiError>>()
+    };
+
+    // A short queue is never rejected, so the calls succeed together.
+    let revisions = scene.request(format!("send {labels:?} combined"), request).await;
+    Rule::Script.require(revisions.is_some(), || "a combined send failed".into());
+    for ((label, revision), seq) in labels.into_iter().zip(revisions.into_iter().flatten()).zip(0..) {
+        scene.ledger().book(QUEUE).accept(label, Position { revision, seq });
+    }
 }
 
 pub async fn send_one(scene: &Scene, ttl: Option<Millis>) {

@@ -129,6 +129,8 @@ pub async fn record_lost(scene: &Scene, subscription: &Subscription) {
     let is_listed = scene.read("read the losses", move |view| losses::read(view, &object).is_some()).await;
     Rule::Accounted.require(is_listed || lost == 0, || format!("the loss of {lost} messages is not listed"));
 
+    scene.check_kept("lost", lost);
+
     // A deleted topic causes a gap, but no loss.
     let is_kept = !subject.forwards() || subject.can_lose_forwarded() || !has_gaps || lost == 0;
     Rule::Accounted
