@@ -2,8 +2,8 @@
 
 use coracle_recipes::losses::{self, Object};
 use coracle_recipes::queue::barrier::DeliveryMode;
-use coracle_recipes::queue::{BarrierQueueConfig, Canceled, Config, Message, Operation, Outcome, Send};
-use coracle_store::Attach;
+use coracle_recipes::queue::{BarrierQueueConfig, Canceled, Config, Kind, Message, Operation, Outcome, Send};
+use coracle_store::{Attach, Millis};
 
 use super::fan_in::{FanIn, break_operation, of_size};
 use crate::driver::{Driver, attach, message};
@@ -73,13 +73,16 @@ fn an_item_becomes_a_dead_letter_even_if_its_session_ends_just_after_the_break()
 
 #[test]
 fn a_broadcast_that_is_superseded_or_expires_is_no_loss() {
-    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Broadcast));
+    let barrier = Some(of_size(2, DeliveryMode::Broadcast));
+    let config = Config { kind: Kind::Barrier, barrier, retention: Millis(60_000), ..Config::default() };
+    let mut fan_in = FanIn(Driver::new());
+    fan_in.run(Operation::Configure("q".into(), Some(config)));
     fan_in.send(&["mon-a", "mon-b"], None);
     fan_in.send(&["tue-a", "tue-b"], None);
     assert_eq!(lost(&fan_in), 0);
 
     fan_in.send(&["wed-a"], None);
-    fan_in.0.wait(Config::default().retention.0);
+    fan_in.0.wait(60_000);
     assert_eq!(lost(&fan_in), 1);
 }
 

@@ -371,7 +371,9 @@ pub fn config(words: &mut script::CommandArgs) -> Config {
         dead_letter: words.maybe("dead_letter").map(Into::into),
         retry: span(words, "backoff").map(|min| queue::Backoff { min, max: Millis(min.0 * 4), factor: 2 }),
         retention: span(words, "retention").unwrap_or(plain.retention),
+        is_retention_set: None,
         max_length: words.number("max_length"),
+        max_bytes: words.number("max_bytes"),
         overflow: if words.flag("drop_oldest") {
             queue::Overflow::DropOldest
         } else {

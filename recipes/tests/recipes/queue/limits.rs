@@ -128,17 +128,20 @@ impl Model {
     fn fail(&mut self, at: usize, fatal: bool, counted: bool) {
         let sent = &mut self.messages[at];
         sent.deliveries -= u32::from(!counted);
+        let wait = self.config.retry.filter(|_| counted).map_or(0, |backoff| {
+            let times = u64::from(backoff.factor).pow(sent.deliveries - 1);
+            (backoff.min.0 * times).min(backoff.max.0)
+        });
+        let end = sent.expires.unwrap_or(u64::MAX).min(sent.at + self.config.retention.0);
+        let is_too_late = wait > 0 && end <= self.now + wait;
+
         if sent.expires.is_some_and(|end| end <= self.now) {
             self.messages.remove(at);
             self.dropped += 1;
-        } else if fatal || (counted && sent.deliveries >= MOST) {
+        } else if fatal || is_too_late || (counted && sent.deliveries >= MOST) {
             self.dead.push(sent.id);
             self.messages.remove(at);
         } else {
-            let wait = self.config.retry.filter(|_| counted).map_or(0, |backoff| {
-                let times = u64::from(backoff.factor).pow(sent.deliveries - 1);
-                (backoff.min.0 * times).min(backoff.max.0)
-            });
             sent.state = if wait > 0 { State::Delayed(self.now + wait) } else { State::Ready };
         }
     }

@@ -153,7 +153,7 @@ fn a_message_keeps_its_topic_headers_and_ttl_and_its_key_becomes_the_group() {
 }
 
 #[test]
-fn a_publish_changes_the_same_keys_whether_or_not_it_is_forwarded() {
+fn a_publish_changes_the_same_keys_however_many_subscriptions_forward_it() {
     let changed_keys = |forwarders: u32| {
         let mut driver = Driver::new();
         for number in 0..forwarders {
@@ -167,7 +167,7 @@ fn a_publish_changes_the_same_keys_whether_or_not_it_is_forwarded() {
         publish(&mut driver, "t", 0..3);
         (keys(&driver) - before.0, driver.store.live_bytes() - before.1)
     };
-    assert_eq!(changed_keys(10), changed_keys(0));
+    assert_eq!(changed_keys(10), changed_keys(1));
 }
 
 #[test]
@@ -291,7 +291,8 @@ fn with_a_full_quota_neither_an_unread_queue_nor_a_delayed_message_starves_the_w
         (0..100).take_while(|it| try_publish(&mut driver, "t.a", vec![large(*it)]).is_ok()).collect();
     driver.wait(20);
 
-    assert!(!driver.store.view().has_reserve_for_messaging());
+    let held_back = ["t.*", "*.a", "t.a"].map(|it| topic::held_back(driver.store.view(), &name(it)));
+    assert_eq!(held_back, [Some(HeldBack::Quota); 3]);
     assert_eq!(drain(&mut driver, "q"), accepted);
 }
 

@@ -198,7 +198,7 @@ impl GoldenCommands for Commands {
     fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String> {
         let Rejection::Topic(rejection) = rejection else { return None };
         Some(match rejection {
-            topic::Rejection::Full { messages, bytes } => format!("Full({messages}, {bytes})"),
+            topic::Rejection::Full { messages, bytes, .. } => format!("Full({messages}, {bytes})"),
             topic::Rejection::Consumed(by, since) => {
                 format!("consumed by={} since=@{since}", script.who(*by))
             }
@@ -310,6 +310,7 @@ fn retention(words: &mut script::CommandArgs) -> Option<Retention> {
         max_messages: words.number("max_messages"),
         max_per_key: words.number("max_per_key"),
         overflow,
+        ..Retention::default()
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_recipes::topic::{self, MessagePosition, Receipt, Retention, SubscriptionName};
+use coracle_recipes::topic::{self, MessagePosition, Overflow, Receipt, Retention, SubscriptionName};
 use coracle_store::Revision;
 
 /// The subject, name, `max_deliveries` and filter of each subscription, in the order of their keys in the store.
@@ -179,7 +179,7 @@ impl Model {
     }
 
     pub fn trim(&mut self, topic: &str) {
-        while self.exceeded(topic) {
+        while self.bounds(topic).overflow == Overflow::DropOldest && self.exceeded(topic) {
             self.drop_oldest(topic);
         }
     }

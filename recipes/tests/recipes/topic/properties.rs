@@ -207,6 +207,7 @@ impl Run {
                     max_messages: count,
                     max_per_key: key,
                     overflow: if *reject { Overflow::Reject } else { Overflow::DropOldest },
+                    ..Retention::default()
                 });
                 let had = self.model.bounds(topic);
                 let configured = self.model.bounds.contains_key(topic);

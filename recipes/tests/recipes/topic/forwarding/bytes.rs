@@ -39,11 +39,13 @@ fn a_turn_wakes_only_the_topics_whose_messages_it_has_passed() {
     let forwarded = subscription(&driver, "t.*").acked;
     assert!(forwarded < 150, "{forwarded}");
     let timers = |driver: &Driver| driver.store.view().scan(coracle_store::ResourceType(b't'), &[]).count();
+    let before = timers(&driver) as u64;
     while subscription(&driver, "t.*").acked == forwarded {
         receive(&mut driver, "q", 1);
         driver.action(Action::Advance).unwrap();
     }
-    assert!(timers(&driver) < 10, "{}", timers(&driver));
+    let passed = subscription(&driver, "t.*").acked - forwarded;
+    assert!(timers(&driver) as u64 <= before + passed, "{before} then {}", timers(&driver));
 
     let rest = drain(&mut driver, "q");
     assert_eq!(rest.last(), Some(&199));

@@ -146,8 +146,8 @@ fn an_old_message_does_not_end_the_wait_for_recent_ones() {
 }
 
 #[test]
-fn no_other_role_limits_a_forwarding_whose_token_and_role_are_deleted() {
-    for level in [FeatureLevel::FORWARDING, FeatureLevel::NEWEST] {
+fn a_forwarding_whose_token_and_role_are_deleted_stops_and_loses_nothing() {
+    for level in [FeatureLevel::FORWARDING, FeatureLevel::MERGED_FORWARDING, FeatureLevel::NEWEST] {
         let mut driver = cluster(level, RoleLimits { bytes: Some(140_000), ..RoleLimits::default() });
         let role = team_role(RoleLimits::default());
         let token = AccessToken::new([9; 32].into(), None, vec!["setup".into()]);
@@ -168,7 +168,12 @@ fn no_other_role_limits_a_forwarding_whose_token_and_role_are_deleted() {
 
         publish_backlog(&mut driver);
         driver.wait(20);
-        assert_eq!(subscription(&driver, "a.t").acked, 50);
+        // Level 11 did not record the roles, and the limit of no other role applies.
+        let expected = (level > FeatureLevel::FORWARDING).then_some(HeldBack::Denied);
+        assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), expected);
+
+        forward(&mut driver, "a.t", "a.q");
+        assert_eq!(drain(&mut driver, "a.q"), (0..50).collect::<Vec<_>>());
     }
 }
 
@@ -239,18 +244,18 @@ fn a_write_rate_paces_the_forwarding_that_a_team_sets_up_or_replays() {
 }
 
 #[test]
-fn a_backlog_of_forwarding_delays_only_the_forwarded_publishes_of_its_team() {
+fn a_backlog_of_forwarding_never_blocks_the_own_writes_of_its_team() {
     let mut driver =
         cluster(FeatureLevel::NEWEST, RoleLimits { write_rate: Some(10_000), ..RoleLimits::default() });
     as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
     publish_backlog(&mut driver);
 
-    for _ in 0..10 {
+    for number in 50..60 {
         driver.wait(300);
         driver.restart();
         assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
         as_team(&mut driver, |driver| {
-            assert!(try_publish(driver, "a.t", vec![draft(50)]).is_err());
+            try_publish(driver, "a.t", vec![draft(number)]).unwrap();
             try_publish(driver, "a.unrelated", vec![draft(0)]).unwrap();
             driver.action(crate::driver::put("a.key", 100)).unwrap();
         });
@@ -259,8 +264,7 @@ fn a_backlog_of_forwarding_delays_only_the_forwarded_publishes_of_its_team() {
     for _ in 0..30 {
         driver.wait(1_000);
     }
-    as_team(&mut driver, |driver| publish(driver, "a.t", 50..51));
-    assert_eq!(drain(&mut driver, "a.q"), (0..51).collect::<Vec<_>>());
+    assert_eq!(drain(&mut driver, "a.q"), (0..60).collect::<Vec<_>>());
 }
 
 #[test]

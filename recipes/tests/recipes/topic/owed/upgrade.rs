@@ -32,7 +32,7 @@ fn a_subscription_that_was_already_losing_is_owed_nothing_until_it_receives() {
 #[test]
 fn a_restore_at_level_13_lets_no_subscription_lapse() {
     let mut driver = Driver::new();
-    let away = subscribe(&mut driver, "*", "away");
+    subscribe(&mut driver, "*", "away");
     configure(&mut driver, "short", Retention { max_messages: Some(1), ..Retention::default() });
     publish(&mut driver, "short", 2, 1);
     publish(&mut driver, "plain", 5, 1);
