@@ -322,6 +322,7 @@ rate_not_found 404 after_change none
 schedule_not_found 404 after_change none
 generation_mismatch 409 after_reread none
 subscription_forwards 409 after_change none
+subscription_not_empty 409 after_change none
 ";
 
     #[test]

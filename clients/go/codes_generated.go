@@ -75,6 +75,7 @@ const (
 	ErrShuttingDown          Code = "shutting_down"
 	ErrSubscriptionBusy      Code = "subscription_busy"
 	ErrSubscriptionForwards  Code = "subscription_forwards"
+	ErrSubscriptionNotEmpty  Code = "subscription_not_empty"
 	ErrSubscriptionNotFound  Code = "subscription_not_found"
 	ErrTokenNotFound         Code = "token_not_found"
 	ErrTooLarge              Code = "too_large"
@@ -105,8 +106,8 @@ var knownCodes = []Code{
 	ErrRateLimited, ErrRateNotFound, ErrReceiptStale, ErrReplyForgotten, ErrRevisionMismatch, ErrRoleNotFound,
 	ErrRouteNotFound, ErrScheduleNotFound, ErrSemaphoreNotFound, ErrSeqMismatch, ErrServiceNotFound,
 	ErrSessionExpired, ErrSessionNotFound, ErrSessionRequired, ErrSetByFlags, ErrShuttingDown,
-	ErrSubscriptionBusy, ErrSubscriptionForwards, ErrSubscriptionNotFound, ErrTokenNotFound, ErrTooLarge,
-	ErrTooManyInFlight, ErrTooManyOps, ErrTooManyStreams, ErrTooManyWaiters, ErrTopicFull, ErrTopicNotFound,
-	ErrUnauthenticated, ErrUnknownParameter, ErrUnsupportedMediaType, ErrUserNotFound, ErrWouldDeadlock,
-	ErrWouldLoseQuorum,
+	ErrSubscriptionBusy, ErrSubscriptionForwards, ErrSubscriptionNotEmpty, ErrSubscriptionNotFound,
+	ErrTokenNotFound, ErrTooLarge, ErrTooManyInFlight, ErrTooManyOps, ErrTooManyStreams, ErrTooManyWaiters,
+	ErrTopicFull, ErrTopicNotFound, ErrUnauthenticated, ErrUnknownParameter, ErrUnsupportedMediaType,
+	ErrUserNotFound, ErrWouldDeadlock, ErrWouldLoseQuorum,
 }

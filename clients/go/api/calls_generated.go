@@ -66,9 +66,13 @@ func (c *Client) AuthDryRun(ctx context.Context, params *AuthDryRunParams) (*Aut
 }
 
 // AuthInitParams are the query parameters of [Client.AuthInit].
+// Other calls share this type. Reset is only for [Client.LocksPut], [Client.QueuesPut].
+// Other calls share this type. Merge is only for [Client.LocksPut], [Client.QueuesPut].
 // Other calls share this type. Comment is only for [Client.Txn].
 type AuthInitParams struct {
 	IfHeld  []string `query:"if_held"`
+	Reset   []string `query:"reset"`
+	Merge   *bool    `query:"merge"`
 	Comment string   `query:"comment"`
 }
 
@@ -978,7 +982,7 @@ func (c *Client) LocksList(ctx context.Context, params *LocksListParams) (*LockP
 // LocksPutParams are the query parameters of [Client.LocksPut].
 type LocksPutParams = AuthInitParams
 
-// LocksPut sends PUT /v1/locks/{name}. Set a lock's lock_delay, min_hold and max_hold, or reset them with {}.
+// LocksPut sends PUT /v1/locks/{name}. Change a lock's lock_delay, min_hold or max_hold.
 func (c *Client) LocksPut(ctx context.Context, name string, body *LockConfigRequest, params *LocksPutParams) (*Lock, error) {
 	return call[Lock](ctx, c, wire.Keyed("PUT", "/v1/locks/{name}", name).JSON(body).Params(params))
 }
@@ -1277,7 +1281,7 @@ func (c *Client) QueuesPurge(ctx context.Context, name string, params *QueuesPur
 // QueuesPutParams are the query parameters of [Client.QueuesPut].
 type QueuesPutParams = AuthInitParams
 
-// QueuesPut sends PUT /v1/queues/{name}. Configure a queue.
+// QueuesPut sends PUT /v1/queues/{name}. Create a queue, or change its settings.
 func (c *Client) QueuesPut(ctx context.Context, name string, body *QueueConfigRequest, params *QueuesPutParams) (*Queue, error) {
 	return call[Queue](ctx, c, wire.Keyed("PUT", "/v1/queues/{name}", name).JSON(body).Params(params))
 }
@@ -1834,6 +1838,7 @@ func (c *Client) ServicesPick(ctx context.Context, name string, params *Services
 type ServicesPutParams struct {
 	Merge  *bool    `query:"merge"`
 	IfHeld []string `query:"if_held"`
+	Reset  []string `query:"reset"`
 }
 
 // ServicesPut sends PUT /v1/services/{name}. Configure a service.
@@ -1990,7 +1995,7 @@ func (c *Client) TopicsMessagesList(ctx context.Context, topic string, params *T
 // TopicsPutParams are the query parameters of [Client.TopicsPut].
 type TopicsPutParams = ServicesPutParams
 
-// TopicsPut sends PUT /v1/topics/{topic}. Set a topic's retention limits.
+// TopicsPut sends PUT /v1/topics/{topic}. Change a topic's retention limits.
 func (c *Client) TopicsPut(ctx context.Context, topic string, body *TopicConfigRequest, params *TopicsPutParams) (*Topic, error) {
 	return call[Topic](ctx, c, wire.Keyed("PUT", "/v1/topics/{topic}", topic).JSON(body).Params(params))
 }
@@ -2202,6 +2207,7 @@ type VersionsSetPolicyParams struct {
 	Keep        *int64    `query:"keep"`
 	KeepDeleted *Duration `query:"keep_deleted"`
 	IfHeld      []string  `query:"if_held"`
+	Merge       *bool     `query:"merge"`
 }
 
 // VersionsSetPolicy sends PUT /v1/versions/policies. Keep the last versions of each key under a prefix.

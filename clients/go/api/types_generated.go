@@ -299,6 +299,7 @@ const (
 	SubscriptionHeldBackQueueKindMismatch SubscriptionHeldBack = "queue_kind_mismatch"
 	SubscriptionHeldBackLimitReached      SubscriptionHeldBack = "limit_reached"
 	SubscriptionHeldBackQuotaExceeded     SubscriptionHeldBack = "quota_exceeded"
+	SubscriptionHeldBackPermissionDenied  SubscriptionHeldBack = "permission_denied"
 )
 
 // SubscriptionMode is an enumeration. A newer server may add values.
@@ -2512,15 +2513,14 @@ type QueueBarrierRequest struct {
 	When BarrierMode `json:"when,omitzero"`
 }
 
-// QueueConfig: A queue's configuration, and the body of PUT /v1/queues/{name}. Absent fields take their
-// defaults, except those of flow control: order, group_concurrency, max_in_flight, rate with burst, and dedup.
-// Those keep their values, and require feature level 8.
+// QueueConfig: A queue's configuration, and the body of PUT /v1/queues/{name}. An omitted setting keeps its
+// value, and null returns it to its default. retry and barrier are each one setting.
 type QueueConfig struct {
 	// The delivery order. The default is fifo.
 	Kind QueueKind `json:"kind"`
-	// What happens to a new message when max_length is reached. The default is reject.
+	// What happens to a new message when max_length or max_bytes is reached. The default is reject.
 	Overflow Overflow `json:"overflow"`
-	// Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes.
+	// Whether delivery is paused. reset=all does not resume a queue.
 	Paused bool `json:"paused"`
 	// Whether only one consumer session may receive at a time.
 	SingleActive bool `json:"single_active"`
@@ -2534,8 +2534,8 @@ type QueueConfig struct {
 	MaxDeliveries int64 `json:"max_deliveries,omitzero"`
 	// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
 	MaxLength int64 `json:"max_length,omitzero"`
-	// Messages older than this are removed and counted as dropped. The default is 14 days. A message's delay must be
-	// shorter.
+	// Messages older than this are removed and counted as dropped. By default, they are kept until they are
+	// acknowledged. A message's delay must be shorter.
 	Retention Duration `json:"retention,omitzero"`
 	// The backoff after a failed delivery. If absent, the message is ready again immediately.
 	Retry *QueueBackoff `json:"retry,omitzero"`
@@ -2548,6 +2548,9 @@ type QueueConfig struct {
 	Dedup QueueDedup `json:"dedup,omitzero"`
 	// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
 	GroupConcurrency int64 `json:"group_concurrency,omitzero"`
+	// The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
+	// quota applies.
+	MaxBytes int64 `json:"max_bytes,omitzero"`
 	// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
 	MaxInFlight int64 `json:"max_in_flight,omitzero"`
 	// The order among message groups. The default is arrival.
@@ -2559,9 +2562,8 @@ type QueueConfig struct {
 	TTL Duration `json:"ttl,omitzero"`
 }
 
-// QueueConfigRequest: A queue's configuration, and the body of PUT /v1/queues/{name}. Absent fields take their
-// defaults, except those of flow control: order, group_concurrency, max_in_flight, rate with burst, and dedup.
-// Those keep their values, and require feature level 8.
+// QueueConfigRequest: A queue's configuration, and the body of PUT /v1/queues/{name}. An omitted setting keeps
+// its value, and null returns it to its default. retry and barrier are each one setting.
 type QueueConfigRequest struct {
 	// The release condition and delivery mode. Only for a queue of kind barrier.
 	Barrier *QueueBarrierRequest `json:"barrier,omitzero"`
@@ -2575,12 +2577,12 @@ type QueueConfigRequest struct {
 	MaxDeliveries *int64 `json:"max_deliveries,omitzero"`
 	// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
 	MaxLength *int64 `json:"max_length,omitzero"`
-	// What happens to a new message when max_length is reached. The default is reject.
+	// What happens to a new message when max_length or max_bytes is reached. The default is reject.
 	Overflow Overflow `json:"overflow,omitzero"`
-	// Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes.
+	// Whether delivery is paused. reset=all does not resume a queue.
 	Paused *bool `json:"paused,omitzero"`
-	// Messages older than this are removed and counted as dropped. The default is 14 days. A message's delay must be
-	// shorter.
+	// Messages older than this are removed and counted as dropped. By default, they are kept until they are
+	// acknowledged. A message's delay must be shorter.
 	Retention *Duration `json:"retention,omitzero"`
 	// The backoff after a failed delivery. If absent, the message is ready again immediately.
 	Retry *QueueBackoffRequest `json:"retry,omitzero"`
@@ -2595,6 +2597,9 @@ type QueueConfigRequest struct {
 	Dedup QueueDedup `json:"dedup,omitzero"`
 	// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
 	GroupConcurrency *int64 `json:"group_concurrency,omitzero"`
+	// The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
+	// quota applies.
+	MaxBytes *int64 `json:"max_bytes,omitzero"`
 	// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
 	MaxInFlight *int64 `json:"max_in_flight,omitzero"`
 	// The order among message groups. The default is arrival.
@@ -3507,8 +3512,8 @@ type Service struct {
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
-// ServiceConfig: A service's configuration, and the body of PUT /v1/services/{service}. Absent fields take their
-// defaults, except strategy.
+// ServiceConfig: A service's configuration, and the body of PUT /v1/services/{service}. An omitted setting keeps
+// its value, and null returns it to its default.
 type ServiceConfig struct {
 	// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is
 	// 60 seconds.
@@ -3522,13 +3527,12 @@ type ServiceConfig struct {
 	Protect float64 `json:"protect,omitzero"`
 	// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
 	SlowStart Duration `json:"slow_start,omitzero"`
-	// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-	// removes. Requires feature level 8.
+	// The strategy of picks that name none.
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
-// ServiceConfigRequest: A service's configuration, and the body of PUT /v1/services/{service}. Absent fields
-// take their defaults, except strategy.
+// ServiceConfigRequest: A service's configuration, and the body of PUT /v1/services/{service}. An omitted
+// setting keeps its value, and null returns it to its default.
 type ServiceConfigRequest struct {
 	// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is
 	// 60 seconds.
@@ -3542,8 +3546,7 @@ type ServiceConfigRequest struct {
 	Protect *float64 `json:"protect,omitzero"`
 	// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
 	SlowStart *Duration `json:"slow_start,omitzero"`
-	// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-	// removes. Requires feature level 8.
+	// The strategy of picks that name none.
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
@@ -3912,7 +3915,8 @@ type Subscription struct {
 	Lost int64 `json:"lost,omitzero"`
 }
 
-// SubscriptionConfig: Body of PUT /v1/topics/{topic}/subscriptions/{name}. Absent fields take their defaults.
+// SubscriptionConfig: Body of PUT /v1/topics/{topic}/subscriptions/{name}. An omitted setting keeps its value,
+// and null returns it to its default.
 type SubscriptionConfig struct {
 	// The dead-letter topic. The default is {topic}.dead, or {subscription}.dead for a pattern.
 	DeadLetter string `json:"dead_letter,omitzero"`
@@ -3929,8 +3933,7 @@ type SubscriptionConfig struct {
 	// seconds.
 	Visibility *Duration `json:"visibility,omitzero"`
 	// The queue that gets each matching message exactly once and in order, with its key as the group. The
-	// subscription then has no receivers. If absent, the stored value stays, and an empty name stops the forwarding.
-	// Requires feature level 11.
+	// subscription then has no receivers. An empty name stops the forwarding.
 	ForwardTo *string `json:"forward_to,omitzero"`
 }
 
@@ -4063,7 +4066,7 @@ type Topic struct {
 	Name string `json:"name"`
 	// The number of subscriptions.
 	Subscriptions int64 `json:"subscriptions"`
-	// The effective retention limits. Absent for a pattern.
+	// The retention limits. One that has its default is omitted. Absent for a pattern.
 	Config *TopicConfig `json:"config,omitzero"`
 	// The sequence number of the oldest retained message. Absent if there is none.
 	FirstSeq int64 `json:"first_seq,omitzero"`
@@ -4071,8 +4074,9 @@ type Topic struct {
 	FirstTime time.Time `json:"first_time,omitzero"`
 }
 
-// TopicConfig: A topic's retention limits (PUT /v1/topics/{topic}). Absent fields take their defaults, and 0
-// means no limit.
+// TopicConfig: A topic's retention limits (PUT /v1/topics/{topic}). An omitted setting keeps its value, null
+// returns it to its default, and 0 means no limit. A limit that you set removes even messages that a
+// subscription still needs. A default limit never does.
 type TopicConfig struct {
 	// The maximum age of a message. The default is 24 hours, or no limit if max_per_key is set.
 	MaxAge Duration `json:"max_age,omitzero"`
@@ -4085,10 +4089,14 @@ type TopicConfig struct {
 	MaxPerKey int64 `json:"max_per_key,omitzero"`
 	// What happens when max_bytes or max_messages is reached. The default is drop_oldest.
 	Overflow Overflow `json:"overflow,omitzero"`
+	// Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
+	// default, it removes those messages to make room. It requires overflow=reject.
+	KeepHandled bool `json:"keep_handled,omitzero"`
 }
 
-// TopicConfigRequest: A topic's retention limits (PUT /v1/topics/{topic}). Absent fields take their defaults,
-// and 0 means no limit.
+// TopicConfigRequest: A topic's retention limits (PUT /v1/topics/{topic}). An omitted setting keeps its value,
+// null returns it to its default, and 0 means no limit. A limit that you set removes even messages that a
+// subscription still needs. A default limit never does.
 type TopicConfigRequest struct {
 	// The maximum age of a message. The default is 24 hours, or no limit if max_per_key is set.
 	MaxAge *Duration `json:"max_age,omitzero"`
@@ -4101,6 +4109,9 @@ type TopicConfigRequest struct {
 	MaxPerKey *int64 `json:"max_per_key,omitzero"`
 	// What happens when max_bytes or max_messages is reached. The default is drop_oldest.
 	Overflow Overflow `json:"overflow,omitzero"`
+	// Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
+	// default, it removes those messages to make room. It requires overflow=reject.
+	KeepHandled *bool `json:"keep_handled,omitzero"`
 }
 
 // TopicDeadLetter: The origin of a dead letter: the subscription that failed to process the message, and why.

@@ -428,8 +428,8 @@ export class Api extends ApiBase {
     return this.call('GET /v1/locks?format=json', params, options);
   }
 
-  /** Set a lock's `lock_delay`, `min_hold` and `max_hold`, or reset them with `{}`. */
-  locksPut(params: { name: string; body?: api.LockConfigRequest }, options?: WriteOptions): Promise<api.Lock> {
+  /** Change a lock's `lock_delay`, `min_hold` or `max_hold`. */
+  locksPut(params: { name: string; reset?: readonly string[]; merge?: boolean; body?: api.LockConfigRequest }, options?: WriteOptions): Promise<api.Lock> {
     return this.call('PUT /v1/locks/{name}', params, options, { body: 'json' });
   }
 
@@ -573,8 +573,8 @@ export class Api extends ApiBase {
     return this.call('POST /v1/queues/{name}/purge', params, options);
   }
 
-  /** Configure a queue. */
-  queuesPut(params: { name: string; body?: api.QueueConfigRequest }, options?: WriteOptions): Promise<api.Queue> {
+  /** Create a queue, or change its settings. */
+  queuesPut(params: { name: string; reset?: readonly string[]; merge?: boolean; body?: api.QueueConfigRequest }, options?: WriteOptions): Promise<api.Queue> {
     return this.call('PUT /v1/queues/{name}', params, options, { body: 'json' });
   }
 
@@ -789,7 +789,7 @@ export class Api extends ApiBase {
   }
 
   /** Configure a service. */
-  servicesPut(params: { name: string; merge?: boolean; body?: api.ServiceConfigRequest }, options?: WriteOptions): Promise<api.Service> {
+  servicesPut(params: { name: string; merge?: boolean; reset?: readonly string[]; body?: api.ServiceConfigRequest }, options?: WriteOptions): Promise<api.Service> {
     return this.call('PUT /v1/services/{name}', params, options, { body: 'json' });
   }
 
@@ -868,8 +868,8 @@ export class Api extends ApiBase {
     return this.call('GET /v1/topics/{topic}/messages?format=json', params, options);
   }
 
-  /** Set a topic's retention limits. */
-  topicsPut(params: { topic: string; merge?: boolean; body?: api.TopicConfigRequest }, options?: WriteOptions): Promise<api.Topic> {
+  /** Change a topic's retention limits. */
+  topicsPut(params: { topic: string; merge?: boolean; reset?: readonly string[]; body?: api.TopicConfigRequest }, options?: WriteOptions): Promise<api.Topic> {
     return this.call('PUT /v1/topics/{topic}', params, options, { body: 'json' });
   }
 
@@ -899,7 +899,7 @@ export class Api extends ApiBase {
   }
 
   /** Create a durable subscription, or change its settings. */
-  topicsSubscriptionsPut(params: { topic: string; name: string; merge?: boolean; body?: api.SubscriptionConfig }, options?: WriteOptions): Promise<api.Subscription> {
+  topicsSubscriptionsPut(params: { topic: string; name: string; merge?: boolean; reset?: readonly string[]; body?: api.SubscriptionConfig }, options?: WriteOptions): Promise<api.Subscription> {
     return this.call('PUT /v1/topics/{topic}/subscriptions/{name}', params, options, { body: 'json' });
   }
 
@@ -964,7 +964,7 @@ export class Api extends ApiBase {
   }
 
   /** Keep the last versions of each key under a prefix. */
-  versionsSetPolicy(params: { prefix: string; keep?: number; keep_deleted?: Duration }, options?: WriteOptions): Promise<api.VersionPolicy> {
+  versionsSetPolicy(params: { prefix: string; keep?: number; keep_deleted?: Duration; merge?: boolean }, options?: WriteOptions): Promise<api.VersionPolicy> {
     return this.call('PUT /v1/versions/policies', params, options);
   }
 }

@@ -14,9 +14,10 @@ export const ERROR_CODES = [
   'rate_not_found', 'receipt_stale', 'reply_forgotten', 'revision_mismatch', 'role_not_found', 'route_not_found',
   'schedule_not_found', 'semaphore_not_found', 'seq_mismatch', 'service_not_found', 'session_expired',
   'session_not_found', 'session_required', 'set_by_flags', 'shutting_down', 'subscription_busy',
-  'subscription_forwards', 'subscription_not_found', 'token_not_found', 'too_large', 'too_many_in_flight',
-  'too_many_ops', 'too_many_streams', 'too_many_waiters', 'topic_full', 'topic_not_found', 'unauthenticated',
-  'unknown_parameter', 'unsupported_media_type', 'user_not_found', 'would_deadlock', 'would_lose_quorum',
+  'subscription_forwards', 'subscription_not_empty', 'subscription_not_found', 'token_not_found', 'too_large',
+  'too_many_in_flight', 'too_many_ops', 'too_many_streams', 'too_many_waiters', 'topic_full', 'topic_not_found',
+  'unauthenticated', 'unknown_parameter', 'unsupported_media_type', 'user_not_found', 'would_deadlock',
+  'would_lose_quorum',
 ] as const;
 
 /** An error code. A newer server can send others. */

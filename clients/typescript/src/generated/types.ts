@@ -33,7 +33,7 @@ export type ScheduleOverlap = 'skip' | 'queue' | 'allow';
 export type ScheduleRunState = 'active' | 'succeeded' | 'failed' | 'cancelled' | 'published' | 'skipped' | 'missed' | 'other';
 export type SessionState = 'active' | 'expired' | 'unknown' | 'suspect' | 'stalled';
 export type Severity = 'critical' | 'warning';
-export type SubscriptionHeldBack = 'queue_full' | 'queue_kind_mismatch' | 'limit_reached' | 'quota_exceeded';
+export type SubscriptionHeldBack = 'queue_full' | 'queue_kind_mismatch' | 'limit_reached' | 'quota_exceeded' | 'permission_denied';
 export type SubscriptionMode = 'shared' | 'exclusive';
 
 /** Body of `POST /v1/locks`, which acquires several locks atomically: all or none. */
@@ -2078,16 +2078,15 @@ export interface QueueBarrierRequest {
 }
 
 /**
- * A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except those
- * of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
- * their values, and require feature level 8.
+ * A queue's configuration, and the body of `PUT /v1/queues/{name}`. An omitted setting keeps its value, and `null`
+ * returns it to its default. `retry` and `barrier` are each one setting.
  */
 export interface QueueConfig {
   /** The delivery order. The default is `fifo`. */
   kind: Open<QueueKind>;
-  /** What happens to a new message when `max_length` is reached. The default is `reject`. */
+  /** What happens to a new message when `max_length` or `max_bytes` is reached. The default is `reject`. */
   overflow: Open<Overflow>;
-  /** Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes. */
+  /** Whether delivery is paused. `reset=all` does not resume a queue. */
   paused: boolean;
   /** Whether only one consumer session may receive at a time. */
   single_active: boolean;
@@ -2102,8 +2101,8 @@ export interface QueueConfig {
   /** The maximum number of messages, including those in flight. If absent, only the storage quota applies. */
   max_length?: number;
   /**
-   * Messages older than this are removed and counted as `dropped`. The default is 14 days. A message's `delay` must
-   * be shorter.
+   * Messages older than this are removed and counted as `dropped`. By default, they are kept until they are
+   * acknowledged. A message's `delay` must be shorter.
    */
   retention?: string;
   /** The backoff after a failed delivery. If absent, the message is ready again immediately. */
@@ -2119,6 +2118,11 @@ export interface QueueConfig {
   dedup?: Open<QueueDedup>;
   /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
   group_concurrency?: number;
+  /**
+   * The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
+   * quota applies.
+   */
+  max_bytes?: number;
   /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
   max_in_flight?: number;
   /** The order among message groups. The default is `arrival`. */
@@ -2133,9 +2137,8 @@ export interface QueueConfig {
 }
 
 /**
- * A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except those
- * of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
- * their values, and require feature level 8.
+ * A queue's configuration, and the body of `PUT /v1/queues/{name}`. An omitted setting keeps its value, and `null`
+ * returns it to its default. `retry` and `barrier` are each one setting.
  */
 export interface QueueConfigRequest {
   /** The release condition and delivery mode. Only for a queue of kind `barrier`. */
@@ -2150,13 +2153,13 @@ export interface QueueConfigRequest {
   max_deliveries?: number | undefined;
   /** The maximum number of messages, including those in flight. If absent, only the storage quota applies. */
   max_length?: number | undefined;
-  /** What happens to a new message when `max_length` is reached. The default is `reject`. */
+  /** What happens to a new message when `max_length` or `max_bytes` is reached. The default is `reject`. */
   overflow?: Overflow | undefined;
-  /** Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes. */
+  /** Whether delivery is paused. `reset=all` does not resume a queue. */
   paused?: boolean | undefined;
   /**
-   * Messages older than this are removed and counted as `dropped`. The default is 14 days. A message's `delay` must
-   * be shorter.
+   * Messages older than this are removed and counted as `dropped`. By default, they are kept until they are
+   * acknowledged. A message's `delay` must be shorter.
    */
   retention?: Duration | undefined;
   /** The backoff after a failed delivery. If absent, the message is ready again immediately. */
@@ -2174,6 +2177,11 @@ export interface QueueConfigRequest {
   dedup?: QueueDedup | undefined;
   /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
   group_concurrency?: number | undefined;
+  /**
+   * The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
+   * quota applies.
+   */
+  max_bytes?: number | undefined;
   /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
   max_in_flight?: number | undefined;
   /** The order among message groups. The default is `arrival`. */
@@ -3025,8 +3033,8 @@ export interface Service {
 }
 
 /**
- * A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults,
- * except `strategy`.
+ * A service's configuration, and the body of `PUT /v1/services/{service}`. An omitted setting keeps its value, and
+ * `null` returns it to its default.
  */
 export interface ServiceConfig {
   /**
@@ -3045,16 +3053,13 @@ export interface ServiceConfig {
   protect?: number;
   /** The time until a new instance gets its full share of traffic. The default is 0 (immediately). */
   slow_start?: string;
-  /**
-   * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-   * removes. Requires feature level 8.
-   */
+  /** The strategy of picks that name none. */
   strategy?: Open<DefaultStrategy>;
 }
 
 /**
- * A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults,
- * except `strategy`.
+ * A service's configuration, and the body of `PUT /v1/services/{service}`. An omitted setting keeps its value, and
+ * `null` returns it to its default.
  */
 export interface ServiceConfigRequest {
   /**
@@ -3073,10 +3078,7 @@ export interface ServiceConfigRequest {
   protect?: number | undefined;
   /** The time until a new instance gets its full share of traffic. The default is 0 (immediately). */
   slow_start?: Duration | undefined;
-  /**
-   * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-   * removes. Requires feature level 8.
-   */
+  /** The strategy of picks that name none. */
   strategy?: DefaultStrategy | undefined;
 }
 
@@ -3472,7 +3474,10 @@ export interface Subscription {
   lost?: number;
 }
 
-/** Body of `PUT /v1/topics/{topic}/subscriptions/{name}`. Absent fields take their defaults. */
+/**
+ * Body of `PUT /v1/topics/{topic}/subscriptions/{name}`. An omitted setting keeps its value, and `null` returns it
+ * to its default.
+ */
 export interface SubscriptionConfig {
   /** The dead-letter topic. The default is `{topic}.dead`, or `{subscription}.dead` for a pattern. */
   dead_letter?: string | undefined;
@@ -3491,8 +3496,7 @@ export interface SubscriptionConfig {
   visibility?: Duration | undefined;
   /**
    * The queue that gets each matching message exactly once and in order, with its key as the group. The
-   * subscription then has no receivers. If absent, the stored value stays, and an empty name stops the forwarding.
-   * Requires feature level 11.
+   * subscription then has no receivers. An empty name stops the forwarding.
    */
   forward_to?: string | undefined;
 }
@@ -3632,7 +3636,7 @@ export interface Topic {
   name: string;
   /** The number of subscriptions. */
   subscriptions: number;
-  /** The effective retention limits. Absent for a pattern. */
+  /** The retention limits. One that has its default is omitted. Absent for a pattern. */
   config?: TopicConfig;
   /** The sequence number of the oldest retained message. Absent if there is none. */
   first_seq?: number;
@@ -3640,7 +3644,11 @@ export interface Topic {
   first_time?: string;
 }
 
-/** A topic's retention limits (`PUT /v1/topics/{topic}`). Absent fields take their defaults, and 0 means no limit. */
+/**
+ * A topic's retention limits (`PUT /v1/topics/{topic}`). An omitted setting keeps its value, `null` returns it to
+ * its default, and 0 means no limit. A limit that you set removes even messages that a subscription still needs. A
+ * default limit never does.
+ */
 export interface TopicConfig {
   /** The maximum age of a message. The default is 24 hours, or no limit if `max_per_key` is set. */
   max_age?: string;
@@ -3655,9 +3663,18 @@ export interface TopicConfig {
   max_per_key?: number;
   /** What happens when `max_bytes` or `max_messages` is reached. The default is `drop_oldest`. */
   overflow?: Open<Overflow>;
+  /**
+   * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
+   * default, it removes those messages to make room. It requires `overflow=reject`.
+   */
+  keep_handled?: boolean;
 }
 
-/** A topic's retention limits (`PUT /v1/topics/{topic}`). Absent fields take their defaults, and 0 means no limit. */
+/**
+ * A topic's retention limits (`PUT /v1/topics/{topic}`). An omitted setting keeps its value, `null` returns it to
+ * its default, and 0 means no limit. A limit that you set removes even messages that a subscription still needs. A
+ * default limit never does.
+ */
 export interface TopicConfigRequest {
   /** The maximum age of a message. The default is 24 hours, or no limit if `max_per_key` is set. */
   max_age?: Duration | undefined;
@@ -3672,6 +3689,11 @@ export interface TopicConfigRequest {
   max_per_key?: number | undefined;
   /** What happens when `max_bytes` or `max_messages` is reached. The default is `drop_oldest`. */
   overflow?: Overflow | undefined;
+  /**
+   * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
+   * default, it removes those messages to make room. It requires `overflow=reject`.
+   */
+  keep_handled?: boolean | undefined;
 }
 
 /** The origin of a dead letter: the subscription that failed to process the message, and why. */

@@ -199,6 +199,7 @@ class QueueConfigRequest(TypedDict, total=False):
     burst: int
     dedup: str
     group_concurrency: int
+    max_bytes: int
     max_in_flight: int
     order: str
     rate: str
@@ -371,6 +372,7 @@ class TopicConfigRequest(TypedDict, total=False):
     max_messages: int
     max_per_key: int
     overflow: str
+    keep_handled: bool
 
 
 Txn = TypedDict("Txn", {

@@ -880,10 +880,12 @@ class AsyncApi(PlainCalls):
 
     async def locks_put(
         self, name: str, body: bodies.LockConfigRequest | None = None, *, if_held: Sequence[str] | None = None,
+        reset: Sequence[str] | None = None, merge: bool | None = None,
     ) -> models.Lock:
-        """Set a lock's `lock_delay`, `min_hold` and `max_hold`, or reset them with `{}`."""
+        """Change a lock's `lock_delay`, `min_hold` or `max_hold`."""
         return await self._call(
-            "PUT", f"/v1/locks/{segment(name, 'name')}", models.Lock, {"if_held": if_held}, json=body, needs_key=True,
+            "PUT", f"/v1/locks/{segment(name, 'name')}", models.Lock, {"if_held": if_held, "reset": reset,
+            "merge": merge}, json=body, needs_key=True,
         )
 
     async def locks_release(
@@ -1166,10 +1168,12 @@ class AsyncApi(PlainCalls):
 
     async def queues_put(
         self, name: str, body: bodies.QueueConfigRequest | None = None, *, if_held: Sequence[str] | None = None,
+        reset: Sequence[str] | None = None, merge: bool | None = None,
     ) -> models.Queue:
-        """Configure a queue."""
+        """Create a queue, or change its settings."""
         return await self._call(
-            "PUT", f"/v1/queues/{segment(name, 'name')}", models.Queue, {"if_held": if_held}, json=body, needs_key=True,
+            "PUT", f"/v1/queues/{segment(name, 'name')}", models.Queue, {"if_held": if_held, "reset": reset,
+            "merge": merge}, json=body, needs_key=True,
         )
 
     async def queues_receipts(
@@ -1619,12 +1623,12 @@ class AsyncApi(PlainCalls):
 
     async def services_put(
         self, name: str, body: bodies.ServiceConfigRequest | None = None, *, merge: bool | None = None,
-        if_held: Sequence[str] | None = None,
+        if_held: Sequence[str] | None = None, reset: Sequence[str] | None = None,
     ) -> models.Service:
         """Configure a service."""
         return await self._call(
-            "PUT", f"/v1/services/{segment(name, 'name')}", models.Service, {"merge": merge, "if_held": if_held},
-            json=body, needs_key=True,
+            "PUT", f"/v1/services/{segment(name, 'name')}", models.Service, {"merge": merge, "if_held": if_held,
+            "reset": reset}, json=body, needs_key=True,
         )
 
     async def sessions_create(
@@ -1792,12 +1796,12 @@ class AsyncApi(PlainCalls):
 
     async def topics_put(
         self, topic: str, body: bodies.TopicConfigRequest | None = None, *, merge: bool | None = None,
-        if_held: Sequence[str] | None = None,
+        if_held: Sequence[str] | None = None, reset: Sequence[str] | None = None,
     ) -> models.Topic:
-        """Set a topic's retention limits."""
+        """Change a topic's retention limits."""
         return await self._call(
-            "PUT", f"/v1/topics/{segment(topic, 'topic')}", models.Topic, {"merge": merge, "if_held": if_held},
-            json=body, needs_key=True,
+            "PUT", f"/v1/topics/{segment(topic, 'topic')}", models.Topic, {"merge": merge, "if_held": if_held,
+            "reset": reset}, json=body, needs_key=True,
         )
 
     async def topics_subscriptions_ack(
@@ -1857,12 +1861,12 @@ class AsyncApi(PlainCalls):
 
     async def topics_subscriptions_put(
         self, topic: str, name: str, body: bodies.SubscriptionConfig | None = None, *, merge: bool | None = None,
-        if_held: Sequence[str] | None = None,
+        if_held: Sequence[str] | None = None, reset: Sequence[str] | None = None,
     ) -> models.Subscription:
         """Create a durable subscription, or change its settings."""
         return await self._call(
             "PUT", f"/v1/topics/{segment(topic, 'topic')}/subscriptions/{segment(name, 'name')}", models.Subscription,
-            {"merge": merge, "if_held": if_held}, json=body, needs_key=True,
+            {"merge": merge, "if_held": if_held, "reset": reset}, json=body, needs_key=True,
         )
 
     async def topics_subscriptions_receipts(
@@ -1988,12 +1992,13 @@ class AsyncApi(PlainCalls):
 
     async def versions_set_policy(
         self, *, prefix: str, keep: int | None = None, keep_deleted: Duration | None = None,
-        if_held: Sequence[str] | None = None,
+        if_held: Sequence[str] | None = None, merge: bool | None = None,
     ) -> models.VersionPolicy:
         """Keep the last versions of each key under a prefix."""
         return await self._call(
             "PUT", "/v1/versions/policies", models.VersionPolicy, {"prefix": prefix, "keep": keep,
-            "keep_deleted": milliseconds(keep_deleted, "keep_deleted"), "if_held": if_held}, needs_key=True,
+            "keep_deleted": milliseconds(keep_deleted, "keep_deleted"), "if_held": if_held, "merge": merge},
+            needs_key=True,
         )
 
 

@@ -1019,6 +1019,7 @@ class QueueConfig(Model):
     burst: int | None
     dedup: str | None
     group_concurrency: int | None
+    max_bytes: int | None
     max_in_flight: int | None
     order: str | None
     rate: str | None
@@ -1693,6 +1694,7 @@ class TopicConfig(Model):
     max_messages: int | None
     max_per_key: int | None
     overflow: str | None
+    keep_handled: bool | None
 
 
 class TopicDeadLetter(Model):

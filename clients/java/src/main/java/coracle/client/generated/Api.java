@@ -652,11 +652,11 @@ public final class Api {
     }
 
     /**
-     * Set a lock's <code>lock_delay</code>, <code>min_hold</code> and <code>max_hold</code>, or reset them
-     * with <code>{}</code>. <code>PUT /v1/locks/{name}</code>.
+     * Change a lock's <code>lock_delay</code>, <code>min_hold</code> or <code>max_hold</code>. <code>PUT
+     * /v1/locks/{name}</code>.
      */
     public Model.Lock locksPut(String name, Requests.LockConfig body) { return locksPut(name, body, new Query()); }
-    /** Accepts if_held. */
+    /** Accepts if_held, reset, merge. */
     public Model.Lock locksPut(String name, Requests.LockConfig body, Query query) {
         return Blocking.await(() -> async.locksPut(name, body, query));
     }
@@ -870,9 +870,9 @@ public final class Api {
         return Blocking.await(() -> async.queuesPurge(name, query));
     }
 
-    /** Configure a queue. <code>PUT /v1/queues/{name}</code>. */
+    /** Create a queue, or change its settings. <code>PUT /v1/queues/{name}</code>. */
     public Model.Queue queuesPut(String name, Requests.QueueConfig body) { return queuesPut(name, body, new Query()); }
-    /** Accepts if_held. */
+    /** Accepts if_held, reset, merge. */
     public Model.Queue queuesPut(String name, Requests.QueueConfig body, Query query) {
         return Blocking.await(() -> async.queuesPut(name, body, query));
     }
@@ -1213,7 +1213,7 @@ public final class Api {
 
     /** Configure a service. <code>PUT /v1/services/{name}</code>. */
     public Model.Service servicesPut(String name, Requests.ServiceConfig body) { return servicesPut(name, body, new Query()); }
-    /** Accepts merge, if_held. */
+    /** Accepts merge, if_held, reset. */
     public Model.Service servicesPut(String name, Requests.ServiceConfig body, Query query) {
         return Blocking.await(() -> async.servicesPut(name, body, query));
     }
@@ -1336,9 +1336,9 @@ public final class Api {
         return Blocking.await(() -> async.topicsMessagesList(topic, query));
     }
 
-    /** Set a topic's retention limits. <code>PUT /v1/topics/{topic}</code>. */
+    /** Change a topic's retention limits. <code>PUT /v1/topics/{topic}</code>. */
     public Model.Topic topicsPut(String topic, Requests.TopicConfig body) { return topicsPut(topic, body, new Query()); }
-    /** Accepts merge, if_held. */
+    /** Accepts merge, if_held, reset. */
     public Model.Topic topicsPut(String topic, Requests.TopicConfig body, Query query) {
         return Blocking.await(() -> async.topicsPut(topic, body, query));
     }
@@ -1386,7 +1386,7 @@ public final class Api {
      */
     public Model.Subscription topicsSubscriptionsPut(String topic, String name,
             Requests.SubscriptionConfig body) { return topicsSubscriptionsPut(topic, name, body, new Query()); }
-    /** Accepts merge, if_held. */
+    /** Accepts merge, if_held, reset. */
     public Model.Subscription topicsSubscriptionsPut(String topic, String name,
             Requests.SubscriptionConfig body, Query query) {
         return Blocking.await(() -> async.topicsSubscriptionsPut(topic, name, body, query));
@@ -1494,7 +1494,7 @@ public final class Api {
 
     /** Keep the last versions of each key under a prefix. <code>PUT /v1/versions/policies</code>. */
     public Model.VersionPolicy versionsSetPolicy(String prefix) { return versionsSetPolicy(prefix, new Query()); }
-    /** Accepts keep, keep_deleted, if_held. */
+    /** Accepts keep, keep_deleted, if_held, merge. */
     public Model.VersionPolicy versionsSetPolicy(String prefix, Query query) {
         return Blocking.await(() -> async.versionsSetPolicy(prefix, query));
     }

@@ -77,6 +77,7 @@ public final class ErrorCode {
     public static final String SHUTTING_DOWN = "shutting_down";
     public static final String SUBSCRIPTION_BUSY = "subscription_busy";
     public static final String SUBSCRIPTION_FORWARDS = "subscription_forwards";
+    public static final String SUBSCRIPTION_NOT_EMPTY = "subscription_not_empty";
     public static final String SUBSCRIPTION_NOT_FOUND = "subscription_not_found";
     public static final String TOKEN_NOT_FOUND = "token_not_found";
     public static final String TOO_LARGE = "too_large";

@@ -3178,16 +3178,15 @@ public final class Model {
     }
 
     /**
-     * A queue's configuration, and the body of <code>PUT /v1/queues/{name}</code>. Absent fields take their
-     * defaults, except those of flow control: <code>order</code>, <code>group_concurrency</code>,
-     * <code>max_in_flight</code>, <code>rate</code> with <code>burst</code>, and <code>dedup</code>. Those
-     * keep their values, and require feature level 8.
+     * A queue's configuration, and the body of <code>PUT /v1/queues/{name}</code>. An omitted setting keeps
+     * its value, and <code>null</code> returns it to its default. <code>retry</code> and <code>barrier</code>
+     * are each one setting.
      * @param kind The delivery order. The default is <code>fifo</code>. Known values: <code>fifo</code>,
      * <code>priority</code>, <code>barrier</code>.
-     * @param overflow What happens to a new message when <code>max_length</code> is reached. The default is
-     * <code>reject</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
-     * @param paused Whether delivery is paused. From feature level 9 on, a request without it neither pauses
-     * nor resumes.
+     * @param overflow What happens to a new message when <code>max_length</code> or <code>max_bytes</code> is
+     * reached. The default is <code>reject</code>. Known values: <code>reject</code>,
+     * <code>drop_oldest</code>.
+     * @param paused Whether delivery is paused. <code>reset=all</code> does not resume a queue.
      * @param singleActive Whether only one consumer session may receive at a time.
      * @param barrier The release condition and delivery mode. Only for a queue of kind <code>barrier</code>.
      * @param deadLetter The name of the dead-letter queue. The default is this queue's name followed by
@@ -3197,8 +3196,8 @@ public final class Model {
      * (never) to 1000, default 5.
      * @param maxLength The maximum number of messages, including those in flight. If absent, only the storage
      * quota applies.
-     * @param retention Messages older than this are removed and counted as <code>dropped</code>. The default
-     * is 14 days. A message's <code>delay</code> must be shorter.
+     * @param retention Messages older than this are removed and counted as <code>dropped</code>. By default,
+     * they are kept until they are acknowledged. A message's <code>delay</code> must be shorter.
      * @param retry The backoff after a failed delivery. If absent, the message is ready again immediately.
      * @param visibility The visibility timeout: the time from a delivery until the message can be delivered
      * again. 1 second to 366 days, default 30 seconds.
@@ -3221,6 +3220,7 @@ public final class Model {
             BURST.set(decoded, in.optional("burst", Fields.LONG));
             DEDUP.set(decoded, in.optional("dedup", Fields.STRING));
             GROUP_CONCURRENCY.set(decoded, in.optional("group_concurrency", Fields.LONG));
+            MAX_BYTES.set(decoded, in.optional("max_bytes", Fields.LONG));
             MAX_IN_FLIGHT.set(decoded, in.optional("max_in_flight", Fields.LONG));
             ORDER.set(decoded, in.optional("order", Fields.STRING));
             RATE.set(decoded, in.optional("rate", Fields.STRING));
@@ -3253,6 +3253,15 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable Long groupConcurrency() { return GROUP_CONCURRENCY.get(this); }
+
+        private static final AddedField<@Nullable Long> MAX_BYTES = new AddedField<>(null);
+
+        /**
+         * The maximum total size of the message values in bytes, including those in flight. If absent, only the
+         * storage quota applies.
+         * It is not a component of this record.
+         */
+        public @Nullable Long maxBytes() { return MAX_BYTES.get(this); }
 
         private static final AddedField<@Nullable Long> MAX_IN_FLIGHT = new AddedField<>(null);
 
@@ -3295,8 +3304,8 @@ public final class Model {
                     "single_active", singleActive(), "barrier", barrier(), "dead_letter", deadLetter(),
                     "dedup_window", dedupWindow(), "max_deliveries", maxDeliveries(), "max_length", maxLength(),
                     "retention", retention(), "retry", retry(), "visibility", visibility(), "burst", burst(),
-                    "dedup", dedup(), "group_concurrency", groupConcurrency(), "max_in_flight", maxInFlight(),
-                    "order", order(), "rate", rate(), "ttl", ttl());
+                    "dedup", dedup(), "group_concurrency", groupConcurrency(), "max_bytes", maxBytes(),
+                    "max_in_flight", maxInFlight(), "order", order(), "rate", rate(), "ttl", ttl());
         }
 
         @Override public String toString() {
@@ -3305,8 +3314,8 @@ public final class Model {
                     "deadLetter=" + deadLetter(), "dedupWindow=" + dedupWindow(),
                     "maxDeliveries=" + maxDeliveries(), "maxLength=" + maxLength(), "retention=" + retention(),
                     "retry=" + retry(), "visibility=" + visibility(), "burst=" + burst(), "dedup=" + dedup(),
-                    "groupConcurrency=" + groupConcurrency(), "maxInFlight=" + maxInFlight(), "order=" + order(),
-                    "rate=" + rate(), "ttl=" + ttl()) + "]";
+                    "groupConcurrency=" + groupConcurrency(), "maxBytes=" + maxBytes(),
+                    "maxInFlight=" + maxInFlight(), "order=" + order(), "rate=" + rate(), "ttl=" + ttl()) + "]";
         }
     }
 
@@ -4543,8 +4552,8 @@ public final class Model {
     }
 
     /**
-     * A service's configuration, and the body of <code>PUT /v1/services/{service}</code>. Absent fields take
-     * their defaults, except <code>strategy</code>.
+     * A service's configuration, and the body of <code>PUT /v1/services/{service}</code>. An omitted setting
+     * keeps its value, and <code>null</code> returns it to its default.
      * @param deregisterAfter How long an instance whose session or TTL expired is listed as critical before it
      * is removed. The default is 60 seconds.
      * @param ejectErrors The number of consecutive reported errors that eject an instance. The default is 2,
@@ -4569,8 +4578,7 @@ public final class Model {
         private static final AddedField<@Nullable String> STRATEGY = new AddedField<>(null);
 
         /**
-         * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a
-         * reset removes. Requires feature level 8. Known values: <code>round_robin</code>, <code>random</code>,
+         * The strategy of picks that name none. Known values: <code>round_robin</code>, <code>random</code>,
          * <code>weighted</code>.
          * It is not a component of this record.
          */
@@ -5137,7 +5145,7 @@ public final class Model {
         /**
          * Why that queue does not take the next message. Absent while forwarding works. Known values:
          * <code>queue_full</code>, <code>queue_kind_mismatch</code>, <code>limit_reached</code>,
-         * <code>quota_exceeded</code>.
+         * <code>quota_exceeded</code>, <code>permission_denied</code>.
          * It is not a component of this record.
          */
         public @Nullable String heldBack() { return HELD_BACK.get(this); }
@@ -5356,7 +5364,7 @@ public final class Model {
      * @param messages The number of retained messages.
      * @param name The topic's name, or the pattern.
      * @param subscriptions The number of subscriptions.
-     * @param config The effective retention limits. Absent for a pattern.
+     * @param config The retention limits. One that has its default is omitted. Absent for a pattern.
      * @param firstSeq The sequence number of the oldest retained message. Absent if there is none.
      * @param firstTime When the oldest retained message was published. Absent if there is none.
      */
@@ -5380,8 +5388,9 @@ public final class Model {
     }
 
     /**
-     * A topic's retention limits (<code>PUT /v1/topics/{topic}</code>). Absent fields take their defaults, and
-     * 0 means no limit.
+     * A topic's retention limits (<code>PUT /v1/topics/{topic}</code>). An omitted setting keeps its value,
+     * <code>null</code> returns it to its default, and 0 means no limit. A limit that you set removes even
+     * messages that a subscription still needs. A default limit never does.
      * @param maxAge The maximum age of a message. The default is 24 hours, or no limit if
      * <code>max_per_key</code> is set.
      * @param maxBytes The maximum total size in bytes, default 64 MiB. A message counts as its body, key and
@@ -5396,14 +5405,31 @@ public final class Model {
             @Nullable Long maxMessages, @Nullable Long maxPerKey, @Nullable String overflow) implements JsonResponse {
         public static TopicConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TopicConfig(in.optional("max_age", Fields.DURATION),
+            var decoded = new TopicConfig(in.optional("max_age", Fields.DURATION),
                     in.optional("max_bytes", Fields.LONG), in.optional("max_messages", Fields.LONG),
                     in.optional("max_per_key", Fields.LONG), in.optional("overflow", Fields.STRING));
+            KEEP_HANDLED.set(decoded, in.flag("keep_handled"));
+            return decoded;
         }
+
+        private static final AddedField<Boolean> KEEP_HANDLED = new AddedField<>(false);
+
+        /**
+         * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages.
+         * By default, it removes those messages to make room. It requires <code>overflow=reject</code>.
+         * It is not a component of this record.
+         */
+        public boolean keepHandled() { return KEEP_HANDLED.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("max_age", maxAge(), "max_bytes", maxBytes(), "max_messages", maxMessages(),
-                    "max_per_key", maxPerKey(), "overflow", overflow());
+                    "max_per_key", maxPerKey(), "overflow", overflow(), "keep_handled", keepHandled());
+        }
+
+        @Override public String toString() {
+            return "TopicConfig[" + String.join(", ", "maxAge=" + maxAge(), "maxBytes=" + maxBytes(),
+                    "maxMessages=" + maxMessages(), "maxPerKey=" + maxPerKey(), "overflow=" + overflow(),
+                    "keepHandled=" + keepHandled()) + "]";
         }
     }
 

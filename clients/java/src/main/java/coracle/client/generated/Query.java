@@ -94,6 +94,7 @@ public final class Query {
     public Query reentrant(boolean reentrant) { set("reentrant", reentrant); return this; }
     public Query rejoin(boolean rejoin) { set("rejoin", rejoin); return this; }
     public Query replace(boolean replace) { set("replace", replace); return this; }
+    public Query reset(@Nullable List<String> reset) { set("reset", reset); return this; }
     public Query returning(@Nullable String returning) { set("return", returning); return this; }
     public Query revision(long revision) { set("revision", revision); return this; }
     public Query session(@Nullable String session) { set("session", session); return this; }

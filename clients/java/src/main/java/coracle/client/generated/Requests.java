@@ -377,10 +377,9 @@ public final class Requests {
     }
 
     /**
-     * A queue's configuration, and the body of <code>PUT /v1/queues/{name}</code>. Absent fields take their
-     * defaults, except those of flow control: <code>order</code>, <code>group_concurrency</code>,
-     * <code>max_in_flight</code>, <code>rate</code> with <code>burst</code>, and <code>dedup</code>. Those
-     * keep their values, and require feature level 8.
+     * A queue's configuration, and the body of <code>PUT /v1/queues/{name}</code>. An omitted setting keeps
+     * its value, and <code>null</code> returns it to its default. <code>retry</code> and <code>barrier</code>
+     * are each one setting.
      */
     public static final class QueueConfig extends RequestBody {
         public QueueConfig() {}
@@ -409,15 +408,15 @@ public final class Requests {
         /** The maximum number of messages, including those in flight. If absent, only the storage quota applies. */
         public QueueConfig maxLength(long maxLength) { set("max_length", maxLength); return this; }
         /**
-         * What happens to a new message when <code>max_length</code> is reached. The default is
-         * <code>reject</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
+         * What happens to a new message when <code>max_length</code> or <code>max_bytes</code> is reached. The
+         * default is <code>reject</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
          */
         public QueueConfig overflow(@Nullable String overflow) { set("overflow", overflow); return this; }
-        /** Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes. */
+        /** Whether delivery is paused. <code>reset=all</code> does not resume a queue. */
         public QueueConfig paused(boolean paused) { set("paused", paused); return this; }
         /**
-         * Messages older than this are removed and counted as <code>dropped</code>. The default is 14 days. A
-         * message's <code>delay</code> must be shorter.
+         * Messages older than this are removed and counted as <code>dropped</code>. By default, they are kept
+         * until they are acknowledged. A message's <code>delay</code> must be shorter.
          */
         public QueueConfig retention(@Nullable Duration retention) { set("retention", retention); return this; }
         /** The backoff after a failed delivery. If absent, the message is ready again immediately. */
@@ -441,6 +440,11 @@ public final class Requests {
         public QueueConfig dedup(@Nullable String dedup) { set("dedup", dedup); return this; }
         /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
         public QueueConfig groupConcurrency(long groupConcurrency) { set("group_concurrency", groupConcurrency); return this; }
+        /**
+         * The maximum total size of the message values in bytes, including those in flight. If absent, only the
+         * storage quota applies.
+         */
+        public QueueConfig maxBytes(long maxBytes) { set("max_bytes", maxBytes); return this; }
         /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
         public QueueConfig maxInFlight(long maxInFlight) { set("max_in_flight", maxInFlight); return this; }
         /**
@@ -699,8 +703,8 @@ public final class Requests {
     }
 
     /**
-     * A service's configuration, and the body of <code>PUT /v1/services/{service}</code>. Absent fields take
-     * their defaults, except <code>strategy</code>.
+     * A service's configuration, and the body of <code>PUT /v1/services/{service}</code>. An omitted setting
+     * keeps its value, and <code>null</code> returns it to its default.
      */
     public static final class ServiceConfig extends RequestBody {
         public ServiceConfig() {}
@@ -730,8 +734,7 @@ public final class Requests {
         /** The time until a new instance gets its full share of traffic. The default is 0 (immediately). */
         public ServiceConfig slowStart(@Nullable Duration slowStart) { set("slow_start", slowStart); return this; }
         /**
-         * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a
-         * reset removes. Requires feature level 8. Known values: <code>round_robin</code>, <code>random</code>,
+         * The strategy of picks that name none. Known values: <code>round_robin</code>, <code>random</code>,
          * <code>weighted</code>.
          */
         public ServiceConfig strategy(@Nullable String strategy) { set("strategy", strategy); return this; }
@@ -787,7 +790,10 @@ public final class Requests {
         public SettingsChange historyMemoryBytes(long historyMemoryBytes) { set("history_memory_bytes", historyMemoryBytes); return this; }
     }
 
-    /** Body of <code>PUT /v1/topics/{topic}/subscriptions/{name}</code>. Absent fields take their defaults. */
+    /**
+     * Body of <code>PUT /v1/topics/{topic}/subscriptions/{name}</code>. An omitted setting keeps its value,
+     * and <code>null</code> returns it to its default.
+     */
     public static final class SubscriptionConfig extends RequestBody {
         public SubscriptionConfig() {}
         /**
@@ -819,8 +825,7 @@ public final class Requests {
         public SubscriptionConfig visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
         /**
          * The queue that gets each matching message exactly once and in order, with its key as the group. The
-         * subscription then has no receivers. If absent, the stored value stays, and an empty name stops the
-         * forwarding. Requires feature level 11.
+         * subscription then has no receivers. An empty name stops the forwarding.
          */
         public SubscriptionConfig forwardTo(@Nullable String forwardTo) { set("forward_to", forwardTo); return this; }
     }
@@ -862,8 +867,9 @@ public final class Requests {
     }
 
     /**
-     * A topic's retention limits (<code>PUT /v1/topics/{topic}</code>). Absent fields take their defaults, and
-     * 0 means no limit.
+     * A topic's retention limits (<code>PUT /v1/topics/{topic}</code>). An omitted setting keeps its value,
+     * <code>null</code> returns it to its default, and 0 means no limit. A limit that you set removes even
+     * messages that a subscription still needs. A default limit never does.
      */
     public static final class TopicConfig extends RequestBody {
         public TopicConfig() {}
@@ -892,6 +898,11 @@ public final class Requests {
          * <code>drop_oldest</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
          */
         public TopicConfig overflow(@Nullable String overflow) { set("overflow", overflow); return this; }
+        /**
+         * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages.
+         * By default, it removes those messages to make room. It requires <code>overflow=reject</code>.
+         */
+        public TopicConfig keepHandled(boolean keepHandled) { set("keep_handled", keepHandled); return this; }
     }
 
     /**
