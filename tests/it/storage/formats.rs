@@ -93,6 +93,9 @@ pub fn unpack(packed: &[u8], folder: &Path) {
     }
 }
 
+const FORMER_DEFAULTS: [(&str, &str); 3] =
+    [(".config.retention", "\"336h\""), (".config.max_age", "\"24h\""), (".config.max_bytes", "67108864")];
+
 /// Returns the location of a value in `was` that is missing from `is`. New fields are allowed.
 pub fn missing(was: &Value, is: &Value, at: &str) -> Option<String> {
     match (was, is) {
@@ -106,6 +109,12 @@ pub fn missing(was: &Value, is: &Value, at: &str) -> Option<String> {
         }
         (Value::Array(was), Value::Array(is)) if was.len() == is.len() => {
             (0..).zip(was.iter().zip(is)).find_map(|(n, (was, is))| missing(was, is, &format!("{at}[{n}]")))
+        }
+        // A limit that has the default of earlier releases counts as not set, and is no longer shown.
+        (_, Value::Null)
+            if FORMER_DEFAULTS.iter().any(|(name, it)| at.ends_with(name) && was.to_string() == *it) =>
+        {
+            None
         }
         _ => (was != is).then(|| format!("{at}: was {was}, is {is}")),
     }

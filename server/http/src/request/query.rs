@@ -18,7 +18,7 @@ const MAX_PARAMETERS: usize = 128;
 const KNOWN_CAPACITY: usize = 16;
 
 /// Parameters that may be given more than once. If a handler reads only one of them, [`QueryString::finish`] rejects the rest.
-const REPEATED: &[&str] = &["if_held", "tag", "exclude", "receipt", "acks", "id"];
+const REPEATED: &[&str] = &["if_held", "tag", "exclude", "receipt", "acks", "id", "reset"];
 
 /// The query string of a request. Extractors consume parameters by name, and [`QueryString::finish`] rejects any that are left,
 /// so that a typo is never silently ignored.

@@ -13,6 +13,7 @@ mod queues;
 mod service_lists;
 mod service_watches;
 mod services;
+mod settings;
 mod subscription_changes;
 mod subscriptions;
 mod timed;

@@ -157,8 +157,10 @@ async fn a_subscription_is_consumed_without_the_right_to_publish() {
     let received = billing.expect_ok("POST /v1/topics/orders/subscriptions/billing/receive", "").await;
     assert_eq!(received["items"][0]["value"], "v");
     admin.expect_ok("PUT /v1/topics/orders/subscriptions/billing", r#"{"max_deliveries":2}"#).await;
-    billing.expect_ok("PUT /v1/topics/orders/subscriptions/billing?merge=true", "{}").await;
-    for (verb, line) in [("configure", "PUT S"), ("configure", "POST S/seek?to=new"), ("purge", "DELETE S")] {
+    billing.expect_ok("PUT /v1/topics/orders/subscriptions/billing", "{}").await;
+    for (verb, line) in
+        [("configure", "PUT S?reset=all"), ("configure", "POST S/seek?to=new"), ("purge", "DELETE S")]
+    {
         let line = line.replace(" S", " /v1/topics/orders/subscriptions/billing");
         billing.expect_denied(&format!("{verb} subscriptions/orders/billing"), &line, "{}").await;
     }

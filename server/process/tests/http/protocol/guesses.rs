@@ -17,8 +17,9 @@ async fn a_put_of_a_lock_warns_that_it_acquires_nothing() {
         assert!(meant.header("coracle-warning").is_none());
         assert!(meant.json().get("warning").is_none());
     }
-    let rejected = server.expect(400, "PUT", "/v1/locks/x", "").await;
-    assert_eq!(rejected.json()["hint"], warning);
+    let again = server.expect(200, "PUT", "/v1/locks/x", "").await.json();
+    assert_eq!(again["warning"], warning);
+    assert_eq!(again["config"]["min_hold"], "1s");
 }
 
 #[tokio::test]

@@ -166,11 +166,11 @@ async fn a_forwarded_dead_letter_shows_its_origin_and_reason() {
 }
 
 #[tokio::test]
-async fn forwarding_needs_the_permission_to_send_only_when_it_is_changed() {
+async fn forwarding_needs_the_permission_to_send_for_as_long_as_it_lasts() {
     let (server, admin) = start_with_auth().await;
     let own = ["read topics/orders", "write,configure subscriptions/orders/billing"];
     let billing = admin.token_with_rules("billing", &own).await;
-    let put = format!("PUT {SUBSCRIPTION}?merge=true");
+    let put = format!("PUT {SUBSCRIPTION}");
     let forward = r#"{"forward_to":"q"}"#;
     assert_eq!(billing.expect_error("permission_denied", &put, forward).await["missing"], "write queues/q");
 
@@ -182,6 +182,10 @@ async fn forwarding_needs_the_permission_to_send_only_when_it_is_changed() {
     billing.expect_error("permission_denied", &format!("POST {SUBSCRIPTION}/seek?to=first"), "").await;
 
     admin.expect_ok("POST /v1/topics/orders/messages", "a").await;
+    assert_eq!(admin.expect_ok(&format!("GET {SUBSCRIPTION}"), "").await["held_back"], "permission_denied");
+    assert_eq!(admin.expect_ok("POST /v1/queues/q/receive?wait=200ms", "").await["items"], json!([]));
+
+    admin.allow("billing", &[own[0], own[1], "write queues/q"]).await;
     let received = admin.expect_ok("POST /v1/queues/q/receive?wait=1m", "").await;
     assert_eq!(received["items"][0]["topic"], "orders");
     server.stop().await;
