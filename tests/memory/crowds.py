@@ -34,9 +34,21 @@ def _json(**fields: object) -> bytes:
 _TINY_MESSAGES = _json(items=[{"value": "x"}] * 1000)
 _PUTS = [{"op": "put", "key": f"k{n}", "value": "x"} for n in range(128)]
 _ETCD_PUTS = [{"requestPut": {"key": _base64(f"k{n}")}} for n in range(128)]
+_COMBINED = _json(
+    sends=[{"headers": {"idempotency-key": f"#-{n}"}, "base64": "eA=="} for n in range(100)]
+)
+_RECEIPTS = _json(receipts=[f"1-{n}-1" for n in range(100)])
+_LOCKS = _json(items=[{"name": f"#-{n}"} for n in range(64)])
+# The routes that take a list. A `#` in a body becomes a number that no other request has.
 BATCHES: dict[str, tuple[str, bytes]] = {
     "send_batches": ("POST /v1/queues/jobs/batch", _TINY_MESSAGES),
     "publish_batches": ("POST /v1/topics/news/batch", _TINY_MESSAGES),
+    "combined_sends": ("POST /v1/queues/jobs/combined", _COMBINED),
+    "combined_publishes": ("POST /v1/topics/news/combined", _COMBINED),
+    "acks": ("POST /v1/queues/jobs/ack", _RECEIPTS),
+    "nacks": ("POST /v1/queues/jobs/nack", _RECEIPTS),
+    "renewals": ("POST /v1/queues/jobs/renew", _RECEIPTS),
+    "lock_sets": ("POST /v1/locks?ttl=1m", _LOCKS),
     "transactions": ("POST /v1/txn", _json(then=_PUTS)),
     "etcd_transactions": ("POST /v3/kv/txn", _json(success=_ETCD_PUTS, failure=_ETCD_PUTS)),
 }
@@ -123,8 +135,10 @@ async def _produce(server: Server, case: str) -> None:
         await producer.attempt("GET /version")
 
     statuses: collections.Counter[int] = collections.Counter()
+    bodies = (body.replace(b"#", b"%d" % number) for number in itertools.count())
     for _ in range(3):
-        for response in await asyncio.gather(*(it.attempt(target, body) for it in producers)):
+        attempts = [it.attempt(target, next(bodies)) for it in producers]
+        for response in await asyncio.gather(*attempts):
             if response.status not in (*BUSY, trial.QUOTA_EXCEEDED):
                 require_success(target, response)
             statuses[response.status] += 1

@@ -2,6 +2,7 @@
 
 pub mod body;
 pub mod call;
+pub mod conditions;
 pub mod extract;
 pub mod field;
 pub mod guards;

@@ -52,6 +52,11 @@ pub trait Payload: Sized + Send {
     fn fingerprinted<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
         bytes.into()
     }
+
+    /// Returns whether repeating a request with this body changes nothing more, even if its idempotency key is not stored.
+    fn is_repeatable(&self) -> bool {
+        false
+    }
 }
 
 /// No body. One that contains a query parameter of the endpoint is rejected.
@@ -65,6 +70,11 @@ impl Payload for () {
         let names = call.endpoint.operation.query.iter().map(|param| param.name);
         let missing: Vec<_> = names.filter(|name| *name != "format" && !call.query.has(&[name])).collect();
         misplaced::check(bytes, &missing)
+    }
+
+    /// The endpoints that have neither a body nor a key only wait or renew.
+    fn is_repeatable(&self) -> bool {
+        true
     }
 }
 
@@ -192,7 +202,16 @@ async fn collect(
 }
 
 fn reserve(app: &App, reservation: &mut BudgetReservation, size: BodySize) -> HandlerResult<()> {
-    if reservation.resize(&app.body_budget, size) {
+    require_room(app, reservation.resize(&app.body_budget, size))
+}
+
+/// Reserves the memory that a request takes besides its body.
+pub fn reserve_more(call: &mut Context, bytes: usize) -> HandlerResult<()> {
+    require_room(&call.state, call.body_reservation.grow(&call.state.body_budget, bytes))
+}
+
+fn require_room(app: &App, has_room: bool) -> HandlerResult<()> {
+    if has_room {
         return Ok(());
     }
     app.count_rejection(ErrorCode::Overloaded);

@@ -2,7 +2,7 @@
 //! themselves for the OpenAPI document.
 //!
 //! A handler's last argument is [`Call`], [`WithBody`] or [`Write`]. It rejects the query parameters that no earlier
-//! extractor has consumed, so a handler never runs with a parameter that it ignores.
+//! extractor has consumed, and likewise the conditional headers of a write. So a handler never ignores either.
 
 use std::future::ready;
 
@@ -15,6 +15,7 @@ use crate::endpoint::operation::{Describe, LastExtractor, Operation};
 use crate::hints;
 use crate::request::body::{self, Payload};
 use crate::request::call::{Call, Context};
+use crate::request::conditions::{self, Honored};
 use crate::request::field::{Input, Parsed, QueryField};
 use crate::request::param::{Param, param};
 use crate::request::write::WriteParams;
@@ -102,6 +103,9 @@ impl<B: Payload> FromRequest<()> for WithBody<B> {
         let (call, headers, bytes) = body::read(request, B::KIND).await?;
         let body = B::parse(&bytes, &headers, &call)?;
         call.query.finish()?;
+
+        let honored = Honored { guards: false, idempotency_key: body.is_repeatable() };
+        conditions::reject_ignored(&call, &headers, honored)?;
         Ok(Self(call, body))
     }
 }
@@ -127,6 +131,7 @@ impl<B: Payload> FromRequest<()> for Write<B> {
         let with_hint = |error| hints::for_rejected_input(endpoint, error);
         let body = B::parse(&bytes, &headers, &call).map_err(with_hint)?;
         let caller = call.write_caller(&headers, &body.fingerprinted(&bytes)).map_err(with_hint)?;
+        conditions::reject_ignored(&call, &headers, Honored::ALL)?;
         Ok(Self(call, caller, body))
     }
 }

@@ -29,6 +29,8 @@ pub struct QueryString {
     /// The names that the handler has looked up, listed in the error for an unknown parameter. Empty if the request has
     /// no parameters.
     known: Vec<Cow<'static, str>>,
+    /// Whether the handler has read the conditions of `If-Match` and `If-None-Match`.
+    pub has_read_entity_tags: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -75,7 +77,8 @@ impl QueryString {
             start = end + 1;
         }
 
-        Ok(Self { target: uri.path_and_query().cloned(), params, known: Vec::with_capacity(KNOWN_CAPACITY) })
+        let known = Vec::with_capacity(KNOWN_CAPACITY);
+        Ok(Self { target: uri.path_and_query().cloned(), params, known, has_read_entity_tags: false })
     }
 
     #[inline]

@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod bad_recipe_input;
+mod conditions;
 mod names;
 mod requests;
 mod schema_violations;

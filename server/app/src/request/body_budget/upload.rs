@@ -55,6 +55,11 @@ impl BudgetReservation {
         self.count_in_transit(budget, size.in_transit()) && self.count_memory(budget, size.memory())
     }
 
+    /// Adds memory that the handler needs for the body. Returns false if that does not fit.
+    pub fn grow(&mut self, budget: &BodyBudget, bytes: usize) -> bool {
+        self.count_memory(budget, self.charge.as_ref().map_or(0, MemoryCharge::bytes) + bytes)
+    }
+
     pub fn release(&mut self) {
         if let Some((budget, bytes)) = self.in_transit.take() {
             budget.lock().uploads -= bytes;

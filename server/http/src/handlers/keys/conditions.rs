@@ -60,6 +60,7 @@ impl QueryField for Joined {
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let Some(mut text) = String::parse(param, input)? else { return Ok(None) };
+        input.query.has_read_entity_tags = true;
         if let Some(header) = input.header_of(param) {
             for line in input.headers.get_all(header).iter().skip(1) {
                 let line = header_text(header, line)?;

@@ -7,20 +7,44 @@ use axum::body::Body;
 use axum::extract::Request;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
 use coracle_api::{CombinedResults, CombinedSend, CombinedSends, MAX_COMBINED_SENDS};
 use coracle_app::request::shared_entry::SharedEntry;
 use futures::future::{OptionFuture, join, join_all};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 
+use crate::endpoint::operation::SchemaOf;
 use crate::handlers::prelude::*;
 use crate::handlers::queues::bounds::check_size;
 use crate::message::take_whole;
 use crate::middleware::part;
+use crate::request::body::{self, BodyKind, Payload};
 use crate::request::call::ContextSlot;
+use crate::request::conditions::IDEMPOTENCY_KEY;
 use crate::request::extract::WithBody;
 use crate::request::query::QueryString;
 use crate::response::json;
 use crate::response::problem::bad_header;
+
+/// The memory of one send while it waits: its request, its context and its handler's future.
+const SEND_BYTES: usize = 10 * 1024;
+
+/// The body of the request.
+struct Sends(Vec<CombinedSend>);
+
+impl Payload for Sends {
+    const KIND: BodyKind = BodyKind::Json;
+    const SCHEMA: Option<SchemaOf> = JsonPayload::<CombinedSends>::SCHEMA;
+
+    fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self> {
+        JsonPayload::parse(bytes, headers, call).map(|JsonPayload(CombinedSends { sends, .. })| Self(sends))
+    }
+
+    fn is_repeatable(&self) -> bool {
+        let is_key = |name: &String| name.eq_ignore_ascii_case(IDEMPOTENCY_KEY.as_str());
+        self.0.iter().all(|send| send.headers.keys().any(is_key))
+    }
+}
 
 /// Returns the endpoint at `path`, whose last segment replaces `messages` in that of the single send.
 pub fn endpoint(path: &'static str) -> Box<Endpoint> {
@@ -35,12 +59,13 @@ pub fn endpoint(path: &'static str) -> Box<Endpoint> {
 
 async fn send_each(
     PathParams(_): PathParams<String>,
-    WithBody(mut call, JsonPayload(CombinedSends { sends, .. })): WithBody<JsonPayload<CombinedSends>>,
+    WithBody(mut call, Sends(sends)): WithBody<Sends>,
 ) -> ApiResult<CombinedResults> {
     if sends.is_empty() {
         return Err(bad_body("sends: must not be empty"));
     }
     check_size("send_messages", sends.len(), MAX_COMBINED_SENDS as u64)?;
+    body::reserve_more(&mut call, sends.len() * SEND_BYTES)?;
 
     let route = single_path(call.endpoint.path);
     let single = crate::handlers::endpoints().find(|it| it.path == route && it.method == Method::POST);
