@@ -344,6 +344,10 @@ impl coracle_store::Program for Recipes {
             .map_err(|rejection| auth::redact_rejection(txn.view(), principal, rejection))
     }
 
+    fn has_messages(&self) -> coracle_store::HasMessages {
+        stored_outcome::has_messages
+    }
+
     fn complete_outcome(&self, view: View<'_>, stored: &[u8]) -> Option<Vec<u8>> {
         stored_outcome::complete(view, stored).map(encoded)
     }

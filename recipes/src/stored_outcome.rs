@@ -73,6 +73,16 @@ pub(crate) fn shorten_received(txn: &mut Txn<'_>, received: &topic::Received) {
     }
 }
 
+/// See [`coracle_store::Program::has_messages`]. A short form counts too, because it has the headers.
+pub(crate) fn has_messages(stored: &[u8]) -> bool {
+    match Outcome::decode(stored) {
+        Ok(Outcome::Queue(queue::Outcome::Delivered(delivered))) => !delivered.messages.is_empty(),
+        Ok(Outcome::Topic(topic::Outcome::Received(received))) => !received.deliveries.is_empty(),
+        Ok(_) => false,
+        Err(_) => matches!(minicbor::decode(stored), Ok(StoredOutcome::Queue(..) | StoredOutcome::Topic(_))),
+    }
+}
+
 /// See [`coracle_store::Program::complete_outcome`].
 pub(crate) fn complete(view: View<'_>, stored: &[u8]) -> Option<Outcome> {
     Some(match minicbor::decode(stored).ok()? {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use coracle_store::Revision;
 use coracle_store::checkpoint::Table;
-use coracle_store::checkpoint::backup::BackupFilter;
+use coracle_store::checkpoint::backup::BackupRow;
 use futures::FutureExt;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -162,7 +162,7 @@ impl BackupProducer {
         let spooler = std::cell::RefCell::new(SnapshotWriter::new(put, PIECE_BYTES));
 
         let mut begin = Some(begin);
-        let mut filter = BackupFilter::default();
+        let filter = self.node.shared.read().store.backup_filter();
         let unsent = |source| checkpoint::Error::Io { action: "send", file: "backup".into(), source };
 
         let read = self.node.disk.checkpoint().read_at(
@@ -173,9 +173,13 @@ impl BackupProducer {
                     let _ = begin.send(head.revision);
                 }
                 priority::pause_if_due();
-                let replaced = filter.replace(table, key, value);
-                let (key, value) = replaced.as_ref().map_or((key, value), |(key, value)| (key, value));
-                spooler.borrow_mut().row(table, key, value).map_err(unsent)
+                match filter.filter(table, key, value) {
+                    BackupRow::Kept => spooler.borrow_mut().row(table, key, value).map_err(unsent),
+                    BackupRow::Replaced(value) => {
+                        spooler.borrow_mut().row(table, key, &value).map_err(unsent)
+                    }
+                    BackupRow::Omitted => Ok(()),
+                }
             },
         );
 

@@ -161,6 +161,7 @@ fn stored_reply(
     Some(stored.map(|mut reply| {
         if Some(reply.revision) <= state.compacted_by_client {
             reply.remove_values();
+            reply.remove_messages(program.has_messages());
         }
         if let Ok(Outcome::Program(outcome)) = &mut reply.result
             && let Some(whole) = program.complete_outcome(View::of(state), outcome)

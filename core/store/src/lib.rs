@@ -55,7 +55,7 @@ pub use mvcc::history::HistorySize;
 pub use mvcc::history::backward::HistorySlice;
 pub use mvcc::record::{Cause, Change, ContentType, Event, KeyLifetime, Record};
 pub use mvcc::window;
-pub use program::{KeyGroup, Program};
+pub use program::{HasMessages, KeyGroup, Program};
 pub use quota::Purpose;
 pub use restore::EndedSessions;
 pub use restore::epoch::Epoch;

@@ -17,6 +17,9 @@ use crate::view::View;
 /// Returns the prefix that a key shares with the others of its group, if it is in one. See [`Program::key_group`].
 pub type KeyGroup = fn(&Key) -> Option<&[u8]>;
 
+/// See [`Program::has_messages`].
+pub type HasMessages = fn(&[u8]) -> bool;
+
 /// The recipes as the store sees them: pure functions that apply encoded operations to a transaction.
 ///
 /// Every result must depend only on the arguments: no clock, no randomness, no iteration over hash maps. If `apply`
@@ -33,6 +36,11 @@ pub trait Program: Send + Sync + 'static {
     fn complete_outcome(&self, view: View<'_>, stored: &[u8]) -> Option<Vec<u8>> {
         let _ = (view, stored);
         None
+    }
+
+    /// Returns the test for stored outcomes that contain messages. Backups and compactions remove those.
+    fn has_messages(&self) -> HasMessages {
+        |_| false
     }
 
     /// Evaluates a condition and returns `Ok` if it is true. For an `If-Held` guard, the rejection reaches the client.

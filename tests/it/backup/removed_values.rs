@@ -53,7 +53,14 @@ async fn leaks(cluster: &Cluster, revision: u64) -> Vec<String> {
         http.stream(Method::GET, &format!("/v1/kv/pw?watch=true&after={}", before - 1)).await.unwrap();
     responses.push(("watch".to_owned(), frames.line_within(TIMEOUT).await.unwrap_or_default()));
 
-    printed(cluster.folder(), &node.url(), "snapshot save backup").await;
+    responses.push(("backup".to_owned(), backup_rows(cluster).await));
+    responses.retain(|(_, text)| text.contains(SECRET) || text.contains(&STANDARD.encode(SECRET)));
+    responses.into_iter().map(|(request, _)| request).collect()
+}
+
+/// Saves a backup, and returns its rows as text.
+async fn backup_rows(cluster: &Cluster) -> String {
+    printed(cluster.folder(), &cluster.nodes[0].url(), "snapshot save backup").await;
     let file = cluster.folder().join("backup");
     let mut rows = String::new();
     verify_and_summarize(File::open(&file).unwrap(), &file, |_, _, value| {
@@ -61,9 +68,7 @@ async fn leaks(cluster: &Cluster, revision: u64) -> Vec<String> {
         Ok(())
     })
     .unwrap();
-    responses.push(("backup".to_owned(), rows));
-    responses.retain(|(_, text)| text.contains(SECRET) || text.contains(&STANDARD.encode(SECRET)));
-    responses.into_iter().map(|(request, _)| request).collect()
+    rows
 }
 
 /// Writes the secret and overwrites it, and returns the revision of that.
@@ -74,7 +79,7 @@ async fn leak(cluster: &Cluster) -> u64 {
     // This change shares a row of the checkpoint with the ones before it.
     http.put("/v1/kv/later", "x").expect(201).await;
     let found = leaks(cluster, revision).await;
-    assert_eq!(found.len(), 8, "{found:?}");
+    assert_eq!(found.len(), 7, "all but the backup: {found:?}");
     revision
 }
 
@@ -84,7 +89,7 @@ async fn assert_removed(cluster: &mut Cluster, revision: u64) {
     cluster.nodes[0].restart().await;
     assert_eq!(leaks(cluster, revision).await, [""; 0]);
     printed(cluster.folder(), "", "snapshot verify backup").await;
-    printed(cluster.folder(), "", "snapshot restore backup --data restored").await;
+    printed(cluster.folder(), "", "snapshot restore --replace backup --data restored").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,5 +128,28 @@ async fn etcd_compaction_removes_the_replaced_value_and_keeps_its_event() {
             frames.next().await.unwrap()["result"]["events"][0]["kv"]["value"],
             STANDARD.encode("new")
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_finished_job_is_in_no_backup_and_after_a_compaction_in_no_stored_reply() {
+    let cluster = Cluster::start(1).await;
+    let http = cluster.nodes[0].http();
+    http.put("/v1/topics/t/subscriptions/s", "{}").expect(201).await;
+    http.post("/v1/queues/q/messages", SECRET).expect(201).await;
+    http.post("/v1/topics/t/messages", SECRET).expect(201).await;
+
+    let receives = ["/v1/queues/q/receive?ack=true", "/v1/topics/t/subscriptions/s/receive?ack=true"];
+    let receive =
+        async |path: &str| http.post(path, "").header("Idempotency-Key", path).send().await.unwrap().text();
+    for path in receives {
+        assert!(receive(path).await.contains(SECRET));
+    }
+    http.delete("/v1/topics/t").expect(200).await;
+    assert!(!backup_rows(&cluster).await.contains(SECRET));
+
+    printed(cluster.folder(), &cluster.nodes[0].url(), "compact --keep 0").await;
+    for path in receives {
+        assert!(receive(path).await.contains("reply_forgotten"));
     }
 }

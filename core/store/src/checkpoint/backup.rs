@@ -1,46 +1,57 @@
-//! Keeps compacted values out of a backup.
+//! Keeps deleted values and finished messages out of a backup.
 //!
-//! A checkpoint can still have them in two places: at the front of its oldest chunk of changes, which is deleted only
-//! as a whole, and in the replies that are stored for retries.
+//! A checkpoint has them in two places: in the history, which a restore discards anyway, and in the replies that are stored
+//! for retries.
 
-use std::sync::Arc;
-
+use super::Table;
 use super::head::HeadRow;
-use super::{Table, chunk};
-use crate::idempotency;
-use crate::ids::Revision;
-use crate::mvcc::tombstones;
+use crate::mvcc::hash;
+use crate::program::HasMessages;
+use crate::store::Store;
+use crate::{cbor, idempotency};
 
-/// Rewrites the rows of a checkpoint, which it must receive in order.
-#[derive(Default)]
+/// Rewrites the rows of a checkpoint.
 pub struct BackupFilter {
-    compacted: Revision,
-    tail_start: Revision,
+    has_messages: HasMessages,
+}
+
+/// What a backup has in place of a row.
+pub enum BackupRow {
+    /// The row itself. That includes a damaged one, so that the backup fails its verification.
+    Kept,
+    Replaced(Vec<u8>),
+    Omitted,
+}
+
+impl Store {
+    #[must_use]
+    pub fn backup_filter(&self) -> BackupFilter {
+        BackupFilter { has_messages: self.program.has_messages() }
+    }
 }
 
 impl BackupFilter {
-    /// Returns the key and value that replace a row, or `None` to keep it. A damaged row is kept, so that the backup
-    /// fails its verification.
-    pub fn replace(&mut self, table: Table, key: &[u8], value: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-        match table {
-            Table::Head => {
-                let head: HeadRow = minicbor::decode(value.get(1..)?).ok()?;
-                self.compacted = head.compacted.max(head.etcd_compact_revision.unwrap_or_default());
-                self.tail_start = head.tail_start();
-                None
-            }
-            Table::Changes if !tombstones::is_row(key) && *key <= self.tail_start.0.to_be_bytes()[..] => {
-                let changes = chunk::decode_changes(value).ok()?.into_iter();
-                let kept: Vec<_> = changes.filter(|it| it.revision > self.tail_start).map(Arc::new).collect();
-
-                let mut value = Vec::new();
-                chunk::encode_changes(&kept, &mut value);
-                Some((kept.first()?.revision.0.to_be_bytes().to_vec(), value))
-            }
-            Table::Replies => {
-                Some((key.to_vec(), idempotency::row_without_values(key, value, self.compacted)?))
-            }
-            Table::Keys | Table::Changes => None,
-        }
+    #[must_use]
+    pub fn filter(&self, table: Table, key: &[u8], value: &[u8]) -> BackupRow {
+        let replacement = match table {
+            Table::Head => head_without_history(value),
+            Table::Replies => idempotency::row_without_values(key, value, self.has_messages),
+            Table::Changes => return BackupRow::Omitted,
+            Table::Keys => None,
+        };
+        replacement.map_or(BackupRow::Kept, BackupRow::Replaced)
     }
+}
+
+fn head_without_history(row: &[u8]) -> Option<Vec<u8>> {
+    let (level, encoded) = hash::strip_checksum(row)?.split_first()?;
+    let mut head: HeadRow = minicbor::decode(encoded).ok()?;
+    head.compacted = head.revision;
+    head.evicted = None;
+    head.tombstones_since = head.tombstones_since.and(Some(head.revision));
+
+    let mut row = vec![*level];
+    cbor::append(&head, &mut row);
+    hash::append_checksum(&mut row);
+    Some(row)
 }

@@ -9,6 +9,7 @@ use crate::auth::Denial;
 use crate::etcd::EtcdTxnResult;
 use crate::ids::{Key, Revision, SessionId, Timestamp};
 use crate::mvcc::record::Record;
+use crate::program::HasMessages;
 use crate::restore::epoch::Epoch;
 use crate::versions::{VersionError, VersionOutcome};
 
@@ -40,6 +41,15 @@ impl Reply {
             }
             _ => false,
         }
+    }
+
+    /// Turns a result that contains messages into [`Rejection::ReplyForgotten`], and returns whether it did.
+    pub(crate) fn remove_messages(&mut self, has_messages: HasMessages) -> bool {
+        let is_removed = self.result.as_ref().is_ok_and(|outcome| outcome.has_messages(has_messages));
+        if is_removed {
+            self.result = Err(Rejection::ReplyForgotten(self.revision));
+        }
+        is_removed
     }
 }
 
@@ -86,6 +96,16 @@ pub enum Outcome {
 
 impl Outcome {
     /// Returns whether this contains a key's value. etcd's requests have no idempotency keys, so they are not examined.
+    fn has_messages(&self, has_messages: HasMessages) -> bool {
+        match self {
+            Self::Program(outcome) => has_messages(outcome),
+            Self::Transaction(transaction) => {
+                transaction.results.iter().any(|it| it.has_messages(has_messages))
+            }
+            _ => false,
+        }
+    }
+
     fn has_values(&self) -> bool {
         match self {
             Self::Put(PutOutcome { previous: record, .. })

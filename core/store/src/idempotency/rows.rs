@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::block::{BLOCK_RECORDS, ReplyBlock};
 use super::{ReplyCache, stored_reply};
-use crate::ids::Revision;
+use crate::program::HasMessages;
 
 /// The prefix of these rows' keys. The keys of legacy rows start with the length of a principal, and so sort first.
 /// The next byte is 0 for a block and 1 for a long reply. Claim rows share the prefix and continue with 2.
@@ -69,10 +69,9 @@ pub(crate) fn is_reply_row(key: &[u8]) -> bool {
     ReplyRowId::from_key(key).is_some()
 }
 
-/// Rewrites a row so that its replies up to revision `compacted` have no values of keys. Returns `None` if the row needs no
-/// change.
-pub(crate) fn row_without_values(key: &[u8], row: &[u8], compacted: Revision) -> Option<Vec<u8>> {
-    let without_values = |reply: &[u8]| stored_reply::without_values(reply, compacted);
+/// Rewrites a row so that its replies have no messages and no values of keys. Returns `None` if the row needs no change.
+pub(crate) fn row_without_values(key: &[u8], row: &[u8], has_messages: HasMessages) -> Option<Vec<u8>> {
+    let without_values = |reply: &[u8]| stored_reply::without_values(reply, has_messages);
     if let ReplyRowId::Long(_) = ReplyRowId::from_key(key)? {
         return without_values(row);
     }

@@ -6,6 +6,7 @@ use crate::cbor;
 use crate::command::reply::{DeleteOutcome, Outcome, PutOutcome, Rejection, Reply};
 use crate::command::{Action, Operation, appended_key};
 use crate::ids::{Revision, SessionId, Timestamp};
+use crate::program::HasMessages;
 
 /// The stored form of a reply.
 #[derive(Encode, Decode)]
@@ -74,10 +75,10 @@ pub(super) fn read(bytes: &[u8], action: &Action) -> Option<Reply> {
     Some(Reply { revision, replayed: false, result })
 }
 
-/// Returns a stored reply without the values of keys, if it has any and its revision is at most `compacted`.
-pub(super) fn without_values(bytes: &[u8], compacted: Revision) -> Option<Vec<u8>> {
+/// Returns a stored reply without its messages and the values of keys, if it has any.
+pub(super) fn without_values(bytes: &[u8], has_messages: HasMessages) -> Option<Vec<u8>> {
     let StoredReply::Whole(mut reply) = minicbor::decode(bytes).ok()? else { return None };
-    (reply.revision <= compacted && reply.remove_values()).then(|| {
+    (reply.remove_messages(has_messages) || reply.remove_values()).then(|| {
         let mut out = Vec::new();
         write(&reply, &mut out);
         out
