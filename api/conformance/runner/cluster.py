@@ -88,7 +88,8 @@ class Cluster:
         (node,) = self.nodes
         node.kill()
         await self._run(
-            "snapshot", "restore", "backup.snap", "--data", "restored", "--name", node.name
+            *("snapshot", "restore", "backup.snap", "--replace"),
+            *("--data", "restored", "--name", node.name),
         )
         self._launch(node, "restored")
         await self._wait_until_ready(node)

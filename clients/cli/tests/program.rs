@@ -215,7 +215,9 @@ fn every_command_prints_its_curl_or_reports_that_it_has_none() {
             "dev" => Some(format!("coracle dev --data '{}'", txn.display())),
             "recover" => Some(format!("coracle recover --from '{0}' --data '{0}'", txn.display())),
             "reset" => Some(format!("coracle reset --data '{}'", txn.display())),
-            "snapshot restore" => Some(format!("coracle snapshot restore '{0}' --data '{0}'", txn.display())),
+            "snapshot restore" => {
+                Some(format!("coracle snapshot restore --trial '{0}' --data '{0}'", txn.display()))
+            }
             "import-etcd" => Some(format!("coracle import-etcd '{}'", txn.display())),
             "token generate" => Some("coracle token generate".to_owned()),
             "token rescue" => Some(format!("coracle token rescue - --data '{}'", txn.display())),

@@ -257,7 +257,8 @@ async fn restored_cluster_keeps_authentication_and_tokens_and_reports_it() {
     super::allow(&fixture, "reader", &["read kv/*"]);
     super::run(&fixture, "admin kv put a b; admin snapshot save backup; admin token revoke reader");
     fixture.cluster.nodes[0].kill9();
-    let output = super::run(&fixture, "rm -r n1; c snapshot restore backup --data n1 --name n1 2>&1");
+    let output =
+        super::run(&fixture, "rm -r n1; c snapshot restore --replace backup --data n1 --name n1 2>&1");
     assert!(output.contains("authentication is enabled"), "{output}");
     assert!(output.contains("cert secret"), "{output}");
     fixture.cluster.nodes[0].restart().await;

@@ -152,7 +152,7 @@ async fn health_and_the_client_notice_a_second_cluster() {
     second.nodes[0].http().get("/v1/kv/key").expect(404).await;
 
     // It follows a restore, and a client of one URL also follows a wiped server.
-    printed(first.folder(), "", "snapshot restore first.snap --data n1 --name n1").await;
+    printed(first.folder(), "", "snapshot restore --replace first.snap --data n1 --name n1").await;
     start(&mut first).await;
     client.with_deadline(TIMEOUT).kv().put("key", "restored").await.unwrap();
     assert!(client.cluster_identity().unwrap().epoch > before.epoch);

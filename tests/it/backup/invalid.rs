@@ -121,9 +121,9 @@ async fn verify_and_restore_name_what_is_wrong_with_a_file() {
     ] {
         fs::write(folder.join("bad"), bytes).unwrap();
         fails(folder, "", "snapshot verify bad", 1, expected_text).await;
-        fails(folder, "", "snapshot restore bad --data new", 1, expected_text).await;
+        fails(folder, "", "snapshot restore --replace bad --data new", 1, expected_text).await;
     }
-    fails(folder, "", "snapshot restore absent --data new", 1, "No such file").await;
+    fails(folder, "", "snapshot restore --replace absent --data new", 1, "No such file").await;
     assert!(!folder.join("new").exists());
     fails(folder, "", "snapshot verify absent", 1, "No such file").await;
     fails(folder, "", "snapshot verify n1", 1, "directory").await;
@@ -142,8 +142,8 @@ async fn wrong_file_type_error_suggests_the_right_command() {
     .unwrap();
     for (line, expected_text) in [
         ("snapshot verify etcd.db", "`coracle import-etcd"),
-        ("snapshot restore etcd.db --data new", "`coracle import-etcd"),
-        ("snapshot restore n1 --data new", "`coracle recover"),
+        ("snapshot restore --replace etcd.db --data new", "`coracle import-etcd"),
+        ("snapshot restore --replace n1 --data new", "`coracle recover"),
         ("import-etcd ours.snap", "`coracle snapshot restore"),
         ("import-etcd n1", "`coracle recover"),
         ("recover --from ours.snap --data new", "`coracle snapshot restore"),

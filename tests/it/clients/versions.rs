@@ -116,7 +116,7 @@ async fn versions_and_their_policy_are_in_a_backup() {
     let node = &mut scene.cluster.nodes[0];
     node.kill9();
     std::fs::remove_dir_all(node.data()).unwrap();
-    let restore = format!("quiet snapshot restore backup --data {0} --name {0}", node.name);
+    let restore = format!("quiet snapshot restore --replace backup --data {0} --name {0}", node.name);
     prints(&scene, &[(&restore, "")]);
     scene.cluster.nodes[0].restart().await;
     prints(

@@ -24,7 +24,7 @@ async fn a_piped_restore_can_be_repeated_and_keeps_all_previous_data() {
     fs::write(data.join("peer.secret"), "kept").unwrap();
     let piped = |input| {
         let mut command = Command::new(program::path());
-        command.args(["snapshot", "restore", "-", "--in-place", "--data", text(&data)]);
+        command.args(["snapshot", "restore", "--replace", "-", "--in-place", "--data", text(&data)]);
         command.stdin(File::open(input).unwrap()).output().unwrap()
     };
     for round in 1..=2 {
@@ -103,7 +103,9 @@ async fn one_member_is_restored_under_settings_that_both_bootstrap_and_join() {
     let file = save(node, "a.snap");
     node.terminate().await;
     let mut command = Command::new(program::path());
-    command.args(["snapshot", "restore", text(&file), "--in-place"]).env("CORACLE_DATA", node.data());
+    command
+        .args(["snapshot", "restore", "--replace", text(&file), "--in-place"])
+        .env("CORACLE_DATA", node.data());
     command.env("CORACLE_INITIAL_CLUSTER", "n1=a:1,n2=b:1,n3=c:1").env("CORACLE_JOIN", node.url());
     assert!(refusal(&command.output().unwrap()).contains("--alone"));
     result(&command.arg("--alone").output().unwrap());

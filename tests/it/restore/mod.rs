@@ -46,7 +46,8 @@ fn save(node: &Node, name: &str) -> PathBuf {
 
 fn restore(file: &Path, node: &Node, more: &[&str]) -> Output {
     let line = ["snapshot", "restore", text(file), "--data", text(node.data()), "--name", &node.name];
-    coracle(line.iter().chain(more))
+    let purpose = (!more.contains(&"--trial")).then_some(&"--replace");
+    coracle(line.iter().chain(purpose).chain(more))
 }
 
 /// The machine is lost, and another one has its addresses.

@@ -131,27 +131,21 @@ async fn a_trial_at_the_address_of_a_stopped_member_does_not_stop_a_live_cluster
     }
 
     lose(trial);
-    result(&restore(&file, trial, &[]));
+    let undecided = coracle(["snapshot", "restore", text(&file), "--data", text(trial.data())]);
+    let error = String::from_utf8_lossy(&undecided.stderr);
+    for flag in ["--replace", "--trial"] {
+        assert!(error.contains(&format!("--data {} {flag}", text(trial.data()))), "{error}");
+    }
+    assert!(!trial.data().exists());
+
+    result(&restore(&file, trial, &["--trial"]));
     trial.restart().await;
-    for node in &*live {
-        logs(node, "This cluster was serving, so it continues").await;
-    }
-    for node in [&live[0], &*trial] {
-        let metrics = node.http().get("/metrics").expect(200).await.text();
-        let count = metrics.lines().find_map(|line| line.strip_prefix("coracle_restore_conflicts_total "));
-        assert_ne!(count.unwrap(), "0");
-    }
-    wait::until("both have recorded the trial", || async {
-        anyhow::ensure!(live.iter().all(|node| node.data().join("TRIALS").exists()));
-        Ok(())
-    })
-    .await;
     live.iter_mut().for_each(Node::kill9);
     live.iter_mut().for_each(Node::start);
     put(&live[0], "restarted").await;
 
     lose(trial);
-    result(&restore(&file, trial, &["--replace"]));
+    result(&restore(&file, trial, &[]));
     trial.restart().await;
     for node in live {
         stops_as_replaced(node).await;
@@ -185,7 +179,7 @@ async fn a_declared_replacement_stops_only_restores_that_began_before_it() {
 
     // The backup is of the original cluster, so it does not name the recovered one.
     lose(last);
-    result(&restore(&file, last, &["--replace"]));
+    result(&restore(&file, last, &[]));
     last.restart().await;
     for node in [first, joined] {
         stops_as_replaced(node).await;

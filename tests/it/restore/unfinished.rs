@@ -36,7 +36,7 @@ async fn killed_restore_is_reported_by_serve_and_can_be_repeated() {
     cluster.nodes[0].kill9();
     let old = cluster.nodes[0].data();
     let spare = cluster.folder().join("spare");
-    let restoring = ["snapshot", "restore", text(&file), "--name", "n1"];
+    let restoring = ["snapshot", "restore", "--replace", text(&file), "--name", "n1"];
     for (folder, words) in [("restored", &restoring[..]), ("recovered", &["recover", "--from", text(old)])] {
         let folder = cluster.folder().join(folder);
         fs::create_dir(&folder).unwrap();

@@ -55,7 +55,9 @@ async fn data_directories_restores_and_exports_are_private() {
     assert_private(node.data());
 
     open_up(node.data());
-    for (name, line) in [("restored", "snapshot restore all.snap"), ("recovered", "recover --from n1")] {
+    for (name, line) in
+        [("restored", "snapshot restore --replace all.snap"), ("recovered", "recover --from n1")]
+    {
         fs::create_dir(folder.join(name)).unwrap();
         set(&folder.join(name), 0o755);
         run(&folder, &format!("{line} --data {name}"));
@@ -104,7 +106,9 @@ async fn restored_files_belong_to_the_owner_of_their_directory() {
     let folder = cluster.folder().to_owned();
     run(&folder, &format!("-u {} snapshot save a.snap", cluster.nodes[0].url()));
     cluster.nodes[0].terminate().await;
-    for (command, name) in [("snapshot restore a.snap", "restored"), ("recover --from n1", "recovered")] {
+    for (command, name) in
+        [("snapshot restore --replace a.snap", "restored"), ("recover --from n1", "recovered")]
+    {
         let data = folder.join(name);
         fs::create_dir(&data).unwrap();
         if chown(&data, Some(4242), Some(4343)).is_err() {
@@ -137,7 +141,7 @@ async fn root_keeps_or_reports_the_owner_of_its_output() {
     run(folder, &format!("-u {} snapshot save a.snap", node.url()));
     let mut restore = std::process::Command::new(coracle_tests::program::path());
     let output = restore
-        .args(["snapshot", "restore", "a.snap", "--data", "new"])
+        .args(["snapshot", "restore", "--replace", "a.snap", "--data", "new"])
         .current_dir(folder)
         .output()
         .unwrap();

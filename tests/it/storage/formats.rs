@@ -238,7 +238,11 @@ pub async fn verifies_and_restores_backup(release: Release) {
 
     let folder = tempfile::tempdir().expect("a folder");
     let mut node = node_for(&expected, folder.path());
-    snapshot("restore", &backup, &["--name", &node.name, "--data", node.data().to_str().expect("UTF-8")]);
+    snapshot(
+        "restore",
+        &backup,
+        &["--replace", "--name", &node.name, "--data", node.data().to_str().expect("UTF-8")],
+    );
     node.restart().await;
     let answers = expected["answers"].as_object().expect("answers by request");
     let answer = |start: &str| answers.iter().find(|(path, _)| path.starts_with(start)).expect(start);

@@ -381,7 +381,7 @@ async fn recovered_and_restored_nodes_keep_peer_authentication() {
     refuses_to_open_its_port(node, "has used peer authentication").await;
 
     fs::remove_dir_all(node.data()).unwrap();
-    run(&folder, "snapshot restore backup --data n1 --name n1");
+    run(&folder, "snapshot restore --replace backup --data n1 --name n1");
     node.restart().await;
     assert!(secret.exists());
 
@@ -389,7 +389,7 @@ async fn recovered_and_restored_nodes_keep_peer_authentication() {
     fs::remove_dir_all(node.data()).unwrap();
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let members = format!("--initial-cluster n1={},n2=127.0.0.1:1 --epoch {now}", node.peer_address());
-    run(&folder, &format!("snapshot restore backup --data n1 --name n1 {members}"));
+    run(&folder, &format!("snapshot restore --replace backup --data n1 --name n1 {members}"));
     assert!(node.expect_start_failure().await.contains("need a shared peer secret"));
 }
 

@@ -24,13 +24,14 @@ use crate::support::exit::{ERROR, Failure};
 from flags, environment variables and the configuration file. The old cluster's sessions, locks and receipts \
 end, and messages that were in flight are requeued.
 
-Disable the old members first: if a majority of them restarts, it can serve as a second cluster. An old member \
-stops permanently when it connects to the new cluster, unless the old cluster is still serving (see --replace).
+Pass either --replace or --trial. Before you replace a cluster, disable its members: if a majority of them restarts, \
+it can serve as a second cluster until it connects to the new one.
 
 Examples:
-  coracle snapshot restore today.snap --data /var/lib/coracle      one node; others can then --join it
-  coracle snapshot restore today.snap --data /var/lib/coracle --name n1 --epoch 1798200000 \\
-      --initial-cluster n1=10.0.0.1:7071,n2=10.0.0.2:7071,n3=10.0.0.3:7071      on each node, with its name"
+  coracle snapshot restore today.snap --replace --data /var/lib/coracle      one node; others can then --join it
+  coracle snapshot restore today.snap --replace --data /var/lib/coracle --name n1 --epoch 1798200000 \\
+      --initial-cluster n1=10.0.0.1:7071,n2=10.0.0.2:7071,n3=10.0.0.3:7071      on each node, with its name
+  coracle snapshot restore today.snap --trial --data ./trial      a copy to examine"
 )]
 pub struct RestoreArgs {
     /// Backup file from `snapshot save`, or - for standard input
@@ -53,7 +54,7 @@ pub struct RestoreArgs {
     /// Restore even though the settings include `join`; only this node is restored, and the others start empty
     #[arg(long, conflicts_with = "initial_cluster")]
     alone: bool,
-    /// Stop old members that connect to the new cluster, even if their cluster is still serving
+    /// Replace the old cluster: its members stop permanently when they connect to the new one, even if they are serving
     #[arg(long, conflicts_with = "trial")]
     replace: bool,
     #[command(flatten)]
@@ -107,12 +108,8 @@ struct NewClusterArgs {
 }
 
 impl NewClusterArgs {
-    fn into_options(self, is_declared: bool) -> RestoreParameters {
-        let replacement = match (self.trial, is_declared) {
-            (true, _) => Replacement::Trial,
-            (false, true) => Replacement::Declared,
-            (false, false) => Replacement::UnlessServing,
-        };
+    fn into_options(self) -> RestoreParameters {
+        let replacement = if self.trial { Replacement::Trial } else { Replacement::Declared };
         RestoreParameters { epoch: self.epoch, advance: self.advance_counter, replacement }
     }
 }
@@ -128,6 +125,9 @@ fn parse_counter_advance(text: &str) -> Result<(String, i64), &'static str> {
 pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { file, data, name, initial_cluster, cluster_token, config, alone, replace, begin } =
         restore;
+    if !replace && !begin.trial {
+        return Err(undecided(begin.in_place));
+    }
     if file == Path::new("-") && io::stdin().is_terminal() {
         return Err(Failure::Usage(
             "cannot read a snapshot from a terminal: specify a file, or pipe one in".into(),
@@ -150,7 +150,7 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     }
 
     let in_place = begin.in_place;
-    let beginning = begin.into_options(replace);
+    let beginning = begin.into_options();
     let replacement = beginning.replacement;
     let fill = async |data: &Path| {
         let copy = copy_pipe(&file, data)
@@ -176,6 +176,21 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     print_restore_notes(&restored, &others, replacement);
     print_warnings(&restored);
     Ok(())
+}
+
+/// The error for a restore that does not say what it is for. It has the commands to choose from.
+fn undecided(is_in_place: bool) -> Failure {
+    let arguments = std::env::args_os().skip(1).map(|it| quote(&it.to_string_lossy()));
+    let command = format!("coracle {}", arguments.collect::<Vec<_>>().join(" "));
+
+    let mut text = format!(
+        "nothing was restored, because the command needs --replace or --trial\n\
+         To replace the old cluster, and stop its members when they connect to the new one:\n  {command} --replace"
+    );
+    if !is_in_place {
+        text = format!("{text}\nTo make a copy that never stops the old cluster:\n  {command} --trial");
+    }
+    Failure::Usage(text)
 }
 
 /// Loads the node's settings from the flags that are set, the environment and `file`.
@@ -223,7 +238,7 @@ fn copy_pipe(file: &Path, data: &Path) -> io::Result<Option<NamedTempFile>> {
 pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<(), Failure> {
     let data = recover.data.as_ref().unwrap_or(&recover.from);
     let in_place = recover.begin.in_place;
-    let beginning = recover.begin.into_options(true);
+    let beginning = recover.begin.into_options();
     let replacement = beginning.replacement;
     let fill = async |data: &Path| {
         Box::pin(coracle_server::recover(&recover.from, data, recover.without_log, beginning)).await
@@ -273,24 +288,18 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
 }
 
 fn warn_of_old_members(members: &str, replacement: Replacement) {
-    let exception = match replacement {
-        Replacement::Trial => {
-            report!(
-                "coracle: this is a trial copy, which never stops the old cluster. Keep clients of the old cluster away from it"
-            );
-            return;
-        }
-        Replacement::UnlessServing => {
-            ", unless the old cluster is serving at that moment (--replace stops it even then)"
-        }
-        Replacement::Declared => ", even if the old cluster is serving (--trial prevents that)",
-    };
+    if replacement == Replacement::Trial {
+        report!(
+            "coracle: this is a trial copy, which never stops the old cluster. Keep clients of the old cluster away from it"
+        );
+        return;
+    }
 
     report!(
         "coracle: disable {members} before you start the new cluster: if they restart, they can form a majority and serve as a second cluster"
     );
     report!(
-        "coracle: an old member stops permanently if it reaches the new cluster at an old member's peer address, with the same peer secret or CA{exception}"
+        "coracle: an old member stops permanently if it reaches the new cluster at an old member's peer address, with the same peer secret or CA, even if the old cluster is serving (--trial prevents that)"
     );
 }
 
