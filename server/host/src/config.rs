@@ -144,6 +144,8 @@ macro_rules! settings {
             pub budget: MemoryBudget,
             origins: Vec<SettingOrigin>,
             warnings: Vec<String>,
+            /// The warnings about misspelled variables. They prevent a node's first start.
+            pub misspellings: Vec<String>,
         }
 
         /// Every setting, in the order of help and `--print-config`.
@@ -167,6 +169,7 @@ macro_rules! settings {
                     budget: MemoryBudget::of(None),
                     origins: SETTINGS.iter().map(|setting| layers.of(setting.name).origin.clone()).collect(),
                     warnings: Vec::new(),
+                    misspellings: Vec::new(),
                 })
             }
 
@@ -350,6 +353,7 @@ impl Config {
             url.insert_str(0, if config.tls_cert.is_some() { "https://" } else { "http://" });
         }
         config.check()?;
+        config.misspellings.clone_from(&layers.misspellings);
         config.warnings = [
             legacy::warnings(&layers),
             layers.warnings,

@@ -28,6 +28,8 @@ pub enum RunError {
         .0.display()
     )]
     EtcdData(std::path::PathBuf),
+    #[error("refusing to start with an empty data directory, because {0}. Correct or unset the variable")]
+    MisspelledVariable(String),
     #[error("cannot join the cluster: {0}")]
     Join(String),
     #[error("cannot move the files of this removed member aside: {0}")]

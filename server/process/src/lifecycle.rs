@@ -325,6 +325,11 @@ async fn prepare_data_dir(config: &mut Config) -> Result<DataDirState, RunError>
     }
 
     let data_dir = DataDirState::inspect(config);
+    // Without a setting such as `join`, the node would bootstrap a second cluster, or an open one.
+    if let (DataDirState::New, Some(misspelling)) = (&data_dir, config.misspellings.first()) {
+        return Err(RunError::MisspelledVariable(misspelling.clone()));
+    }
+
     auth::resolve_peer_secret(&data_dir, config).map_err(RunError::AuthBootstrap)?;
     auth::peer_port::check(&data_dir, config).await.map_err(RunError::PeerAuth)?;
     Ok(data_dir)

@@ -30,13 +30,15 @@ pub struct Layers {
     /// In the order of [`SETTINGS`].
     given: Vec<RawSetting>,
     pub warnings: Vec<String>,
+    /// The warnings about variables that were certainly meant as settings.
+    pub misspellings: Vec<String>,
 }
 
 impl Layers {
     pub fn defaults() -> Self {
         let given =
             SETTINGS.iter().map(|s| RawSetting { text: s.default.into(), origin: SettingOrigin::Default });
-        Self { given: given.collect(), warnings: Vec::new() }
+        Self { given: given.collect(), warnings: Vec::new(), misspellings: Vec::new() }
     }
 
     pub fn merge(
@@ -68,7 +70,11 @@ impl Layers {
                 Some(index) => {
                     layers.given[index] = RawSetting { text, origin: SettingOrigin::Environment(name) }
                 }
-                None => layers.warnings.extend(suggestions::variable(&name, &text)),
+                None => {
+                    let warning = suggestions::variable(&name, &text);
+                    layers.misspellings.extend(warning.clone().filter(|_| suggestions::is_near_miss(&name)));
+                    layers.warnings.extend(warning);
+                }
             }
         }
 

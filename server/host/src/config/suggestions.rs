@@ -1,6 +1,6 @@
 //! Suggests the closest setting for an unknown file key or environment variable.
 //!
-//! An unknown variable is never an error, because orchestrators add their own.
+//! Orchestrators add their own variables, so an unknown one is an error only if it is a near miss, at a node's first start.
 
 use std::ffi::OsStr;
 
@@ -12,6 +12,9 @@ const CLI_VARIABLES: &str = "URL TIMEOUT TOKEN TOKEN_ USER PASSWORD_ CACERT CERT
 
 /// What other programs call `listen`.
 const LISTEN_SYNONYMS: [&str; 5] = ["port", "host", "bind", "addr", "address"];
+
+/// The similarity of two swapped letters, as in `jion`, or of a missing word, as in `admin_token` and `data_dir`.
+const NEAR_MISS: f64 = 0.89;
 
 fn nearest(name: &str, names: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     let name = name.to_lowercase().replace('-', "_");
@@ -57,9 +60,34 @@ pub fn variable(name: &str, value: &OsStr) -> Option<String> {
     })
 }
 
+/// Returns whether an unknown variable is so close to a setting that it must have been meant as one.
+pub fn is_near_miss(name: &str) -> bool {
+    let name = name.to_lowercase().replace('-', "_");
+    let Some((program, rest)) = name.split_once('_') else { return false };
+    let mut settings = SETTINGS.iter().map(|setting| setting.name).chain(["config"]);
+    program != "etcd" && settings.any(|setting| strsim::jaro_winkler(rest, setting) >= NEAR_MISS)
+}
+
 /// Whether Kubernetes sets this variable for a Service, such as one whose name begins with `coracle` or `etcd`.
 pub fn is_service_link(name: &str, value: &OsStr) -> bool {
     name.contains("_SERVICE_")
         || name.contains("_PORT_")
         || name.ends_with("_PORT") && value.to_string_lossy().contains("://")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_near_miss;
+
+    #[test]
+    fn only_a_variable_that_resembles_a_setting_is_a_near_miss() {
+        for name in
+            ["CORACLE_JION", "coracle_join", "CORACEL_JOIN", "CORACLE_ADMIN_TOKEN", "CORACLE_DATA_DIR"]
+        {
+            assert!(is_near_miss(name), "{name}");
+        }
+        for name in ["CORACLE_VERSION", "CORACLE_HOME", "CORACLE_IMAGE", "CORACLE_CACHE", "ETCD_NAME"] {
+            assert!(!is_near_miss(name), "{name}");
+        }
+    }
 }
