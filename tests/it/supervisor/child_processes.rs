@@ -13,7 +13,7 @@ async fn a_command_that_exits_by_itself_may_leave_processes() {
     fixture.script("leave", LEAVE);
     fixture.run("coracle queue send q x").await;
     let mut steps = Vec::new();
-    for verb in ["lock x", "queue work q --once", "service register web --port 80"] {
+    for verb in ["queue work q --once", "service register web --port 80"] {
         let (mut supervisor, step) = fixture.start_job(&format!("coracle {verb} -- ./leave 'exit 7'")).await;
         assert_eq!(supervisor.code().await, Some(7), "{verb}");
         steps.push(step);
@@ -21,7 +21,46 @@ async fn a_command_that_exits_by_itself_may_leave_processes() {
     let (_watch, step) = fixture.start_job("coracle service watch web --no-retry -- ./leave false").await;
     fixture.has("said", "the command failed").await;
     assert!(!steps.into_iter().chain([step]).any(is_gone));
-    assert_eq!(fixture.read("said").matches("--stop-background").count(), 1, "only the lock warns");
+}
+
+#[tokio::test]
+async fn a_claim_lasts_until_the_background_processes_have_exited() {
+    let fixture = Scene::new().await;
+    fixture.script("leave", LEAVE);
+    let (mut lock, step) = fixture.start_job("coracle lock x -- ./leave 'exit 7'").await;
+    fixture.has("said", "waiting for its background processes").await;
+    fixture.run("! coracle lock x --wait 0 -- true").await;
+
+    fixture.run("touch go").await;
+    assert_eq!(lock.code().await, Some(7));
+    assert!(is_gone(step));
+}
+
+#[tokio::test]
+async fn background_work_that_is_stopped_does_not_count_as_done() {
+    let fixture = Scene::new().await;
+    fixture.script("leave", LEAVE);
+    let (mut lock, step) = fixture.start_job("coracle lock x --grace 100ms -- ./leave true").await;
+    fixture.has("said", "waiting for its background processes").await;
+
+    lock.signal(Signal::TERM);
+    assert_eq!(lock.code().await, Some(143));
+    gone(step).await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_detached_process_keeps_no_claim_and_may_use_huge_pages() {
+    let fixture = Scene::new().await;
+    fixture.script(
+        "detach",
+        "setsid ./step & until [ -s step.pid ]; do sleep 0.05; done; grep THP_ /proc/self/status >inner",
+    );
+    let (mut lock, step) = fixture.start_job("coracle lock x -- ./detach").await;
+    assert_eq!(lock.code().await, Some(0));
+    assert!(!is_gone(step));
+
+    fixture.run("grep THP_ /proc/self/status | cmp - inner").await;
 }
 
 #[tokio::test]

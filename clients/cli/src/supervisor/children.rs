@@ -166,6 +166,10 @@ impl ChildProcess {
         });
     }
 
+    pub fn take_back_terminal(&self) {
+        self.state(|state| state.terminal.as_mut().map(Terminal::take_back));
+    }
+
     /// Resumes the child if it is suspended and `may` returns true. Returns whether the child is running. The lock
     /// prevents the supervisor from being suspended between that check and the resume.
     pub fn resume(&self, may: impl FnOnce() -> bool) -> bool {

@@ -13,7 +13,7 @@ use super::exec_gate::ExecGate;
 use super::process_marker::ProcessMarker;
 use super::running::StopPolicy;
 use super::watchdog::Watchdog;
-use super::{CommandExit, RunLease, RunningCommand, Signal, Signals, executable, signals};
+use super::{Background, CommandExit, RunLease, RunningCommand, Signal, Signals, executable, signals};
 use crate::support::exit::Failure;
 
 const DEFAULT_GRACE: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ impl<'a> SupervisedCommand<'a> {
             lease: None,
             grace: DEFAULT_GRACE,
             mark: ProcessMarker::new(),
-            stops_background: false,
+            background: Background::Leave,
         };
         let mut process = std::process::Command::new(executable::running());
         crate::support::child_env::apply_to(&mut process);
@@ -82,9 +82,9 @@ impl<'a> SupervisedCommand<'a> {
         self
     }
 
-    /// Sets whether the command's background processes are stopped even if it exits by itself.
-    pub fn stop_background(mut self, stops: bool) -> Self {
-        self.rules.stops_background = stops;
+    /// Sets what happens to the command's background processes if it exits by itself.
+    pub fn background(mut self, background: Background) -> Self {
+        self.rules.background = background;
         self
     }
 

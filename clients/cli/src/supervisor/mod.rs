@@ -40,7 +40,7 @@ use crate::support::exit::Failure;
 pub use command::SupervisedCommand;
 pub use lease::RunLease;
 pub use nix::sys::signal::Signal;
-pub use running::{CommandExit, RunningCommand};
+pub use running::{Background, CommandExit, RunningCommand};
 pub use signals::Signals;
 
 /// Runs the exec gate or the watchdog if a supervisor started this process as one, and otherwise returns `None`.

@@ -36,9 +36,10 @@ impl ProcessMarker {
         format!("_SUPERVISED_{:X}", self.id)
     }
 
-    /// Whether any marked process is running.
-    pub fn is_in_use(self) -> bool {
-        self.find().iter().any(|process| !process.is_zombie)
+    /// Returns the marked processes that are running, and have not left this Unix session.
+    pub fn attached_processes(self) -> Vec<i32> {
+        let found = Self { is_leased: false, ..self }.find();
+        found.iter().filter(|process| !process.is_zombie).map(|process| process.pid.as_raw()).collect()
     }
 
     /// Kills all marked processes. Returns whether there were any; they may have just started others.

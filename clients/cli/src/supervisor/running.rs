@@ -33,8 +33,16 @@ pub struct StopPolicy<'a> {
     pub grace: Duration,
     /// Identifies the command's descendants. It is in the environment only for a leased command or a health check.
     pub mark: ProcessMarker,
-    /// Whether background processes are stopped even if the command exits by itself.
-    pub stops_background: bool,
+    pub background: Background,
+}
+
+/// What happens to the background processes of a command that exits by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Background {
+    Leave,
+    /// The command counts as running until they have exited, except for those that have called `setsid`.
+    Await,
+    Stop,
 }
 
 /// The outcome of a supervised command.
@@ -54,11 +62,6 @@ impl CommandExit {
     /// The exit code as a shell reports it: 128 plus the signal number if the command was killed.
     pub fn code(self) -> u8 {
         code(self.status)
-    }
-
-    /// Whether any of the command's background processes is still running.
-    pub fn has_leftovers(self) -> bool {
-        self.group.is_some_and(|group| killpg(group, None).is_ok()) || self.mark.is_in_use()
     }
 
     /// Kills the command's remaining background processes. Call it if the lease turns out to have been lost earlier.
@@ -105,6 +108,7 @@ impl<'a> RunningCommand<'a> {
             is_stop_requested: false,
             kill_at: None,
             verdict,
+            is_awaiting_background: false,
             is_finished: false,
         };
 
@@ -191,6 +195,7 @@ struct SupervisedGroup<'a> {
     kill_at: Option<Instant>,
     /// The most severe action taken so far.
     verdict: LeaseAction,
+    is_awaiting_background: bool,
     is_finished: bool,
 }
 
@@ -209,8 +214,17 @@ impl SupervisedGroup<'_> {
         }
         self.send_sigterm_if_due();
 
-        let status = status?;
-        self.is_finished = (self.has_exited_by_itself(status) && !self.rules.stops_background)
+        let mut status = status?;
+        let has_exited_by_itself = self.has_exited_by_itself(status);
+        if has_exited_by_itself && self.awaits_background(is_empty) {
+            return None;
+        }
+        if !has_exited_by_itself && self.is_awaiting_background {
+            // The command's own status would report unfinished work as done.
+            status = ExitStatus::from_raw(SIGTERM as i32);
+        }
+
+        self.is_finished = (has_exited_by_itself && self.rules.background != Background::Stop)
             || (is_empty && !self.rules.mark.kill())
             || self.killed_for().is_some_and(|time| time > KILL_TIMEOUT);
         if !self.is_finished {
@@ -228,6 +242,24 @@ impl SupervisedGroup<'_> {
             mark: self.rules.mark,
             got_sigterm: self.watchdog.got_sigterm.is_some() || code(status) == 128 + SIGTERM as u8,
         })
+    }
+
+    /// Returns whether background processes keep the exited command from counting as finished, and reports that once.
+    fn awaits_background(&mut self, is_group_empty: bool) -> bool {
+        if self.rules.background != Background::Await || (self.is_awaiting_background && !is_group_empty) {
+            return self.is_awaiting_background;
+        }
+
+        let pids = self.rules.mark.attached_processes();
+        let is_any_left = !is_group_empty || !pids.is_empty();
+        if is_any_left && !std::mem::replace(&mut self.is_awaiting_background, true) {
+            // Ctrl-C must reach the supervisor, because a shell's background processes ignore it.
+            self.child.take_back_terminal();
+            report!(
+                "coracle: the command has exited; waiting for its background processes, which `setsid` would detach pids={pids:?}"
+            );
+        }
+        is_any_left
     }
 
     /// Whether the command exited without being stopped. If so, its background processes may be meant to keep running.

@@ -11,7 +11,7 @@ use futures::{FutureExt, StreamExt};
 use serde::Serialize;
 
 use crate::args::guesses;
-use crate::supervisor::{CommandExit, RunLease, Signal, Signals, SupervisedCommand};
+use crate::supervisor::{Background, CommandExit, RunLease, Signal, Signals, SupervisedCommand};
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
@@ -44,7 +44,7 @@ pub struct ClaimArgs {
     /// Free-form name of this client, visible to clients that inspect the claim [default: host name and process ID]
     #[arg(long, value_name = "TEXT")]
     pub owner: Option<String>,
-    /// Stop the command's background processes before releasing the claim, even if the command exits by itself
+    /// When the command exits, stop its background processes instead of waiting for them
     #[arg(long, requires = "command")]
     pub stop_background: bool,
     /// Command to run while the claim is held; without one, the claim is held until interrupted
@@ -154,13 +154,7 @@ async fn hold_once(
         return Ok(HoldEnd::Lost);
     }
 
-    let end = end?;
-    if end.has_leftovers() {
-        report!(
-            "coracle: warning: the command left background processes, which keep running without the claim; add --stop-background to stop them"
-        );
-    }
-    match end.code() {
+    match end?.code() {
         0 => Ok(HoldEnd::Released),
         code => Err(Failure::Exit(code)),
     }
@@ -253,7 +247,7 @@ async fn run(
         .env(format!("CORACLE_{kind}_SESSION"), guard.session().id().to_string())
         .lease(RunLease { valid_for: &valid_for, ttl: guard.session().ttl(), warning: grace })
         .grace(grace)
-        .stop_background(args.stop_background)
+        .background(if args.stop_background { Background::Stop } else { Background::Await })
         .start()
         .await?;
     Ok(running.wait_forwarding(signals).await)

@@ -14,7 +14,7 @@ use coracle_client::{Barrier, Coracle, Error, Session};
 use futures::StreamExt as _;
 
 use crate::commands::recipes::claim::{grace_period, report_rejected_renewal};
-use crate::supervisor::{CommandExit, RunLease, Signals, SupervisedCommand};
+use crate::supervisor::{Background, CommandExit, RunLease, Signals, SupervisedCommand};
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{CLAIM_LOST, Failure, INTERRUPTED, WAIT_TIMED_OUT};
@@ -212,7 +212,7 @@ async fn work(
     let is_removed = AtomicBool::new(false);
     let valid_for = || if is_removed.load(Ordering::Relaxed) { Duration::ZERO } else { session.valid_for() };
     let lease = RunLease { valid_for: &valid_for, ttl: session.ttl(), warning: grace };
-    let mut running = command.lease(lease).grace(grace).stop_background(true).start().await?;
+    let mut running = command.lease(lease).grace(grace).background(Background::Await).start().await?;
 
     let detect_removal = async {
         // The session holds nothing else. The stream also ends with the session.
