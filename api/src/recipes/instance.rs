@@ -215,8 +215,7 @@ shared_fields! {
         pub items: Vec<InstanceInfo>,
         /// True if no or too few instances were healthy, so that these are only the best available.
         pub degraded: bool,
-        /// A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen, or if
-        /// `zone` or `exclude` looks mistaken.
+        /// A human-readable warning, present if `zone` or `exclude` looks mistaken.
         #[added]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub warning: Option<String>,

@@ -81,8 +81,6 @@ pub struct PickResult {
     pub candidates: Vec<Arc<Candidate>>,
     /// Whether too few instances are healthy, so that unhealthy ones were eligible too.
     pub degraded: bool,
-    /// Whether the weights differ and were ignored, because neither the request nor the service has a strategy.
-    pub ignores_weights: bool,
     /// The cursor for the next pick.
     pub cursor: u64,
 }
@@ -259,10 +257,10 @@ impl Pool {
             }
         };
 
-        let strategy = request.strategy.or(self.settings.strategy);
+        let default = if tier.all.has_unequal_weights() { Strategy::Weighted } else { Strategy::RoundRobin };
         let mut picker = Picker {
             request,
-            strategy: strategy.unwrap_or(Strategy::RoundRobin),
+            strategy: request.strategy.or(self.settings.strategy).unwrap_or(default),
             context,
             slow_start: self.settings.slow_start.0,
             used: 0,
@@ -278,7 +276,6 @@ impl Pool {
         PickResult {
             candidates: picker.candidates,
             degraded: scope.is_degraded(),
-            ignores_weights: strategy.is_none() && tier.all.has_unequal_weights(),
             cursor: context.cursor.wrapping_add(picker.used.max(1)),
         }
     }

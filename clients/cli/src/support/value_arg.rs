@@ -32,9 +32,9 @@ impl ValueArg {
             (None, None) => {
                 let bytes = input::read(input::STDIO_NAME)?;
                 if bytes.is_empty() {
-                    report!(
-                        "coracle: warning: no value was given and standard input is empty, so the value is empty. Pass '' for an empty value, and put -- before a value that looks like an option"
-                    );
+                    return Err(Failure::Usage(
+                        "no value was given, and standard input is empty. Pass '' for an empty value, and put -- before a value that looks like an option".into(),
+                    ));
                 }
                 bytes
             }

@@ -62,18 +62,18 @@ impl Barrier {
     }
 
     /// Leaves a double barrier and waits up to `wait` for the others to leave. If the wait times out, the result is
-    /// `Ok` with [`api::Leaving::inside`] above 0.
+    /// `Ok` with [`api::Leaving::inside`] above 0. Fails with `barrier_broken` if another participant has failed, or was
+    /// removed with its session.
     pub async fn leave(&self, id: &str, wait: Duration) -> Result<api::Leaving, Error> {
         self.leave_and_wait(id, wait, false).await
     }
 
-    /// Like [`Self::leave`], but fails with `barrier_broken` if another participant has failed, or was removed with
-    /// its session. Requires feature level 10.
+    /// Like [`Self::leave`], but also fails if this participant was only waiting to enter.
     pub async fn leave_strict(&self, id: &str, wait: Duration) -> Result<api::Leaving, Error> {
         self.leave_and_wait(id, wait, true).await
     }
 
-    /// Leaves a double barrier as a participant that has not finished its work, so that [`Self::leave_strict`] fails for
+    /// Leaves a double barrier as a participant that has not finished its work, so that [`Self::leave`] fails for
     /// the others. It does not wait for them.
     pub async fn leave_failed(&self, id: &str) -> Result<api::Leaving, Error> {
         self.client.send_cleanup(self.failure_call(id, None)).await?.json()

@@ -235,9 +235,10 @@ params! { struct LeaveParams {
     session: Option<SessionId>,
     wait: Option<Span> = WAIT,
     generation: Option<u64> = GENERATION,
-    /// Once no party is inside, fail with `barrier_broken` if one has failed, or was removed with its session.
-    strict: bool = param().problems(&[ErrorCode::BarrierBroken]),
-    /// The party has not finished its work, so every `strict` leave of this generation fails. Also set it to withdraw a
+    /// Once no party is inside, fail with `barrier_broken` if one has failed, or was removed with its session. That is the
+    /// default for a party that has not failed. With an explicit `true`, a party that was only waiting fails too.
+    strict: Option<bool> = param().problems(&[ErrorCode::BarrierBroken]),
+    /// The party has not finished its work, so the other parties of this generation fail to leave. Also set it to withdraw a
     /// waiting party, which may have just been admitted.
     failed: bool,
     claim: ClaimName,

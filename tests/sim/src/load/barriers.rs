@@ -224,9 +224,14 @@ impl ClaimKind for Barrier {
             let generation = proof.token.map(|token| token.0);
             let leaving =
                 barrier::leave_claim(NAME.into(), id.clone(), Some(proof.session), generation, false)?;
-            let left =
-                barrier::leave(&app, Caller { claim: proof.claim, ..caller }, leaving, wait.into(), false)
-                    .await?;
+            let left = barrier::leave(
+                &app,
+                Caller { claim: proof.claim, ..caller },
+                leaving,
+                wait.into(),
+                Some(false),
+            )
+            .await?;
             match awaited(left).await {
                 // The participant has left, and a retry would get the same error.
                 Err(fault) if matches!(fault.code, ErrorCode::SessionExpired | ErrorCode::ClaimEnded) => {
@@ -323,7 +328,7 @@ mod tests {
                 enter(id).await?;
             }
             let leaving = barrier::leave_claim(NAME.into(), None, Some(ids[0]), None, false)?;
-            let left = barrier::leave(&app, caller.clone(), leaving, wait, false).await?;
+            let left = barrier::leave(&app, caller.clone(), leaving, wait, Some(false)).await?;
             enter(ids[0]).await?;
             Ok(awaited(left).await.err().map(|fault| fault.code))
         };

@@ -26,7 +26,7 @@ pub enum BarrierCommand {
     /// Arrive at a barrier, and wait until all participants have arrived, optionally to run a command
     #[command(after_help = enter::EXAMPLES)]
     Enter(enter::BarrierEnterArgs),
-    /// Leave a double barrier, and wait until all participants have left
+    /// Leave a double barrier, and wait until all participants have left; fail if one of them has failed or crashed
     #[command(after_help = "Example:\n  coracle barrier leave job w1 --wait 10m")]
     Leave {
         /// Name of the barrier
@@ -36,7 +36,7 @@ pub enum BarrierCommand {
         /// How long to wait for the other participants [default: no limit]
         #[arg(long, value_name = "DURATION")]
         wait: Option<Span>,
-        /// Fail if another participant has failed or was removed, for example because it crashed
+        /// Also fail if this participant was only waiting to enter
         #[arg(long)]
         strict: bool,
         /// Report that this participant has not finished its work, and do not wait

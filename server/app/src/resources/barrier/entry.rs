@@ -269,19 +269,21 @@ pub fn leave_claim(
 /// Leaves a double barrier and waits until all parties have left. A party that is still waiting to enter stops waiting.
 ///
 /// # Errors
-/// The party is not at the barrier, or its session ends or the barrier is deleted while it waits for the others. With
-/// `is_strict`, also if it was only waiting to enter, or if another party was removed instead of leaving.
+/// The party is not at the barrier, or its session ends or the barrier is deleted while it waits for the others. Also if
+/// another party has failed or was removed, unless `strict` is false or this party has failed itself. If `strict` is true, also
+/// if the party was only waiting to enter.
 pub async fn leave(
     app: &App,
     caller: Caller,
     claim: barrier::PartyRef,
     wait: Span,
-    is_strict: bool,
+    strict: Option<bool>,
 ) -> Result<Deferred<AppReply<BarrierLeft>>, ApiError> {
-    if is_strict {
+    if strict == Some(true) {
         app.require_rule(FeatureLevel::records_removed_parties, caller.deadline).await?;
     }
 
+    let is_strict = strict.unwrap_or(claim.failed.is_none());
     let name = claim.barrier.clone();
     let id = claim.id.clone();
     let session = claim.session;
@@ -299,7 +301,7 @@ pub async fn leave(
         };
 
     let generation = match done.outcome {
-        Outcome::Withdrawn if is_strict => return Err(not_inside().at_revision(done.revision)),
+        Outcome::Withdrawn if strict == Some(true) => return Err(not_inside().at_revision(done.revision)),
         Outcome::Withdrawn => return Ok(Deferred::Ready(done.map(|_| all_left(None)))),
         Outcome::Left { generation, inside: 0 } => {
             if is_strict {

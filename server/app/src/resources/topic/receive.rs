@@ -442,7 +442,12 @@ impl SubscriptionReceiver {
         let session = match (holds, self.private.as_ref().map(|private| ttl(&private.open))) {
             (None, _) => None,
             (Some(session), Some(ttl)) if !self.replayed && self.waited.is_zero() => Some((session, ttl)),
-            (Some(session), _) => Some((session, self.app.grant_validity(&self.caller, None, session).await)),
+            (Some(session), _) => {
+                // A session that the request names is its client's to renew, also if the deliveries are detached from it.
+                let named = self.detached_from.map_or(Attach::None, Attach::Session);
+                let caller = self.caller.clone().renewing(&named);
+                Some((session, self.app.grant_validity(&caller, None, session).await))
+            }
         };
 
         self.confirm_delivery();

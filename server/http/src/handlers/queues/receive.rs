@@ -185,10 +185,7 @@ fn raw(mut done: AppReply<QueueReceived>, is_once: bool) -> Reply<api::queue::Re
     };
 
     let value = message.value.as_bytes();
-    let batch = done.outcome.batches.remove(&message.id);
-    let lacks_items = batch.is_some() && !is_once;
-    // The items of an acknowledged batch cannot be read later.
-    let mut response = match batch.filter(|_| is_once) {
+    let mut response = match done.outcome.batches.remove(&message.id) {
         Some(items) => Reply::hand_chunked(done.revision, DeferredJson::summary_with_items(value, items)),
         None => respond::raw_value(done.revision, &message.content_type, value).into(),
     };
@@ -217,12 +214,6 @@ fn raw(mut done: AppReply<QueueReceived>, is_once: bool) -> Reply<api::queue::Re
     }
     if let Some(trace) = message.trace {
         add("coracle-traceparent", &crate::response::wire::traceparent(trace));
-    }
-    if lacks_items {
-        add(
-            respond::WARNING.as_str(),
-            "this is only the summary of a batch; receive without format=raw to get its items",
-        );
     }
     for header in &message.headers {
         add(&format!("{}{}", META, header.name), &header.value);

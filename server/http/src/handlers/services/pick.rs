@@ -25,16 +25,13 @@ pub fn routes() -> Routes {
 /// The most instances that one pick can return.
 pub const COUNT_MAX: u64 = 100;
 
-const WEIGHTS_WARNING: &str = "the instances have unequal weights, which the default strategy round_robin ignores; \
-    set the service's strategy, or pick with one";
-
 words!(Strategy {
     "round_robin" => RoundRobin, "random" => Random, "weighted" => Weighted, "least" => Least, "sticky" => Sticky,
 });
 
 params! { struct PickParams {
-    /// The load-balancing strategy. Defaults to the service's `strategy`, or else `round_robin`. `sticky` requires
-    /// `key`.
+    /// The load-balancing strategy. Defaults to the service's `strategy`, or else to `weighted` if the weights
+    /// differ, and `round_robin` if not. `sticky` requires `key`.
     strategy: Option<Strategy>,
     /// With `strategy=sticky`, the same key selects the same instance.
     key: Option<String> = param().requires("strategy=sticky"),
@@ -83,8 +80,7 @@ async fn pick(
     };
 
     Ok(Reply::deferred(deferred, move |(picked, revision): (PickResult, Revision)| {
-        let warning = filter_hints::for_pick(&picked, zone.as_deref(), &exclude)
-            .or_else(|| picked.ignores_weights.then(|| WEIGHTS_WARNING.to_owned()));
+        let warning = filter_hints::for_pick(&picked, zone.as_deref(), &exclude);
         let items = picked.candidates.iter().map(|it| body::instance(&it.id, &it.instance));
         let reply = if format.is_raw() {
             respond::text(revision, items.map(|instance| instance.authority() + "\n").collect()).into()

@@ -45,5 +45,5 @@ pub async fn leave_strictly(scene: &Scene, party: &'static str) {
 
 async fn leave(app: &App, caller: Caller, party: &str, has_failed: bool) -> Result<BarrierLeft, ApiError> {
     let party = app::leave_claim(BARRIER.into(), Some(party.into()), None, None, has_failed)?;
-    Ok(awaited(app::leave(app, caller, party, WAIT.into(), !has_failed).await?).await?.outcome)
+    Ok(awaited(app::leave(app, caller, party, WAIT.into(), None).await?).await?.outcome)
 }
