@@ -16,8 +16,6 @@ pub use self::roles::RoleSpec;
 pub use self::tokens::{LoginInfo, OwnTokenConfig, Rotation, TOKEN_EXPIRES, TokenInfo};
 pub use self::txn::{AuthTxn, AuthTxnResult};
 use crate::Span;
-#[doc(hidden)]
-pub use crate::compat::auth::*;
 
 /// A password or access token. It is redacted in debug output.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

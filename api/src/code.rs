@@ -41,57 +41,58 @@ pub enum Effect {
 #[error("unknown problem code: code={0:?}")]
 pub struct UnknownCode(pub String);
 
-/// Generates an enum of codes from its rows.
-macro_rules! code_enum {
-    ($(#[$attribute:meta])* $Code:ident: $($variant:ident $text:literal $status:literal $retry:ident $effect:ident $title:literal;)*) => {
-        $(#[$attribute])*
+/// Generates [`ErrorCode`] from its rows.
+macro_rules! codes {
+    ($($variant:ident $text:literal $status:literal $retry:ident $effect:ident $title:literal;)*) => {
+        /// Why a request failed. The text form is `snake_case` and the last part of the problem's `type`.
+        #[non_exhaustive]
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-        pub enum $Code {
+        pub enum ErrorCode {
             $(#[doc = $title] $variant,)*
             /// A code from a server newer than this library, or an error from a proxy. A server never sends this value.
             Unrecognised,
         }
 
-        impl $Code {
+        impl ErrorCode {
             /// Every code a server of this version can send.
-            pub const ALL: &[$Code] = &[$($Code::$variant,)*];
+            pub const ALL: &[ErrorCode] = &[$(Self::$variant,)*];
 
             /// Returns the code as it appears in JSON, such as `lock_held`.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
-                match self { $($Code::$variant => $text,)* $Code::Unrecognised => "unrecognised" }
+                match self { $(Self::$variant => $text,)* Self::Unrecognised => "unrecognised" }
             }
 
             /// Returns the HTTP status, which is always in 400..=599.
             #[must_use]
             pub const fn status(self) -> u16 {
-                match self { $($Code::$variant => $status,)* $Code::Unrecognised => 500 }
+                match self { $(Self::$variant => $status,)* Self::Unrecognised => 500 }
             }
 
             /// Returns a short, fixed summary of the error.
             #[must_use]
             pub const fn title(self) -> &'static str {
-                match self { $($Code::$variant => $title,)* $Code::Unrecognised => "Unrecognised problem" }
+                match self { $(Self::$variant => $title,)* Self::Unrecognised => "Unrecognised problem" }
             }
 
             #[must_use]
             pub const fn retry(self) -> Retry {
-                match self { $($Code::$variant => Retry::$retry,)* $Code::Unrecognised => Retry::Never }
+                match self { $(Self::$variant => Retry::$retry,)* Self::Unrecognised => Retry::Never }
             }
 
             #[must_use]
             pub const fn effect(self) -> Effect {
-                match self { $($Code::$variant => Effect::$effect,)* $Code::Unrecognised => Effect::Unknown }
+                match self { $(Self::$variant => Effect::$effect,)* Self::Unrecognised => Effect::Unknown }
             }
         }
 
-        impl fmt::Display for $Code {
+        impl fmt::Display for ErrorCode {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.pad(self.as_str())
             }
         }
 
-        impl FromStr for $Code {
+        impl FromStr for ErrorCode {
             type Err = UnknownCode;
 
             fn from_str(text: &str) -> Result<Self, UnknownCode> {
@@ -103,13 +104,13 @@ macro_rules! code_enum {
             }
         }
 
-        impl Serialize for $Code {
+        impl Serialize for ErrorCode {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.serialize_str(self.as_str())
             }
         }
 
-        impl<'de> Deserialize<'de> for $Code {
+        impl<'de> Deserialize<'de> for ErrorCode {
             /// Deserializes an unknown code from a newer server as `Unrecognised`.
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 let text = std::borrow::Cow::<str>::deserialize(deserializer)?;
@@ -119,25 +120,7 @@ macro_rules! code_enum {
     };
 }
 
-pub(crate) use code_enum;
-
-/// Generates [`ErrorCode`] from all rows. The first group is frozen, because `compat` makes an exhaustive enum of it.
-macro_rules! codes {
-    ([$($frozen:tt)*] [$($added:tt)*]) => {
-        code_enum! {
-            /// Why a request failed. The text form is `snake_case` and the last part of the problem's `type`.
-            #[non_exhaustive]
-            ErrorCode: $($frozen)* $($added)*
-        }
-
-        macro_rules! with_frozen_codes {
-            ($callback:ident) => { $callback! { $($frozen)* } };
-        }
-        pub(crate) use with_frozen_codes;
-    };
-}
-
-codes! {[
+codes! {
     InvalidArgument "invalid_argument" 400 Never None "An argument is invalid";
     UnknownParameter "unknown_parameter" 400 Never None "A parameter is unknown";
     DuplicateKey "duplicate_key" 400 Never None "A transaction changes one key twice";
@@ -220,13 +203,12 @@ codes! {[
     ClaimEnded "claim_ended" 410 AfterReread None "The claim has ended";
     TokenNotFound "token_not_found" 404 AfterChange None "The token does not exist";
     LimitReached "limit_reached" 429 AfterChange None "A limit of the caller's roles was reached";
-] [
     RateNotFound "rate_not_found" 404 AfterChange None "The rate limit is not in use";
     ScheduleNotFound "schedule_not_found" 404 AfterChange None "The schedule does not exist";
     GenerationMismatch "generation_mismatch" 409 AfterReread None "The generation of the barrier queue is not filling";
     SubscriptionForwards "subscription_forwards" 409 AfterChange None "The subscription forwards its messages into a queue";
     SubscriptionNotEmpty "subscription_not_empty" 409 AfterChange None "The new filter would discard messages of the subscription";
-]}
+}
 
 #[cfg(test)]
 mod tests {

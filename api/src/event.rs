@@ -3,75 +3,65 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::shared_fields::shared_fields;
 use crate::types::value::{exact_fields, response_fields};
 use crate::{Instant, Key, Mode, Progress, SessionId, SessionState, Status, Value};
 
-shared_fields! {
-    event_info_fields:
-    /// One change to a key or to another object, such as a lock.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Event"))]
-    #[serde(into = "EventWire", try_from = "EventWire")]
-    #[non_exhaustive]
-    pub struct EventInfo {
-        /// The resource type, such as `kv`, `sessions` or `locks`.
-        #[doc(alias = "resource type")]
-        pub family: String,
-        /// The operation: `put`, `delete`, or one specific to the resource type, such as `acquire`.
-        pub op: String,
-        /// The key. Only present for the resource type `kv`.
-        pub key: Option<Key>,
-        /// The object's name, for all resource types except `kv`.
-        pub name: Option<String>,
-        /// The affected part of the object, such as a message, service instance or group member.
-        pub item: Option<String>,
-        /// The new value, if the event has one.
-        pub value: Option<Value>,
-        /// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
-        pub version: u64,
-        /// The revision of the previous change. It is 0 or absent if the key did not exist.
-        pub previous_revision: u64,
-        /// True if the key did not exist before.
-        pub create: bool,
-        /// Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a key at
-        /// its deadline `expired`; for a removed message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or
-        /// `redriven`; for a returned one `nacked` or `timed_out`. Newer servers may add causes.
-        pub cause: Option<String>,
-        /// The session that the key is attached to, or the session of the holder or waiter.
-        pub session: Option<SessionId>,
-        /// The fencing token, if the event is a grant.
-        pub token: Option<u64>,
-        /// The lock mode, if applicable.
-        pub mode: Option<Mode>,
-        /// Free-form text with which the client identified itself, if any.
-        pub owner: Option<String>,
-        /// The session's state, for an event about a live session.
-        pub state: Option<SessionState>,
-        /// The session's progress, if it reports any.
-        pub progress: Option<Progress>,
-        /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
-        pub traceparent: Option<String>,
-        /// The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
-        /// delivery that another client's request caused, such as a release.
-        #[added]
-        pub principal: Option<String>,
-        /// Why a hold or a barrier was broken, or why a delivery failed.
-        #[added]
-        pub reason: Option<String>,
-        /// The status of a service instance after the event.
-        #[added]
-        pub status: Option<Status>,
-        /// The size in bytes of a value that was left out.
-        #[added]
-        pub size: Option<u64>,
-        /// When the written key expires, if it has a deadline.
-        #[added]
-        pub expires_at: Option<Instant>,
-        /// Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven.
-        #[added]
-        pub origin: Option<Box<MessageOrigin>>,
-    }
+/// One change to a key or to another object, such as a lock.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Event"))]
+#[serde(into = "EventWire", try_from = "EventWire")]
+#[non_exhaustive]
+pub struct EventInfo {
+    /// The resource type, such as `kv`, `sessions` or `locks`.
+    #[doc(alias = "resource type")]
+    pub family: String,
+    /// The operation: `put`, `delete`, or one specific to the resource type, such as `acquire`.
+    pub op: String,
+    /// The key. Only present for the resource type `kv`.
+    pub key: Option<Key>,
+    /// The object's name, for all resource types except `kv`.
+    pub name: Option<String>,
+    /// The affected part of the object, such as a message, service instance or group member.
+    pub item: Option<String>,
+    /// The new value, if the event has one.
+    pub value: Option<Value>,
+    /// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
+    pub version: u64,
+    /// The revision of the previous change. It is 0 or absent if the key did not exist.
+    pub previous_revision: u64,
+    /// True if the key did not exist before.
+    pub create: bool,
+    /// Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a key at
+    /// its deadline `expired`; for a removed message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or
+    /// `redriven`; for a returned one `nacked` or `timed_out`. Newer servers may add causes.
+    pub cause: Option<String>,
+    /// The session that the key is attached to, or the session of the holder or waiter.
+    pub session: Option<SessionId>,
+    /// The fencing token, if the event is a grant.
+    pub token: Option<u64>,
+    /// The lock mode, if applicable.
+    pub mode: Option<Mode>,
+    /// Free-form text with which the client identified itself, if any.
+    pub owner: Option<String>,
+    /// The session's state, for an event about a live session.
+    pub state: Option<SessionState>,
+    /// The session's progress, if it reports any.
+    pub progress: Option<Progress>,
+    /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
+    pub traceparent: Option<String>,
+    /// The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
+    /// delivery that another client's request caused, such as a release.
+    pub principal: Option<String>,
+    /// Why a hold or a barrier was broken, or why a delivery failed.
+    pub reason: Option<String>,
+    /// The status of a service instance after the event.
+    pub status: Option<Status>,
+    /// The size in bytes of a value that was left out.
+    pub size: Option<u64>,
+    /// When the written key expires, if it has a deadline.
+    pub expires_at: Option<Instant>,
+    /// Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven.
+    pub origin: Option<Box<MessageOrigin>>,
 }
 
 /// Where a message was before it entered its queue.

@@ -3,8 +3,6 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::compat::same_schema;
-use crate::shared_fields::shared_fields;
 use crate::types::value::{exact_fields, response_fields};
 use crate::{Instant, Key, SessionId, Span, Value};
 
@@ -84,41 +82,47 @@ impl TryFrom<EntryWire> for Entry {
     }
 }
 
-shared_fields! {
-    listed_entry_fields:
-    /// An [`Entry`] with its deadline. In a list, the size can stand in for the value.
-    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(into = "EntryWire", try_from = "EntryWire")]
-    #[non_exhaustive]
-    pub struct ListedEntry {
-        /// The key.
-        pub key: Key,
-        /// The value. Absent with `keys_only`.
-        pub value: Option<Value>,
-        /// The size of the value in bytes. Only present in a list with `keys_only`.
-        #[added]
-        pub size: Option<u64>,
-        /// The revision at which the key was created.
-        pub create_revision: u64,
-        /// The revision at which the key was last changed.
-        pub mod_revision: u64,
-        /// The number of writes to the key since it was created, starting at 1.
-        pub version: u64,
-        /// The session that the key is attached to, if any.
-        pub session: Option<SessionId>,
-        /// When the key expires, if it has a deadline.
-        #[added]
-        pub expires_at: Option<Instant>,
-    }
+/// An [`Entry`] with its deadline. In a list, the size can stand in for the value.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "EntryWire", try_from = "EntryWire")]
+#[non_exhaustive]
+pub struct ListedEntry {
+    /// The key.
+    pub key: Key,
+    /// The value. Absent with `keys_only`.
+    pub value: Option<Value>,
+    /// The size of the value in bytes. Only present in a list with `keys_only`.
+    pub size: Option<u64>,
+    /// The revision at which the key was created.
+    pub create_revision: u64,
+    /// The revision at which the key was last changed.
+    pub mod_revision: u64,
+    /// The number of writes to the key since it was created, starting at 1.
+    pub version: u64,
+    /// The session that the key is attached to, if any.
+    pub session: Option<SessionId>,
+    /// When the key expires, if it has a deadline.
+    pub expires_at: Option<Instant>,
 }
 
-listed_entry_fields!({
-    /// A key with its value and revisions, as returned by a read with `format=json`.
-    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-    #[serde(into = "EntryWire", try_from = "EntryWire")]
-    pub struct Entry
-});
+/// A key with its value and revisions, as returned by a read with `format=json`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(into = "EntryWire", try_from = "EntryWire")]
+pub struct Entry {
+    /// The key.
+    pub key: Key,
+    /// The value. Absent with `keys_only`.
+    pub value: Option<Value>,
+    /// The revision at which the key was created.
+    pub create_revision: u64,
+    /// The revision at which the key was last changed.
+    pub mod_revision: u64,
+    /// The number of writes to the key since it was created, starting at 1.
+    pub version: u64,
+    /// The session that the key is attached to, if any.
+    pub session: Option<SessionId>,
+}
 
 impl From<Entry> for ListedEntry {
     fn from(Entry { key, value, create_revision, mod_revision, version, session }: Entry) -> Self {
@@ -183,35 +187,31 @@ impl TryFrom<PrefixWire> for Prefix {
     }
 }
 
-shared_fields! {
-    kv_page_fields:
-    /// One page of keys, in the requested order.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "KvList"))]
-    #[non_exhaustive]
-    pub struct KvPage {
-        /// The keys of this page. Empty with `count_only`. With `contains`, a page can be short or empty even if it is not
-        /// the last one.
-        #[cfg_attr(feature = "schema", schemars(with = "Vec<Entry>"))]
-        pub items: Vec<ListedEntry>,
-        /// The common prefixes, if the request had a `delimiter`. They count toward `limit`, and are paged together with
-        /// `items` in key order.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub prefixes: Vec<Prefix>,
-        /// The number of keys. Only present with `count_only`. It covers the whole range, unless `contains` is given and
-        /// there is a `next_cursor`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub count: Option<u64>,
-        /// The number of keys that were examined for this page. Only present with `contains` or `count_only`.
-        #[added]
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub scanned: Option<u64>,
-        /// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
-        #[serde(default)]
-        pub next_cursor: Option<String>,
-        /// The revision at which the request was applied or read.
-        pub revision: u64,
-    }
+/// One page of keys, in the requested order.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "KvList"))]
+#[non_exhaustive]
+pub struct KvPage {
+    /// The keys of this page. Empty with `count_only`. With `contains`, a page can be short or empty even if it is not
+    /// the last one.
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<Entry>"))]
+    pub items: Vec<ListedEntry>,
+    /// The common prefixes, if the request had a `delimiter`. They count toward `limit`, and are paged together with
+    /// `items` in key order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub prefixes: Vec<Prefix>,
+    /// The number of keys. Only present with `count_only`. It covers the whole range, unless `contains` is given and
+    /// there is a `next_cursor`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// The number of keys that were examined for this page. Only present with `contains` or `count_only`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scanned: Option<u64>,
+    /// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
+    #[serde(default)]
+    pub next_cursor: Option<String>,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
 }
 
 /// One retained version of a key.
@@ -306,31 +306,48 @@ impl TryFrom<PutWire> for Put {
     }
 }
 
-shared_fields! {
-    delete_result_fields:
-    /// Response to deleting a key or a range of keys.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Deleted"))]
-    #[non_exhaustive]
-    pub struct DeleteResult {
-        /// The number of keys deleted. It is always 1 if the caller lacks permission to read the key.
-        pub deleted: u64,
-        /// The revision at which the request was applied or read.
-        pub revision: u64,
-        /// The deleted entry. Only present when a single key is deleted with `return=previous`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub previous: Option<Entry>,
-        /// After a cancellation, the number of messages with the `dedup_id` that are left and may still run. They are in
-        /// flight, or beyond the 1,000 that one request removes. Absent below feature level 11, and for other requests.
-        #[added]
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub remaining: Option<u64>,
-    }
+/// Response to deleting a key or a range of keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Deleted"))]
+#[non_exhaustive]
+pub struct DeleteResult {
+    /// The number of keys deleted. It is always 1 if the caller lacks permission to read the key.
+    pub deleted: u64,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
+    /// The deleted entry. Only present when a single key is deleted with `return=previous`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Entry>,
+    /// After a cancellation, the number of messages with the `dedup_id` that are left and may still run. They are in
+    /// flight, or beyond the 1,000 that one request removes. Absent below feature level 11, and for other requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remaining: Option<u64>,
 }
 
-delete_result_fields!({
-    /// Response to a delete. Only the [`DeleteResult`] of a cancellation has more.
-    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct Deleted
-});
-same_schema!(Deleted, DeleteResult);
+/// Response to a delete. Only the [`DeleteResult`] of a cancellation has more.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deleted {
+    /// The number of keys deleted. It is always 1 if the caller lacks permission to read the key.
+    pub deleted: u64,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
+    /// The deleted entry. Only present when a single key is deleted with `return=previous`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Entry>,
+}
+
+/// Both types are one schema in the OpenAPI document.
+#[cfg(feature = "schema")]
+impl schemars::JsonSchema for Deleted {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        DeleteResult::schema_name()
+    }
+
+    fn schema_id() -> std::borrow::Cow<'static, str> {
+        DeleteResult::schema_id()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        DeleteResult::json_schema(generator)
+    }
+}

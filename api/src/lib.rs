@@ -11,8 +11,6 @@ mod changes;
 mod cluster;
 mod cluster_status;
 mod code;
-#[doc(hidden)]
-mod compat;
 mod decimal;
 mod event;
 mod frame;
@@ -28,7 +26,6 @@ mod recipes;
 #[cfg(feature = "schema")]
 pub mod schema;
 mod session;
-mod shared_fields;
 mod size;
 mod span;
 mod summary;
@@ -43,14 +40,12 @@ pub use cluster::{
 };
 pub use cluster_status::{ClusterInfo, HistoryStatus, SettingsInfo, SettingsUpdate};
 pub use code::{Effect, ErrorCode, Retry, UnknownCode};
-#[doc(hidden)]
-pub use compat::*;
 pub use event::{EventInfo, MessageOrigin};
 pub use frame::{ByeReason, WatchFrame};
 pub use history::{History, HistoryEvent};
 pub use kv::{DeleteResult, Deleted, Entry, KvHistory, KvPage, KvVersion, ListedEntry, Prefix, Put};
 pub use limits::ServerLimits;
-pub use page::ResultPage;
+pub use page::{Page, ResultPage};
 pub use problem::{InvalidField, PROBLEM_JSON, Problem};
 pub use recipes::barrier::{
     Barrier, BarrierConfig, BarrierKind, Entered, Entering, Gate, Leaving, NewBarrier, Party,

@@ -5,6 +5,20 @@ use serde::{Deserialize, Serialize};
 /// One page of a list, at one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}Page"))]
+pub struct Page<T> {
+    /// The items of this page.
+    pub items: Vec<T>,
+    /// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
+    #[serde(default = "none")]
+    pub next_cursor: Option<String>,
+    /// The revision at which all pages of this list are read.
+    pub revision: u64,
+}
+
+/// One page of a list, at one revision.
+// Unlike `Page`, this is for the lists that have filters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}Page"))]
 #[non_exhaustive]
 pub struct ResultPage<T> {
     /// The items of this page. A filtered page can be short or empty even if it is not the last one.
@@ -32,6 +46,6 @@ impl<T> ResultPage<T> {
 }
 
 // A plain `#[serde(default)]` would require `T: Default`.
-pub(crate) fn none() -> Option<String> {
+fn none() -> Option<String> {
     None
 }

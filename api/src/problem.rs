@@ -6,7 +6,7 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use crate::{Code, Effect, ErrorCode, Retry};
+use crate::{Effect, ErrorCode, Retry};
 
 /// Media type of a [`Problem`].
 pub const PROBLEM_JSON: &str = "application/problem+json";
@@ -18,9 +18,8 @@ pub const PROBLEM_JSON: &str = "application/problem+json";
 #[derive(Debug, Clone, PartialEq)]
 #[doc(alias("error response", "ApiError"))]
 pub struct Problem {
-    /// Superseded by [`Self::error_code`]. A code that the frozen enum lacks is in `extra`.
-    #[doc(hidden)]
-    pub code: Code,
+    /// The code that identifies the error. For one that this version does not know, see [`Self::code_name`].
+    pub code: ErrorCode,
     /// HTTP status, 400..=599.
     pub status: u16,
     /// A short, fixed summary of the code.
@@ -57,10 +56,8 @@ impl Problem {
     /// Creates a problem with the status, title, retry advice and effect of `code`.
     #[must_use]
     pub fn from_code(code: ErrorCode, detail: impl Into<String>) -> Self {
-        let released = code.as_str().parse().unwrap_or(Code::Unrecognised);
-        let is_newer = ErrorCode::from(released) != code;
         Self {
-            code: released,
+            code,
             status: code.status(),
             title: code.title().to_owned(),
             retry: code.retry(),
@@ -68,7 +65,7 @@ impl Problem {
             detail: detail.into(),
             instance: None,
             revision: None,
-            extra: is_newer.then(|| ("code".to_owned(), code.as_str().into())).into_iter().collect(),
+            extra: Map::new(),
         }
     }
 
@@ -108,7 +105,7 @@ impl Problem {
     #[must_use]
     pub fn code_name(&self) -> &str {
         match (self.code, self.extra.get("code")) {
-            (Code::Unrecognised, Some(Value::String(name))) => name,
+            (ErrorCode::Unrecognised, Some(Value::String(name))) => name,
             (code, _) => code.as_str(),
         }
     }
@@ -116,10 +113,7 @@ impl Problem {
     /// Returns the code that identifies the error.
     #[must_use]
     pub fn error_code(&self) -> ErrorCode {
-        match self.code {
-            Code::Unrecognised => self.code_name().parse().unwrap_or(ErrorCode::Unrecognised),
-            code => code.into(),
-        }
+        self.code
     }
 
     /// Returns the problem's `type`, such as `/problems/lock_held`.
@@ -146,11 +140,11 @@ impl Problem {
 
     fn from_fields(status: u16, mut fields: Map<String, Value>) -> Self {
         let named = fields.get("code").and_then(Value::as_str).unwrap_or_default().to_owned();
-        let code = named.parse().unwrap_or(Code::Unrecognised);
-        let mut problem = Self::from_code(code.into(), "");
+        let code = named.parse().unwrap_or(ErrorCode::Unrecognised);
+        let mut problem = Self::from_code(code, "");
         problem.status =
             fields.get("status").and_then(Value::as_u64).and_then(|s| s.try_into().ok()).unwrap_or(status);
-        if code == Code::Unrecognised {
+        if code == ErrorCode::Unrecognised {
             (problem.retry, problem.effect) = implied_by_status(problem.status);
         }
 
@@ -170,7 +164,7 @@ impl Problem {
 
         // Keep an unknown code among the extra fields, where `code_name` finds it.
         fields.retain(|name, _| {
-            !STANDARD_FIELDS.contains(&name.as_str()) || (name == "code" && code == Code::Unrecognised)
+            !STANDARD_FIELDS.contains(&name.as_str()) || (name == "code" && code == ErrorCode::Unrecognised)
         });
         problem.extra = fields;
         problem
@@ -243,7 +237,7 @@ mod tests {
 
     #[test]
     fn serializes_all_fields_in_order() {
-        let mut problem = Problem::new(Code::LockHeld, "lock=deploy held by ci-7 for 41s, 2 waiting")
+        let mut problem = Problem::new(ErrorCode::LockHeld, "lock=deploy held by ci-7 for 41s, 2 waiting")
             .at_revision(842)
             .with("position", 3)
             .with("status", "a standard member cannot be smuggled in");
@@ -269,39 +263,31 @@ mod tests {
     fn an_unknown_code_survives_parsing_and_serializing() {
         let body = r#"{"type":"/problems/of_the_future","title":"New","status":409,"code":"of_the_future","retry":"other_node","effect":"unknown","detail":"x=1","x":1}"#;
         let problem = Problem::parse(409, body.as_bytes());
-        assert_eq!((problem.code, problem.code_name()), (Code::Unrecognised, "of_the_future"));
+        assert_eq!((problem.code, problem.code_name()), (ErrorCode::Unrecognised, "of_the_future"));
         assert_eq!((problem.status, problem.retry, problem.effect), (409, Retry::OtherNode, Effect::Unknown));
         assert_eq!(serde_json::to_string(&problem).unwrap(), body);
 
-        assert_eq!(Problem::new(Code::LockHeld, "").code_name(), "lock_held");
+        assert_eq!(Problem::from_code(ErrorCode::LockHeld, "").code_name(), "lock_held");
         assert_eq!(Problem::parse(502, br#"{"code":7}"#).code_name(), "unrecognised");
-    }
-
-    #[test]
-    fn a_code_of_the_successor_equals_its_parsed_form() {
-        let problem = Problem::from_code(ErrorCode::ScheduleNotFound, "schedule=nightly");
-        assert_eq!((problem.code, problem.error_code()), (Code::Unrecognised, ErrorCode::ScheduleNotFound));
-        assert_eq!((problem.status, problem.retry), (404, Retry::AfterChange));
-        assert_eq!(Problem::parse(404, &serde_json::to_vec(&problem).unwrap()), problem);
     }
 
     #[test]
     fn parses_leniently() {
         let newer = Problem::parse(409, br#"{"code":"of_the_future","detail":"x=1","shade":"blue"}"#);
-        assert_eq!((newer.code, newer.status, newer.retry), (Code::Unrecognised, 409, Retry::Never));
+        assert_eq!((newer.code, newer.status, newer.retry), (ErrorCode::Unrecognised, 409, Retry::Never));
         assert_eq!(newer.extra["shade"], json!("blue"));
         assert_eq!(newer.to_string(), "of_the_future: x=1");
 
         let odd = Problem::parse(409, br#"{"code":"lock_held","retry":7,"title":null,"revision":"x"}"#);
         assert_eq!(
             (odd.code, odd.retry, odd.title.as_str()),
-            (Code::LockHeld, Retry::AfterChange, "Lock is not free")
+            (ErrorCode::LockHeld, Retry::AfterChange, "Lock is not free")
         );
 
         let proxy = Problem::parse(502, b"<html>Bad Gateway</html>");
         assert_eq!(
             (proxy.code, proxy.retry, proxy.effect),
-            (Code::Unrecognised, Retry::OtherNode, Effect::Unknown)
+            (ErrorCode::Unrecognised, Retry::OtherNode, Effect::Unknown)
         );
         assert_eq!(proxy.detail, r#"status=502 body="<html>Bad Gateway</html>""#);
 

@@ -1,9 +1,9 @@
 //! Request and response bodies for queues: configuration, status and the results of operations.
 
 mod barrier;
-pub(crate) mod flow;
+mod flow;
 mod message;
-pub(crate) mod status;
+mod status;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,9 +12,6 @@ pub use flow::{QueueDedup, QueueFlow, QueueOrder, QueueSpec, WaitingFor};
 pub use message::{DeadLetter, Message, MessageInfo, MessageRole, MessageState, Send, SendMany};
 pub use status::{ConsumerInfo, QueueInfo, Source, Sources, Totals};
 
-#[doc(hidden)]
-pub use crate::compat::queue::*;
-use crate::shared_fields::shared_fields;
 use crate::{ReceiptResult, SessionId, Span};
 
 /// The order in which a queue delivers messages. The default is `fifo`.
@@ -119,63 +116,58 @@ pub enum SentOneOrMany {
     Many(SentMany),
 }
 
-shared_fields! {
-    received_batch_fields:
-    /// Response to a receive.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueReceived"))]
-    #[non_exhaustive]
-    pub struct ReceivedBatch {
-        /// The delivered messages. Empty if none were available.
-        #[cfg_attr(feature = "schema", schemars(with = "Vec<Message>"))]
-        pub items: Vec<MessageInfo>,
-        /// The results for the request's `acks`.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub acks: Vec<ReceiptResult>,
-        /// The session that the deliveries are attached to, if any.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub session: Option<SessionId>,
-        /// Time until `session` expires unless it is renewed. Absent if there is no session.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub valid_for: Option<Span>,
-        /// The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub generation: Option<u64>,
-        /// True if the generation has more items, which happens only on a server before 0.1.6. Read them from
-        /// `GET /v1/queues/{name}/messages?generation=N`.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        pub more: bool,
-        /// The revision at which the request was applied or read.
-        pub revision: u64,
-    }
+/// Response to a receive.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueReceived"))]
+#[non_exhaustive]
+pub struct ReceivedBatch {
+    /// The delivered messages. Empty if none were available.
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<Message>"))]
+    pub items: Vec<MessageInfo>,
+    /// The results for the request's `acks`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acks: Vec<ReceiptResult>,
+    /// The session that the deliveries are attached to, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<SessionId>,
+    /// Time until `session` expires unless it is renewed. Absent if there is no session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_for: Option<Span>,
+    /// The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
+    /// True if the generation has more items, which happens only on a server before 0.1.6. Read them from
+    /// `GET /v1/queues/{name}/messages?generation=N`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
 }
 
-shared_fields! {
-    redrive_result_fields:
-    /// Response to a redrive of chosen messages.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueCount"))]
-    #[cfg_attr(feature = "schema", schemars(description = "Response to a purge or redrive."))]
-    #[non_exhaustive]
-    pub struct RedriveResult {
-        /// The number of messages affected.
-        pub count: u64,
-        /// The revision at which the request was applied or read.
-        pub revision: u64,
-        /// The messages that a redrive named with `id` but did not move. Absent if there are none.
-        #[added]
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub skipped: Vec<Skipped>,
-    }
+/// Response to a redrive of chosen messages.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueCount"))]
+#[cfg_attr(feature = "schema", schemars(description = "Response to a purge or redrive."))]
+#[non_exhaustive]
+pub struct RedriveResult {
+    /// The number of messages affected.
+    pub count: u64,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
+    /// The messages that a redrive named with `id` but did not move. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<Skipped>,
 }
 
-redrive_result_fields!({
-    /// Response to a purge or redrive.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-    #[cfg_attr(feature = "schema", schemars(rename = "QueueCount"))]
-    pub struct Count
-});
+/// Response to a purge or redrive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueCount"))]
+pub struct Count {
+    /// The number of messages affected.
+    pub count: u64,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
+}
 
 /// A message that a redrive named but did not move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

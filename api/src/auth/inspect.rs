@@ -4,42 +4,34 @@ use serde::{Deserialize, Serialize};
 
 use super::Limits;
 use crate::Instant;
-use crate::shared_fields::shared_fields;
 
-shared_fields! {
-    caller_info_fields:
-    /// The caller's identity and permissions.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Me"))]
-    #[non_exhaustive]
-    pub struct CallerInfo {
-        /// The authenticated principal, such as `user:ann` or `token:ci`. It can be `anonymous` if authentication is
-        /// disabled.
-        pub principal: String,
-        /// Whether authentication is enabled.
-        #[doc(alias = "auth enabled")]
-        pub closed: bool,
-        /// The names of the principal's roles.
-        pub roles: Vec<String>,
-        /// The permission rules of all those roles.
-        pub allow: Vec<String>,
-        /// The rules of `allow` as data. A rule whose name is not valid UTF-8 appears only in `allow`.
-        #[added]
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub rules: Option<Vec<Rule>>,
-        /// Whether the principal is an administrator, which means that it has the rule `admin *`.
-        #[added]
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        pub admin: bool,
-        /// The name of the request's token. Absent for a login, a password or a certificate.
-        #[added]
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub token_name: Option<String>,
-        /// When the request's token or login expires. Absent if the credential does not expire.
-        #[added]
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub expires: Option<Instant>,
-    }
+/// The caller's identity and permissions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Me"))]
+#[non_exhaustive]
+pub struct CallerInfo {
+    /// The authenticated principal, such as `user:ann` or `token:ci`. It can be `anonymous` if authentication is
+    /// disabled.
+    pub principal: String,
+    /// Whether authentication is enabled.
+    #[doc(alias = "auth enabled")]
+    pub closed: bool,
+    /// The names of the principal's roles.
+    pub roles: Vec<String>,
+    /// The permission rules of all those roles.
+    pub allow: Vec<String>,
+    /// The rules of `allow` as data. A rule whose name is not valid UTF-8 appears only in `allow`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Vec<Rule>>,
+    /// Whether the principal is an administrator, which means that it has the rule `admin *`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub admin: bool,
+    /// The name of the request's token. Absent for a login, a password or a certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_name: Option<String>,
+    /// When the request's token or login expires. Absent if the credential does not expire.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Instant>,
 }
 
 /// A permission rule. It has exactly one of `name`, `prefix` and `start`, none of which is percent-encoded.
@@ -66,34 +58,29 @@ pub struct Rule {
     pub end: Option<String>,
 }
 
-shared_fields! {
-    role_info_fields:
-    /// A role: a named set of permission rules and limits.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthRole"))]
-    #[non_exhaustive]
-    pub struct RoleInfo {
-        /// The role's name.
-        pub name: String,
-        /// Permission rules, such as `write locks/team-a.*`.
-        pub allow: Vec<String>,
-        /// Resource limits for the principals that have this role.
-        #[serde(deserialize_with = "crate::known_fields::deserialize")]
-        pub limits: Limits,
-        /// Maximum bytes per second that all principals of this role together may write. Absent if there is no limit.
-        #[added]
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub write_rate: Option<u64>,
-        /// The current usage that counts toward `limits.bytes`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub bytes: Option<u64>,
-        /// The revision at which the role was last changed.
-        pub revision: u64,
-        /// Explanations of rules that are valid, but probably mistyped.
-        #[added]
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub warnings: Vec<String>,
-    }
+/// A role: a named set of permission rules and limits.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthRole"))]
+#[non_exhaustive]
+pub struct RoleInfo {
+    /// The role's name.
+    pub name: String,
+    /// Permission rules, such as `write locks/team-a.*`.
+    pub allow: Vec<String>,
+    /// Resource limits for the principals that have this role.
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
+    pub limits: Limits,
+    /// Maximum bytes per second that all principals of this role together may write. Absent if there is no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_rate: Option<u64>,
+    /// The current usage that counts toward `limits.bytes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+    /// The revision at which the role was last changed.
+    pub revision: u64,
+    /// Explanations of rules that are valid, but probably mistyped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Response of `DELETE /v1/auth/roles/{name}`.

@@ -3,50 +3,43 @@
 use serde::{Deserialize, Serialize};
 
 use super::Secret;
-use crate::shared_fields::shared_fields;
 use crate::{Instant, Span};
 
 /// The response header that gives the expiry time of the request's token, once that is near or the token was rotated.
 pub const TOKEN_EXPIRES: &str = "coracle-token-expires";
 
-shared_fields! {
-    token_info_fields:
-    /// An access token.
-    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Token"))]
-    #[non_exhaustive]
-    pub struct TokenInfo {
-        /// The token's name.
-        pub name: String,
-        /// The secret. Only the response that creates or rotates the token has it: the cluster stores a hash.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub token: Option<Secret>,
-        /// The names of the token's own roles.
-        pub roles: Vec<String>,
-        /// The user that the token acts as. Absent if the token has its own roles.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub user: Option<String>,
-        /// When the token's lifetime started.
-        #[doc(alias = "created")]
-        pub made: Instant,
-        /// When the token expires. Absent for a permanent token.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub expires: Option<Instant>,
-        /// The revision at which the token was last changed.
-        pub revision: u64,
-        /// Whether its user created it for itself. Changing the user's password revokes such a token.
-        #[added]
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        pub self_issued: bool,
-        /// During the overlap after a rotation: when the previous secret stops being accepted.
-        #[added]
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub previous_expires: Option<Instant>,
-        /// The time of the last request with this token that the responding node has seen since it started.
-        #[added]
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub last_used: Option<Instant>,
-    }
+/// An access token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Token"))]
+#[non_exhaustive]
+pub struct TokenInfo {
+    /// The token's name.
+    pub name: String,
+    /// The secret. Only the response that creates or rotates the token has it: the cluster stores a hash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<Secret>,
+    /// The names of the token's own roles.
+    pub roles: Vec<String>,
+    /// The user that the token acts as. Absent if the token has its own roles.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// When the token's lifetime started.
+    #[doc(alias = "created")]
+    pub made: Instant,
+    /// When the token expires. Absent for a permanent token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Instant>,
+    /// The revision at which the token was last changed.
+    pub revision: u64,
+    /// Whether its user created it for itself. Changing the user's password revokes such a token.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub self_issued: bool,
+    /// During the overlap after a rotation: when the previous secret stops being accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_expires: Option<Instant>,
+    /// The time of the last request with this token that the responding node has seen since it started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_used: Option<Instant>,
 }
 
 impl TokenInfo {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::shared_fields::shared_fields;
 use crate::{Instant, Span};
 
 /// A number from 0 to 1 with three decimal places, such as a load or a threshold.
@@ -160,67 +159,59 @@ impl DefaultStrategy {
     }
 }
 
-shared_fields! {
-    service_spec_fields:
-    /// A service's configuration, and the body of `PUT /v1/services/{service}`. An omitted setting keeps its value, and
-    /// `null` returns it to its default.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ServiceConfig"))]
-    #[serde(deny_unknown_fields, default)]
-    #[non_exhaustive]
-    pub struct ServiceSpec {
-        /// If the healthy fraction of the instances is below this threshold, all instances are returned. The default of 0
-        /// disables this.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub protect: Option<Ratio>,
-        /// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is 60
-        /// seconds.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub deregister_after: Option<Span>,
-        /// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub slow_start: Option<Span>,
-        /// The number of consecutive reported errors that eject an instance. The default is 2, and 0 disables ejection.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub eject_errors: Option<u16>,
-        /// How long an ejection lasts. The default is 30 seconds.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub eject_for: Option<Span>,
-        /// The strategy of picks that name none.
-        #[added]
-        #[serde(skip_serializing_if = "Option::is_none")]
-        #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
-        pub strategy: Option<DefaultStrategy>,
-    }
+/// A service's configuration, and the body of `PUT /v1/services/{service}`. An omitted setting keeps its value, and
+/// `null` returns it to its default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ServiceConfig"))]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct ServiceSpec {
+    /// If the healthy fraction of the instances is below this threshold, all instances are returned. The default of 0
+    /// disables this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protect: Option<Ratio>,
+    /// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is 60
+    /// seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deregister_after: Option<Span>,
+    /// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slow_start: Option<Span>,
+    /// The number of consecutive reported errors that eject an instance. The default is 2, and 0 disables ejection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eject_errors: Option<u16>,
+    /// How long an ejection lasts. The default is 30 seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eject_for: Option<Span>,
+    /// The strategy of picks that name none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
+    pub strategy: Option<DefaultStrategy>,
 }
 
-shared_fields! {
-    service_info_fields:
-    /// A summary of a service, as returned in a list of services.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Service"))]
-    #[non_exhaustive]
-    pub struct ServiceInfo {
-        /// The service's name.
-        pub name: String,
-        /// The number of registered instances.
-        pub instances: u64,
-        /// The number of instances that are passing or warning, and not ejected.
-        pub healthy: u64,
-        /// The number of ejected instances.
-        pub ejected: u64,
-        /// The number of permanent instances, which keep their status even if their process has died. Absent if 0.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub permanent: Option<u64>,
-        /// The service's configuration, if one was set.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        #[serde(deserialize_with = "crate::known_fields::deserialize")]
-        pub config: Option<ServiceSpec>,
-        /// The strategy of picks that name none, if one was set.
-        #[added]
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub strategy: Option<DefaultStrategy>,
-    }
+/// A summary of a service, as returned in a list of services.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Service"))]
+#[non_exhaustive]
+pub struct ServiceInfo {
+    /// The service's name.
+    pub name: String,
+    /// The number of registered instances.
+    pub instances: u64,
+    /// The number of instances that are passing or warning, and not ejected.
+    pub healthy: u64,
+    /// The number of ejected instances.
+    pub ejected: u64,
+    /// The number of permanent instances, which keep their status even if their process has died. Absent if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub permanent: Option<u64>,
+    /// The service's configuration, if one was set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
+    pub config: Option<ServiceSpec>,
+    /// The strategy of picks that name none, if one was set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strategy: Option<DefaultStrategy>,
 }
 
 /// Response to renewing an instance.

@@ -3,7 +3,7 @@
 use coracle_api::queue::{Queue, QueueInfo, QueueSpec};
 use coracle_api::{
     DefaultStrategy, InstanceList, Lock, LockConfig, Schedule, ScheduleConfig, Service, ServiceInfo,
-    ServiceInstances, ServiceSpec, auth,
+    ServiceSpec, auth,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,7 +33,7 @@ fn unknown_settings_are_skipped_in_responses() {
     assert_eq!(response::<auth::RoleInfo>(auth::RoleInfo::default(), &role).limits.rate, Some(5));
     let any = json!({"config": {"new": 1}});
     assert!(response::<Service>(ServiceInfo::default(), &any).config.is_some());
-    assert!(response::<ServiceInstances>(InstanceList::default(), &any).config.is_some());
+    assert!(response::<InstanceList>(InstanceList::default(), &any).config.is_some());
     assert!(response::<Lock>(json!({"name": "a", "holders": [], "waiters": []}), &any).config.is_some());
 }
 

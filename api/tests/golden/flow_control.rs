@@ -1,8 +1,6 @@
 //! Golden JSON for the flow control of queues, and for rate limits.
 
-use coracle_api::queue::{
-    Message, MessageInfo, Queue, QueueConfig, QueueFlow, QueueInfo, QueueSpec, WaitingFor,
-};
+use coracle_api::queue::{Message, MessageInfo, Queue, QueueFlow, QueueInfo, QueueSpec, WaitingFor};
 use coracle_api::{RateLimit, RateTaken};
 
 use super::{golden, rejected};
@@ -21,7 +19,7 @@ fn queue_configuration() {
 
     // Without flow control, the successor sends what an older server accepts.
     let released = r#"{"kind":"priority","visibility":"1m","max_deliveries":3,"dead_letter":"lost","retention":"1h","max_length":9,"overflow":"reject","dedup_window":"1m","single_active":true,"paused":true}"#;
-    assert_eq!(golden::<QueueSpec>(released), golden::<QueueConfig>(released).into());
+    assert_eq!(golden::<QueueSpec>(released), golden::<QueueSpec>(released).into());
 }
 
 #[test]

@@ -6,26 +6,26 @@ use super::golden;
 
 #[test]
 fn frames() {
-    golden::<Frame>(
+    golden::<WatchFrame>(
         r#"{"type":"snapshot","revision":42,"items":[{"key":"a","create_revision":1,"mod_revision":1,"version":1}],"more":true}"#,
     );
-    golden::<Frame<Lock>>(
+    golden::<WatchFrame<Lock>>(
         r#"{"type":"snapshot","revision":42,"items":[{"name":"a","holders":[],"waiters":[]}]}"#,
     );
-    golden::<Frame>(r#"{"type":"synced","revision":42}"#);
-    golden::<Frame>(
+    golden::<WatchFrame>(r#"{"type":"synced","revision":42}"#);
+    golden::<WatchFrame>(
         r#"{"type":"change","revision":43,"time":"2026-11-22T05:40:11.25Z","events":[{"family":"kv","op":"put","key":"app/color","value":"red","content_type":"text/plain; charset=utf-8","version":2,"previous_revision":41},{"family":"kv","op":"put","key":"new","value_base64":"AA==","content_type":"application/octet-stream","version":1,"create":true},{"family":"kv","op":"delete","key_base64":"/w==","previous_revision":7,"cause":"session_expired"},{"family":"locks","op":"acquire","name":"deploy","session":"7587d8aa00000001","token":43,"mode":"exclusive","owner":"ci-7"}]}"#,
     );
-    golden::<Frame>(r#"{"type":"progress","revision":50}"#);
-    golden::<Frame>(r#"{"type":"gap","from":3,"to":40}"#);
-    golden::<Frame>(r#"{"type":"lagged","revision":40}"#);
-    golden::<Frame>(r#"{"type":"bye","revision":40,"reason":"shutdown"}"#);
-    let error: Frame = golden(
+    golden::<WatchFrame>(r#"{"type":"progress","revision":50}"#);
+    golden::<WatchFrame>(r#"{"type":"gap","from":3,"to":40}"#);
+    golden::<WatchFrame>(r#"{"type":"lagged","revision":40}"#);
+    golden::<WatchFrame>(r#"{"type":"bye","revision":40,"reason":"shutdown"}"#);
+    let error: WatchFrame = golden(
         r#"{"type":"error","problem":{"type":"/problems/compacted","title":"The revision is compacted","status":410,"code":"compacted","retry":"after_reread","effect":"none","detail":"compact_revision=40","compact_revision":40}}"#,
     );
     assert_eq!(error.resume_after(), None);
-    let other: Frame = serde_json::from_str(r#"{"type":"of_the_future","x":1}"#).unwrap();
-    assert_eq!(other, Frame::Other { kind: "of_the_future".into() });
+    let other: WatchFrame = serde_json::from_str(r#"{"type":"of_the_future","x":1}"#).unwrap();
+    assert_eq!(other, WatchFrame::Other { kind: "of_the_future".into() });
 }
 
 #[test]

@@ -78,10 +78,10 @@ fn kv() {
     );
     golden::<Deleted>(r#"{"deleted":1,"revision":44}"#);
     golden::<DeleteResult>(r#"{"deleted":1,"revision":44,"remaining":0}"#);
-    golden::<KvList>(
+    golden::<KvPage>(
         r#"{"items":[{"key":"a","create_revision":1,"mod_revision":1,"version":1}],"prefixes":[{"prefix":"app/"},{"prefix_base64":"/y8="}],"count":7,"next_cursor":"c1","revision":44}"#,
     );
-    golden::<KvList>(r#"{"items":[],"next_cursor":null,"revision":44}"#);
+    golden::<KvPage>(r#"{"items":[],"next_cursor":null,"revision":44}"#);
     golden::<KvHistory>(
         r#"{"items":[{"revision":1,"time":"2026-11-22T05:40:11Z","entry":{"key":"a","create_revision":1,"mod_revision":1,"version":1}},{"revision":2,"time":"2026-11-22T05:40:12Z","entry":null}],"next_cursor":null,"compact_revision":0,"revision":44}"#,
     );
@@ -122,12 +122,12 @@ fn topics() {
     let delivery = format!(r#"{{"receipt":"r1:x","deliveries":2,"until":"2026-11-22T05:41:11Z",{message}}}"#);
     golden::<TopicDelivery>(&delivery);
     rejected::<TopicDelivery>(&format!("{{{message}}}"), "receipt is missing");
-    golden::<TopicReceived>(&format!(
+    golden::<TopicBatch>(&format!(
         r#"{{"items":[{delivery}],"acks":[{{"receipt":"r1:y","ok":false}}],"session":"7587d8aa00000001","valid_for":"15s","revision":44}}"#
     ));
-    golden::<SettledMany>(r#"{"items":[{"receipt":"r1:x","ok":true}],"revision":45}"#);
+    golden::<ReceiptResults>(r#"{"items":[{"receipt":"r1:x","ok":true}],"revision":45}"#);
     golden::<Receipts>(r#"{"receipts":["r1:x"]}"#);
-    golden::<SubscriptionConfig>(
+    golden::<SubscriptionSpec>(
         r#"{"from":"first","mode":"exclusive","filter":"a.*","visibility":"30s","max_deliveries":5,"dead_letter":"lost"}"#,
     );
     golden::<SubscriptionSpec>(r#"{"filter":"a.*","forward_to":"mail"}"#);
@@ -225,18 +225,18 @@ fn services() {
     rejected::<Registration>(r#"{"address":"a","prot":80}"#, "unknown field `prot`");
     rejected::<Registration>(r#"{"address":"a","port":65536}"#, "invalid value");
     rejected::<Registration>(r#"{"address":"a","status":"fine"}"#, "unknown variant `fine`");
-    golden::<ServiceConfig>(
+    golden::<ServiceSpec>(
         r#"{"protect":0.5,"deregister_after":"1m","slow_start":"10s","eject_errors":2,"eject_for":"30s"}"#,
     );
-    golden::<ServiceConfig>("{}");
-    rejected::<ServiceConfig>(r#"{"protect":1.5}"#, "a number from 0 to 1");
+    golden::<ServiceSpec>("{}");
+    rejected::<ServiceSpec>(r#"{"protect":1.5}"#, "a number from 0 to 1");
     let instance: Instance = golden(
         r#"{"id":"a","generation":41,"address":"::1","port":80,"weight":100,"status":"critical","load":0.25,"liveness":"ttl","session":"7587d8aa00000001","ttl":"15s","valid_for":"8s","registered":"2026-11-22T05:40:11Z","up_since":"2026-11-22T05:40:11Z","ejected_until":"2026-11-22T05:41:11Z","lost":"2026-11-22T05:42:11Z","leaves":"2026-11-22T05:43:11Z"}"#,
     );
     assert_eq!((instance.authority().as_str(), instance.is_healthy()), ("[::1]:80", false));
     golden::<Service>(r#"{"name":"web","instances":3,"healthy":2,"ejected":1,"config":{"protect":0}}"#);
     let plain = r#"{"id":"a","generation":41,"address":"h","weight":100,"status":"passing","liveness":"permanent","registered":"2026-11-22T05:40:11Z"}"#;
-    golden::<ServiceInstances>(&format!(
+    golden::<InstanceList>(&format!(
         r#"{{"name":"web","healthy":1,"degraded":false,"items":[{plain}],"revision":41}}"#
     ));
     golden::<Picked>(&format!(r#"{{"items":[{plain}],"degraded":true,"revision":41}}"#));
@@ -260,20 +260,20 @@ fn services() {
 #[test]
 fn queues() {
     use coracle_api::queue::*;
-    golden::<QueueConfig>(r#"{"kind":"fifo","overflow":"reject","single_active":false,"paused":false}"#);
-    golden::<QueueConfig>(
+    golden::<QueueSpec>(r#"{"kind":"fifo","overflow":"reject","single_active":false,"paused":false}"#);
+    golden::<QueueSpec>(
         r#"{"kind":"barrier","visibility":"1m","max_deliveries":0,"dead_letter":"lost","retry":{"min":"1s","max":"1m","factor":3},"retention":"336h","max_length":9,"overflow":"drop_oldest","dedup_window":"5m","single_active":true,"paused":true,"barrier":{"when":"any","size":10,"contains":["a","b"],"absent":["stop"],"signals":["go"],"deadline":"1h","on_deadline":"break","delivery":"self","strict":true,"finalizer":{"value":"report","content_type":"text/plain; charset=utf-8"},"on_break":"dead_letter","guard":"elections/control"}}"#,
     );
-    let one: QueueConfig =
+    let one: QueueSpec =
         serde_json::from_str(r#"{"kind":"barrier","barrier":{"absent":"stop","finalizer":{}}}"#).unwrap();
     let barrier = one.barrier.unwrap();
     assert_eq!(
         (barrier.absent, barrier.finalizer),
         (Names(vec!["stop".into()]), Some(Finalizer { value: None }))
     );
-    rejected::<QueueConfig>(r#"{"visiblity":"1m"}"#, "unknown field `visiblity`");
-    rejected::<QueueConfig>(r#"{"kind":"lifo"}"#, "unknown variant `lifo`");
-    rejected::<QueueConfig>(r#"{"barrier":{"size":-1}}"#, "invalid value");
+    rejected::<QueueSpec>(r#"{"visiblity":"1m"}"#, "unknown field `visiblity`");
+    rejected::<QueueSpec>(r#"{"kind":"lifo"}"#, "unknown variant `lifo`");
+    rejected::<QueueSpec>(r#"{"barrier":{"size":-1}}"#, "invalid value");
     golden::<SendMany>(
         r#"{"items":[{"value":"a","content_type":"text/plain; charset=utf-8"},{"value":{"n":1},"content_type":"application/json","group":"g","priority":9,"delay":"5s","ttl":"1m","dedup_id":"7","id":"one","headers":{"trace":"x"}}]}"#,
     );
@@ -297,7 +297,7 @@ fn queues() {
         r#"{"id":"9-1","value":"","content_type":"text/plain; charset=utf-8","deliveries":1,"sent":"2026-11-22T05:40:11Z","name":"one","role":"batch","generation":3,"ordinal":0,"size":10,"items":[]}"#,
     );
     golden::<Receipts>(r#"{"receipts":["r1:812-0.830"]}"#);
-    golden::<SettledMany>(
+    golden::<ReceiptResults>(
         r#"{"items":[{"receipt":"r1:812-0.830","ok":false}],"visibility":"30s","revision":831}"#,
     );
     golden::<Count>(r#"{"count":3,"revision":831}"#);
@@ -442,7 +442,7 @@ fn locks() {
 
 #[test]
 fn cluster_and_limits() {
-    golden::<Cluster>(
+    golden::<ClusterInfo>(
         r#"{"cluster_id":"c0ffee","member_id":"1","name":"n1","role":"voter","leader":"1","term":3,"revision":842,"compact_revision":0,"committed_index":900,"applied_index":900,"epoch":1,"feature_level":1,"newest_level":4,"hold_level":true,"version":"0.1.0","state_hash":"00ff","settings":{"quota_bytes":2147483648,"history_age":"10m","history_count":100000,"history_bytes":67108864}}"#,
     );
     golden::<SettingsChange>(r#"{"quota_bytes":3221225472,"history_age":"1h"}"#);

@@ -37,8 +37,6 @@ mod clock;
 mod cluster;
 mod combiner;
 #[doc(hidden)]
-mod compat;
-#[doc(hidden)]
 pub mod curl;
 mod error;
 mod escape;
@@ -64,8 +62,6 @@ pub use cluster::ClusterApi;
 pub use cluster::dismissal::Dismissal;
 pub use cluster::snapshot::Snapshot;
 pub use cluster::summary::{SummaryUpdate, SummaryWatch};
-#[doc(hidden)]
-pub use compat::*;
 pub use coracle_api as api;
 /// Shell quoting, for commands that the CLI prints for the user to run.
 #[doc(hidden)]

@@ -27,7 +27,6 @@ use crate::etcd_v2::V2Counters;
 use crate::metrics::capacity::CapacityRejections;
 use crate::request::body_budget::BodyBudget;
 use crate::request::client_memory::{ClientMemory, MemoryCharge, Purpose, REQUEST_BYTES};
-use crate::request::legacy_aliases::LegacyAliases;
 use crate::resources::backlog::LargestBacklog;
 use crate::resources::queue::KeptPositions;
 use crate::wait::local_queue::LocalWaitQueues;
@@ -60,8 +59,6 @@ pub struct AppState {
     /// The Raft node. Protocols reach its state and log only through functions of this crate.
     pub(crate) node: Node,
     pub config: Config,
-    /// Renewals acknowledged through this node.
-    pub aliases: LegacyAliases,
     /// Cached pools from which service instances are picked.
     pub pools: PoolCache,
     /// Encoded instance lists of large services.
@@ -121,7 +118,6 @@ impl App {
 
         Self(Arc::new(AppState {
             node,
-            aliases: LegacyAliases::default(),
             pools: PoolCache::new(config.budget.pool_cache),
             service_lists: ServiceListCache::new(config.budget.service_list_cache),
             assignments: AssignmentCache::default(),

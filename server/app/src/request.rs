@@ -8,7 +8,6 @@ pub mod client_memory;
 pub(crate) mod delivery;
 mod feature_level;
 pub(crate) mod grant_validity;
-pub mod legacy_aliases;
 pub(crate) mod lookback;
 mod name_resolution;
 pub mod objects;

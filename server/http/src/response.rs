@@ -6,7 +6,6 @@ pub mod event_kinds;
 pub mod frame;
 pub mod frame_cache;
 pub mod json;
-pub mod legacy;
 pub mod overload;
 pub mod problem;
 pub mod reply;

@@ -308,10 +308,10 @@ impl RegistrationShared {
         wait_for_pending_cleanups(&self.client, &call).await;
         let shared = Arc::clone(self);
         let remove = move |response: &ApiResponse| {
-            Some(shared.deregister_task(response.json::<coracle_api::Instance>().ok()?.generation))
+            Some(shared.deregister_task(response.json::<coracle_api::InstanceInfo>().ok()?.generation))
         };
         let response = send_or_undo(&self.client, call, LINGER, IfUnanswered::Abandon, remove).await?;
-        let instance: coracle_api::Instance = response.json()?;
+        let instance: coracle_api::InstanceInfo = response.json()?;
         debug_assert_eq!(instance.liveness, Liveness::Ttl);
 
         *lock(&self.generation) = instance.generation;

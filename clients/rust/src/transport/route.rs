@@ -326,8 +326,7 @@ impl Routes {
             .tcp_keepalive_interval(Duration::from_secs(2))
             .http2_keep_alive_interval(Duration::from_secs(5))
             .http2_keep_alive_timeout(Duration::from_secs(5))
-            // The suffix matters: a node omits `exact_base64` for a user agent of plain 0.1.0.
-            .user_agent(concat!("coracle-client/", env!("CARGO_PKG_VERSION"), " (2)"))
+            .user_agent(concat!("coracle-client/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(|error| Error::Tls(error.to_string()))
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
 use coracle_client::api::auth::{
-    AuthTxn, OwnTokenConfig, RoleConfig, Rotation, Secret, TokenConfig, UserConfig,
+    AuthTxn, OwnTokenConfig, RoleSpec, Rotation, Secret, TokenConfig, UserConfig,
 };
 use coracle_client::{Builder, Coracle, Expect, LossReason, SessionState};
 use coracle_test_support::openapi;
@@ -163,7 +163,7 @@ async fn each_openapi_auth_operation_has_a_client_method() {
     let _ = (auth.roles().await, auth.role("a").await, auth.delete_role("a").await);
     let _ = (auth.users().await, auth.user("a").await, auth.delete_user("a").await);
     let _ = (auth.tokens().await, auth.token("a").await, auth.revoke_token("a").await);
-    let _ = auth.set_role("a", &RoleConfig::default(), Expect::Absent).await;
+    let _ = auth.set_role("a", &RoleSpec::default(), Expect::Absent).await;
     let _ = auth.set_user("a", &UserConfig::default(), Expect::Present).await;
     let _ = auth.replace_token("a", &TokenConfig::default()).await;
     let _ = (auth.own_tokens().await, auth.revoke_own_token("a").await, auth.logins("a").await);

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use coracle_client::api::queue::{MessageState, OnBreak, QueueConfig, QueueSpec};
+use coracle_client::api::queue::{MessageState, OnBreak, QueueSpec};
 use coracle_client::api::{
     AcquireMany, BarrierConfig, BarrierKind, ErrorCode, Holding, LockConfig, MemberAdd, ScheduleConfig,
-    ServiceConfig, SubscriptionConfig, TopicConfig,
+    ServiceSpec, SubscriptionSpec, TopicConfig,
 };
 use coracle_client::{Coracle, Fence, Nack};
 
@@ -43,7 +43,7 @@ async fn queue_and_topic_calls_match_the_openapi_document() {
         queue.nack(vec!["r".into()], &nack),
         queue.renew(vec!["r".into()], Some(SECOND)),
         queue.show(),
-        queue.configure(&QueueConfig::default()),
+        queue.configure(&QueueSpec::default()),
         queue.delete(),
         queue.messages(Some(MessageState::InFlight)),
         queue.peek(Some(MessageState::Held), 3),
@@ -76,7 +76,7 @@ async fn queue_and_topic_calls_match_the_openapi_document() {
         topic.configure(&TopicConfig::default()),
         topic.delete(),
         client.topics().list("a"),
-        subscription.configure(&SubscriptionConfig::default()),
+        subscription.configure(&SubscriptionSpec::default()),
         subscription.show(),
         subscription.delete(),
         subscription.seek("first"),
@@ -215,7 +215,7 @@ async fn service_and_cluster_calls_match_the_openapi_document() {
     let cluster = client.cluster();
     let added = MemberAdd { name: "n".into(), peer: "h:1".into(), client_url: "http://h:2".into() };
     each![
-        service.configure(&ServiceConfig::default()),
+        service.configure(&ServiceSpec::default()),
         service.drain("i", SECOND),
         client.services().list(),
         cluster.status(),

@@ -6,7 +6,6 @@ mod calls;
 mod claims;
 mod close;
 mod combined_acks;
-mod compat;
 mod contact;
 mod dropped;
 mod fake;

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coracle_client::api::{self, Frame};
-use coracle_client::{Coracle, Instance, RegistrationEnd, RegistrationState, Seen, Update};
+use coracle_client::api::{self, WatchFrame};
+use coracle_client::{Coracle, Instance, InstanceCache, RegistrationEnd, RegistrationState, Update};
 use coracle_test_support::wait;
 use futures::StreamExt;
 
@@ -180,14 +180,14 @@ async fn pick_options_become_query_parameters() {
 
 #[test]
 fn watch_updates_accumulate_into_the_instance_list() {
-    let mut seen = Seen::default();
+    let mut seen = InstanceCache::default();
     let mut take = |json: &str| {
-        let frame: Frame<api::Instance> = serde_json::from_str(json).unwrap();
+        let frame: WatchFrame<api::Instance> = serde_json::from_str(json).unwrap();
         let update = match frame {
-            Frame::Snapshot { revision, items, more } => {
+            WatchFrame::Snapshot { revision, items, more } => {
                 Update::Snapshot { revision, items, first: revision == 1, more }
             }
-            Frame::Change { revision, time, events } => Update::Change { revision, time, events },
+            WatchFrame::Change { revision, time, events } => Update::Change { revision, time, events },
             other => panic!("{other:?}"),
         };
         let changed = seen.update(&update).unwrap();

@@ -72,7 +72,6 @@ async fn show(
     QueryParams(RawReadParams { format, mode }): QueryParams<RawReadParams>,
     mut call: Call,
 ) -> ApiResult<api::Election> {
-    call.note_path_alias(&name);
     if let Some(watch) = mode.watch {
         return OBJECTS.watch(call, watch, Some(name), String::new()).await.map(Reply::from);
     }

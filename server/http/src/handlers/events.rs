@@ -18,7 +18,7 @@ pub fn routes() -> Routes {
                 "The stream has no snapshot. After a `gap`, it continues with the oldest retained change.",
             )
             .with_values()
-            .streams::<api::Frame<api::Event>>("")
+            .streams::<api::WatchFrame<api::EventInfo>>("")
             .problems(&[ErrorCode::Compacted]),
     ]
 }

@@ -167,7 +167,6 @@ async fn acquire_many(
         let name = names::object(&call.state, "locks", &item.name)
             .map_err(|detail| bad_body(format!("items.name: {detail}")))?;
         call.guard_spelling(&mut caller, &name)?;
-        call.note_alias(&name, &item.name);
         let mode = match item.mode {
             api::Mode::Exclusive => Mode::Exclusive,
             api::Mode::Shared => Mode::Shared,

@@ -185,7 +185,7 @@ async fn renew(
 ) -> ApiResult<api::SessionRenewed> {
     let update = update(id, &body)?;
     let renewed = app::renew(&call.state, caller, update, params.after).await?;
-    Ok(body::renewed(renewed, call.is_legacy_client.then_some(&call.state.aliases)))
+    Ok(body::renewed(renewed))
 }
 
 /// Validates the progress and metadata that a renewal can carry.

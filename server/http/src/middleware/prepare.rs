@@ -10,7 +10,7 @@ use crate::middleware::{InnerService, LayerResult, Refusal, pass_if};
 use crate::request::call::Context;
 use crate::request::query::{self, QueryString};
 use crate::response::problem::HttpError;
-use crate::response::{legacy, values};
+use crate::response::values;
 
 /// Rejects a malformed path or query, and splits the query into its parameters.
 pub fn parse_target(request: Request, next: impl InnerService) -> impl Future<Output = LayerResult> {
@@ -22,20 +22,18 @@ fn parse(call: &mut Context, headers: &HeaderMap) -> Result<(), Refusal> {
     query::check_escapes(call.uri.path()).map_err(|detail| Problem::invalid("path", "path", detail))?;
     call.query = QueryString::parse(&call.uri)?;
     call.values = values::requested(headers, &mut call.query, call.endpoint.has_values)?;
-    call.is_legacy_client = legacy::is_legacy_client(headers);
     Ok(())
 }
 
 /// Requires the endpoint's feature rule, and encodes the stored values in the response as the client can read them.
 pub fn adapt_to_versions(request: Request, mut next: impl InnerService) -> impl Future<Output = LayerResult> {
     let call = Context::of_request(&request);
-    let Context { endpoint, values, is_legacy_client, deadline, .. } = *call;
+    let Context { endpoint, values, deadline, .. } = *call;
     // A freshly started node may not know yet whether the cluster normalizes names.
     let writes_unusual_name = !endpoint.method.is_safe()
         && !endpoint.recipe.is_empty()
         && call.uri.path().bytes().any(|byte| byte == b'%' || !byte.is_ascii());
-    if endpoint.rule.is_none() && !writes_unusual_name && values == ValueEncoding::Inline && !is_legacy_client
-    {
+    if endpoint.rule.is_none() && !writes_unusual_name && values == ValueEncoding::Inline {
         return Either::Left(next.call(request));
     }
 
@@ -53,7 +51,6 @@ pub fn adapt_to_versions(request: Request, mut next: impl InnerService) -> impl 
             return Ok(HttpError::from(error).into_response());
         }
 
-        let response = values::with_encoding(values, Box::pin(next.call(request))).await?;
-        Ok(if is_legacy_client { legacy::adapt_response(response) } else { response })
+        values::with_encoding(values, Box::pin(next.call(request))).await
     }))
 }

@@ -59,8 +59,6 @@ pub struct Context {
     pub query: QueryString,
     /// How the response encodes stored values.
     pub values: ValueEncoding,
-    /// See [`crate::response::legacy`].
-    pub is_legacy_client: bool,
     pub client: Arc<ClientInfo>,
     pub auth: AuthContext,
     pub received: Instant,
@@ -109,7 +107,6 @@ impl Context {
             uri,
             query: QueryString::default(),
             values: ValueEncoding::Inline,
-            is_legacy_client: false,
             auth: client.identity.anonymous_context(),
             client,
             received,

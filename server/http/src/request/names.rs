@@ -68,26 +68,11 @@ impl Context {
 
     /// Adds a guard so that the request claims this object and not another one whose name differs only in spelling.
     pub fn guard_spelling(&self, caller: &mut Caller, name: &str) -> HandlerResult<()> {
-        self.note_path_alias(name);
         let Some(guard) = self.state.unnormalized_name_guard(self.endpoint.recipe, name) else {
             return Ok(());
         };
         caller.guards.insert(0, guard);
         guards::check_count(&caller.guards)
-    }
-
-    pub fn note_path_alias(&self, name: &str) {
-        if self.is_legacy_client {
-            self.note_alias(name, &percent_decode_str(self.path_param(0)).decode_utf8_lossy());
-        }
-    }
-
-    /// Records the spelling that a legacy client has `given`, because the client will look for its claim under that
-    /// name.
-    pub fn note_alias(&self, name: &str, given: &str) {
-        if self.is_legacy_client && given != name && fold(given) == name {
-            self.state.aliases.record(name, given);
-        }
     }
 }
 

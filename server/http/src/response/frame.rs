@@ -274,7 +274,7 @@ mod tests {
                 "\n"
             )
         );
-        let frame: coracle_api::Frame = serde_json::from_str(&line).unwrap();
+        let frame: coracle_api::WatchFrame = serde_json::from_str(&line).unwrap();
         assert_eq!(serde_json::to_string(&frame).unwrap() + "\n", line);
     }
 
@@ -287,8 +287,8 @@ mod tests {
             kv_event(out, event);
             event.key.name() == b"gone"
         });
-        let frame: coracle_api::Frame = serde_json::from_str(&text(&mut frames)).unwrap();
-        let coracle_api::Frame::Change { events, .. } = frame else { panic!("{frame:?}") };
+        let frame: coracle_api::WatchFrame = serde_json::from_str(&text(&mut frames)).unwrap();
+        let coracle_api::WatchFrame::Change { events, .. } = frame else { panic!("{frame:?}") };
         assert_eq!(events.len(), 1);
     }
 

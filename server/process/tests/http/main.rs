@@ -5,7 +5,6 @@ mod capacity;
 mod conversations;
 mod dns;
 mod etcd;
-mod legacy_clients;
 mod openapi;
 mod protocol;
 mod reads;

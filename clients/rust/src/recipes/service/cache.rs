@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use coracle_api::InstanceInfo;
-use serde::de::DeserializeOwned;
 
 use crate::{Error, WatchUpdate};
 
@@ -26,53 +25,45 @@ impl InstanceCache {
     /// # Errors
     /// [`Error::Protocol`] if an event's value is not an instance.
     pub fn apply(&mut self, update: &WatchUpdate<InstanceInfo>) -> Result<bool, Error> {
-        apply(&mut self.instances, &mut self.arriving, update, |instance| &instance.id)
-    }
-}
+        let Self { instances, arriving } = self;
+        match update {
+            WatchUpdate::Snapshot { items, first, more, .. } => {
+                let mut all = arriving.take().filter(|_| !first).unwrap_or_default();
+                all.extend(items.iter().map(|instance| (instance.id.clone(), instance.clone())));
+                if *more {
+                    *arriving = Some(all);
+                    return Ok(false);
+                }
 
-pub(crate) fn apply<I: Clone + PartialEq + DeserializeOwned>(
-    instances: &mut BTreeMap<String, I>,
-    arriving: &mut Option<BTreeMap<String, I>>,
-    update: &WatchUpdate<I>,
-    id_of: fn(&I) -> &str,
-) -> Result<bool, Error> {
-    match update {
-        WatchUpdate::Snapshot { items, first, more, .. } => {
-            let mut all = arriving.take().filter(|_| !first).unwrap_or_default();
-            all.extend(items.iter().map(|instance| (id_of(instance).to_owned(), instance.clone())));
-            if *more {
-                *arriving = Some(all);
-                return Ok(false);
+                let changed = all != *instances;
+                *instances = all;
+                Ok(changed)
             }
-
-            let changed = all != *instances;
-            *instances = all;
-            Ok(changed)
-        }
-        WatchUpdate::Change { events, .. } => {
-            let mut changed = false;
-            for event in events {
-                let Some(id) = &event.item else { continue };
-                let now = match &event.value {
-                    Some(value) => {
-                        let instance: I = serde_json::from_slice(&value.bytes)
-                            .map_err(|error| Error::Protocol(format!("{error} instance={id}")))?;
-                        Some(instance)
-                    }
-                    None => None,
-                };
-                changed |= match now {
-                    Some(instance) => instances.insert(id.clone(), instance.clone()) != Some(instance),
-                    None => instances.remove(id).is_some(),
-                };
+            WatchUpdate::Change { events, .. } => {
+                let mut changed = false;
+                for event in events {
+                    let Some(id) = &event.item else { continue };
+                    let now = match &event.value {
+                        Some(value) => {
+                            let instance: InstanceInfo = serde_json::from_slice(&value.bytes)
+                                .map_err(|error| Error::Protocol(format!("{error} instance={id}")))?;
+                            Some(instance)
+                        }
+                        None => None,
+                    };
+                    changed |= match now {
+                        Some(instance) => instances.insert(id.clone(), instance.clone()) != Some(instance),
+                        None => instances.remove(id).is_some(),
+                    };
+                }
+                Ok(changed)
             }
-            Ok(changed)
+            WatchUpdate::Synced { .. }
+            | WatchUpdate::Progress { .. }
+            | WatchUpdate::Gap { .. }
+            | WatchUpdate::Lagged { .. }
+            | WatchUpdate::Bye { .. }
+            | WatchUpdate::Reconnecting { .. } => Ok(false),
         }
-        WatchUpdate::Synced { .. }
-        | WatchUpdate::Progress { .. }
-        | WatchUpdate::Gap { .. }
-        | WatchUpdate::Lagged { .. }
-        | WatchUpdate::Bye { .. }
-        | WatchUpdate::Reconnecting { .. } => Ok(false),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coracle_api::{
     Deleted, Gap, ReceiptResults, SubscriptionInfo, SubscriptionSpec, TopicBatch, TopicDeliveryInfo,
-    TopicMessage, TopicReceived,
+    TopicMessage,
 };
 use reqwest::Method;
 use tokio::sync::watch;
@@ -108,10 +108,6 @@ impl Subscription {
         DeliverySource { client: self.topic.client.clone(), path: self.path("") }
     }
 
-    pub(crate) fn put_call(&self) -> ApiCall {
-        ApiCall::write(Method::PUT, self.path(""))
-    }
-
     pub(crate) fn seek_call(&self, position: String) -> ApiCall {
         self.delivery_source().write_call("seek").query("to", position)
     }
@@ -142,7 +138,7 @@ impl Receive<Subscription> {
     }
 }
 
-impl DeliveryBatch for TopicReceived {
+impl DeliveryBatch for TopicBatch {
     fn ends_wait(&self) -> bool {
         !self.items.is_empty() || self.gap.is_some()
     }

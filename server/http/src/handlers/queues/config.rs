@@ -66,8 +66,8 @@ fn drop_dependent_settings(
     wanted.burst.take_if(|_| follows_rate && is_kept("burst"));
 }
 
-pub fn to_json(config: &Config) -> wire::QueueConfig {
-    wire::QueueConfig {
+pub fn to_json(config: &Config) -> wire::QueueSpec {
+    wire::QueueSpec {
         kind: match config.kind {
             Kind::Fifo => wire::QueueKind::Fifo,
             Kind::Priority => wire::QueueKind::Priority,
@@ -92,6 +92,7 @@ pub fn to_json(config: &Config) -> wire::QueueConfig {
         single_active: config.single_active,
         paused: config.paused,
         barrier: config.barrier.as_ref().map(barrier),
+        ..wire::QueueSpec::default()
     }
 }
 

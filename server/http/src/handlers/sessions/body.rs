@@ -5,7 +5,6 @@ use std::time::Duration;
 use coracle_api::{HoldFrame, SessionState};
 use coracle_app::calendar::instant;
 use coracle_app::error::rejection::key_text;
-use coracle_app::request::legacy_aliases::LegacyAliases;
 use coracle_app::resources::session::{
     AttachedHold, AttachedWait, RenewedSession, SessionAttachments, SessionLoss, SessionLosses,
     SessionSnapshot, is_suspect,
@@ -97,16 +96,14 @@ pub fn taken(frames: &mut FrameBuffer, taken: SessionLoss) {
     frames.object("taken", &HoldFrame::Taken(lost(taken)));
 }
 
-pub fn renewed(renewed: RenewedSession, aliases: Option<&LegacyAliases>) -> Reply<api::SessionRenewed> {
+pub fn renewed(renewed: RenewedSession) -> Reply<api::SessionRenewed> {
     let RenewedSession { valid_for, holds, is_stalled, lost: losses, is_recorded } = renewed;
     let SessionLosses { after, revision, items } = losses;
 
     let mut out = Vec::with_capacity(128);
     out.extend_from_slice(b"{\"valid_for\":");
     json::string(&mut out, &Span::from(valid_for).to_string());
-    let holds: Vec<api::Hold> = holds.into_iter().map(hold).collect();
-    let others = aliases.map_or_default(|aliases| aliases.aliased_holds(&holds));
-    json::list_field(&mut out, "holds", holds.iter().chain(&others));
+    json::list_field(&mut out, "holds", holds.into_iter().map(hold));
     if is_stalled {
         out.extend_from_slice(b",\"stalled\":true");
     }

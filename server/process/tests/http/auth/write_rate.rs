@@ -15,7 +15,7 @@ async fn older_clients_read_and_rewrite_a_role_without_losing_its_write_rate() {
     let (_running, admin) = start_with_auth().await;
     let role = set_role(&admin, json!("2KiB")).await;
     assert_eq!(role["write_rate"], 2048);
-    let coracle_api::auth::Role { allow, mut limits, .. } = serde_json::from_value(role).unwrap();
+    let coracle_api::auth::RoleInfo { allow, mut limits, .. } = serde_json::from_value(role).unwrap();
     limits.sessions = Some(3);
     let config = serde_json::to_string(&coracle_api::auth::RoleConfig { allow, limits }).unwrap();
     let role = admin.expect_ok("PUT /v1/auth/roles/r", &config).await;
