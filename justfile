@@ -46,12 +46,11 @@ clippy:
 lint client:
     .ci/run "lint_$1"
 
-# Compare the public APIs with the last release
+# Compile the previous release's examples, and compare its OpenAPI document
 [group('Check')]
 compatibility:
     tests/api-compat/run
     tests/api-compat/openapi
-    clients/compatibility
 
 # Run the gate, or these steps; --list names them
 [group('Check')]

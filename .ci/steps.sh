@@ -22,7 +22,7 @@ release=(
 )
 on_change=(
 	'client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m half_failure_sizes:60m
-	tracing:15m generators:10m compatibility_self_test:15m | injected_bugs:90m debug_simulation:120m doc_links:20m other_systems:30m'
+	tracing:15m generators:10m | injected_bugs:90m debug_simulation:120m doc_links:20m other_systems:30m'
 	'debug_crashes:40m threaded_faults:45m memory:240m memory_soak:60m instructions:45m openapi_fuzzing:40m
 	client_console:40m client_mutations:45m library_benchmarks:30m job_benchmarks:30m packages:60m kubernetes:150m'
 )
@@ -85,7 +85,7 @@ step_lint_go() { with_quick_go clients/go/lint && with_quick_go tests/bench/jobs
 step_lint_java() { clients/java/check format lint types; }
 step_lint_etcd() { with_quick_go tests/etcd/go/lint && tests/etcd/programs/run lint; }
 step_dependencies() { cargo_deny --deny unmatched-skip licenses bans sources; }
-step_client_compatibility() { with_quick_go clients/compatibility; }
+step_client_compatibility() { with_quick_go tests/api-compat/run python typescript go java; }
 step_openapi_compatibility() { with_quick_go tests/api-compat/openapi; }
 
 step_clippy() {
@@ -96,7 +96,7 @@ step_clippy() {
 }
 
 step_build() { readme_command 'Run the tests' --no-run --locked; }
-step_api_compatibility() { tests/api-compat/run; }
+step_api_compatibility() { tests/api-compat/run rust; }
 step_round_trips() { with_quick_go clients/round-trips; }
 step_fast_tests() { some_test_passes with_test_times readme_command 'Run the tests' --no-fail-fast; }
 
@@ -230,9 +230,6 @@ step_half_failure_sizes() { run_half_failures --nodes 1 && run_half_failures --n
 
 inputs[generators]='api/openapi.json clients/check clients/with-node tests/generators'
 step_generators() { with_release clients/check generators; }
-
-inputs[compatibility_self_test]='api/codegen clients/compatibility clients/*/compare clients/*/tools/* tests/api-compat'
-step_compatibility_self_test() { clients/compatibility --self-test; }
 
 inputs[injected_bugs]='core recipes server/app tests/sim'
 step_injected_bugs() { cargo sim mutations; }

@@ -29,16 +29,6 @@
       </dependencies>
     </profile>
     <profile>
-      <id>japicmp</id>
-      <dependencies>
-        <dependency>
-          <groupId>com.github.siom79.japicmp</groupId>
-          <artifactId>japicmp</artifactId>
-          <version>1.1.0</version>
-        </dependency>
-      </dependencies>
-    </profile>
-    <profile>
       <id>opentelemetry</id>
       <dependencies>
         <dependency>
