@@ -65,8 +65,7 @@ func (b *Barrier) Run(
 	return b.run(ctx, id, work, false, options)
 }
 
-// RunStrict is like [Barrier.Run], but fails with [ErrBarrierBroken] if another party has crashed or failed. It needs a
-// server of version 0.1.5 or later.
+// RunStrict is like [Barrier.Run], but fails with [ErrBarrierBroken] if another party has crashed or failed.
 func (b *Barrier) RunStrict(
 	ctx context.Context, id string, work func(ctx context.Context, arrival Arrival) error, options ...Option,
 ) error {

@@ -101,28 +101,14 @@ func TestAPartyThatGivesUpAsItIsAdmittedBreaksADoubleBarrier(t *testing.T) {
 	expect(t, <-result, coracle.ErrBarrierBroken)
 }
 
-func TestADoubleBarrierWorksWithAnOlderServerOrFeatureLevel(t *testing.T) {
-	for code, status := range map[coracle.Code]int{coracle.ErrUnknownParameter: 400, coracle.ErrNotImplemented: 501} {
-		var rejected atomic.Int64
-		ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-			if query := r.URL.Query(); !query.Has("strict") && !query.Has("failed") {
-				forward.ServeHTTP(w, r)
-				return
-			}
-			rejected.Add(1)
-			w.Header().Set("Content-Type", "application/problem+json")
-			w.WriteHeader(status)
-			fmt.Fprintf(w, `{"code":%q,"title":"old","retry":"after_change","effect":"none"}`, string(code))
-		})}})
-		barrier, failure := client.Barrier("double-old"), errors.New("no result")
-		expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: new(int64(1))}))
-		expect(t, barrier.Run(ctx, "a", noWork))
-		fail := func(context.Context, coracle.Arrival) error { return failure }
-		expect(t, barrier.Run(ctx, "a", fail, coracle.InSession(must(client.Session(ctx, time.Hour)))), failure)
-		eventually(t, "the failed party has left", func() bool { return must(barrier.Get(ctx)).Inside == 0 })
-		equal(t, rejected.Load(), 1)
-		expect(t, barrier.RunStrict(ctx, "a", noWork), code)
-	}
+func TestTheErrorOfAnOlderServerSaysToUpgradeIt(t *testing.T) {
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		w.WriteHeader(http.StatusBadRequest)
+		fmt.Fprint(w, `{"code":"unknown_parameter","retry":"never","effect":"none"}`)
+	})}})
+	_, err := client.Barrier("old").Get(ctx)
+	expect(t, err, coracle.ErrUnknownParameter)
+	equal(t, strings.Contains(err.Error(), "upgrade the server"), true)
 }
 
 func noWork(context.Context, coracle.Arrival) error { return nil }

@@ -24,8 +24,6 @@ type bid struct {
 	ownsSession bool
 	// name makes a release harmless to the session's other claims, and a delayed acquire harmless after the release.
 	name string
-	// isNameIgnored is set if a node did not echo the name.
-	isNameIgnored bool
 	// isUnfinished marks a barrier's party whose release must not count as finished work.
 	isUnfinished bool
 	// releases withdraw the claim, one request per object.
@@ -147,7 +145,6 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 			step.Param("generation", generation)
 		}
 
-		sameToken := b.client.transport.credentials.untilReplaced()
 		response, err := b.client.transport.send(waiting, step)
 		state, err := decoded[claimResponse](response, err)
 		if problem, ok := errors.AsType[*ProblemError](err); ok && isTry && problem.Code == b.busy {
@@ -162,7 +159,6 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 			return nil, nil, b.abandon(ctx, err)
 		}
 
-		b.isNameIgnored = b.isNameIgnored || response.header.Get("Coracle-Claim") != b.name
 		if generation == 0 && state.Generation != 0 {
 			// The arrival at a barrier belongs to this generation, also if the next one has started meanwhile.
 			generation = state.Generation
@@ -178,27 +174,6 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		if isLast {
 			return nil, nil, b.abandon(ctx, notAcquired(b.label, b.busy, *s.wait, state.Position, nil))
 		}
-
-		// A barrier can open without changing the sessions of its parties.
-		if b.busy != ErrBarrierWaiting {
-			// The position depends on the access token of the latest acquire.
-			reading, stop := either(waiting, sameToken)
-			b.awaitSessionChange(reading, response.revision(), steps)
-			stop()
-		}
-	}
-}
-
-// awaitSessionChange continues a wait by reading, because each repeated acquire is a log entry. A grant or removal
-// changes the session. It also returns before the wait's last step and after any error: only an acquire decides.
-func (b *bid) awaitSessionChange(ctx context.Context, after int64, steps waitSteps) {
-	for wait, isLast := steps.next(); !isLast && after > 0; wait, isLast = steps.next() {
-		request := wire.New("GET", "/v1/sessions/{id}", b.session.id).Param("after", after).Param("wait", wait)
-		response, err := b.client.transport.send(ctx, request)
-		if err != nil || !response.isEmpty() {
-			return
-		}
-		after = max(after, response.revision())
 	}
 }
 

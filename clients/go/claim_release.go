@@ -80,23 +80,17 @@ func (b *bid) sendReleases() (result error) {
 }
 
 func (b *bid) sendRelease(ctx context.Context, release *wire.Request) error {
+	request := b.identify(release)
 	if b.isUnfinished {
-		_, err := decoded[struct{}](b.client.transport.send(ctx, b.identify(release).Param("failed", true)))
-		if !isUnsupported(err) {
-			return err
-		}
+		request.Param("failed", true)
 	}
-	_, err := decoded[struct{}](b.client.transport.send(ctx, b.identify(release)))
+	_, err := decoded[struct{}](b.client.transport.send(ctx, request))
 	return err
 }
 
 // identify returns a copy of request that refers to this claim.
 func (b *bid) identify(request *wire.Request) *wire.Request {
-	request = request.Clone().Param("session", b.session.id)
-	if !b.isNameIgnored {
-		request.AddHeader("Coracle-Claim", b.name)
-	}
-	return request
+	return request.Clone().Param("session", b.session.id).AddHeader("Coracle-Claim", b.name)
 }
 
 func (b *bid) closeOwnSession() {
@@ -112,7 +106,7 @@ func isAlreadyEnded(err error) bool {
 }
 
 // pendingReleases has a channel for each release in progress, by object. A new claim waits for them, because it would
-// otherwise queue behind its predecessor, or be ended by a release without a claim name.
+// otherwise queue behind its predecessor.
 type pendingReleases struct {
 	mu       sync.Mutex
 	byObject map[string][]chan struct{}

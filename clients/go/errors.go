@@ -49,6 +49,9 @@ var (
 	ErrStillRunning = errors.New("coracle: a canceled block is still running")
 )
 
+// upgradeAdvice ends the errors that a server of an earlier release can cause.
+const upgradeAdvice = "if the server is older than this library, upgrade the server"
+
 // Code identifies an error response. Test for one with errors.Is(err, coracle.ErrLockHeld).
 type Code string
 
@@ -252,6 +255,3 @@ func isOutage(err error) bool {
 func isTemporary(err error) bool {
 	return isOutage(err) || isAny(err, ErrQuotaExceeded, ErrDiskFull, ErrEpochChanged, ErrReplyForgotten, ErrIdempotencyKeyExpired)
 }
-
-// isUnsupported reports whether the node's release, or its cluster's feature level, lacks a parameter.
-func isUnsupported(err error) bool { return isAny(err, ErrUnknownParameter, ErrNotImplemented) }

@@ -15,37 +15,28 @@ import (
 )
 
 func TestARetryWaitsOnlyForTheTimeThatIsLeft(t *testing.T) {
-	for _, isOlderServer := range []bool{false, true} {
-		var attempts atomic.Int64
-		waits := make(chan time.Duration, 100)
-		ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-			if !strings.HasSuffix(r.URL.Path, "/acquire") {
-				forward.ServeHTTP(w, r)
-				return
-			}
-			wait := must(time.ParseDuration(r.URL.Query().Get("wait")))
-			waits <- wait
-			switch attempt := attempts.Add(1); {
-			case attempt == 1:
-				// The node joins the wait queue, and its response is lost.
-				forward.ServeHTTP(httptest.NewRecorder(), r)
-				w.WriteHeader(http.StatusBadGateway)
-			case attempt == 2 && isOlderServer:
-				w.WriteHeader(http.StatusUnprocessableEntity)
-				io.WriteString(w, `{"code":"idempotency_key_reused","retry":"never","effect":"none"}`)
-			default:
-				forward.ServeHTTP(w, r)
-			}
-		})}})
-		held := must(node.Client.Lock("overrun").Acquire(ctx))
-		expect(t, errorOf(client.Lock("overrun").Acquire(ctx, coracle.Wait(time.Second))), coracle.ErrNotAcquired)
-		first := <-waits
-		equal(t, <-waits, time.Millisecond)
-		if isOlderServer {
-			equal(t, <-waits, first)
+	var attempts atomic.Int64
+	waits := make(chan time.Duration, 100)
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if !strings.HasSuffix(r.URL.Path, "/acquire") {
+			forward.ServeHTTP(w, r)
+			return
 		}
-		expect(t, held.Release(ctx))
-	}
+		waits <- must(time.ParseDuration(r.URL.Query().Get("wait")))
+		if attempts.Add(1) > 1 {
+			forward.ServeHTTP(w, r)
+			return
+		}
+
+		// The node joins the wait queue, and its response is lost.
+		forward.ServeHTTP(httptest.NewRecorder(), r)
+		w.WriteHeader(http.StatusBadGateway)
+	})}})
+	held := must(node.Client.Lock("overrun").Acquire(ctx))
+	expect(t, errorOf(client.Lock("overrun").Acquire(ctx, coracle.Wait(time.Second))), coracle.ErrNotAcquired)
+	<-waits
+	equal(t, <-waits, time.Millisecond)
+	expect(t, held.Release(ctx))
 }
 
 func TestTheClientLeavesAnEndpointThatServesWebPages(t *testing.T) {

@@ -64,8 +64,7 @@ func (q *Queue) Cancel(ctx context.Context, dedupID string, options ...Option) (
 }
 
 // CancelMessages deletes the messages with this [DedupID] that wait, also for a retry, and frees the ID. The result's
-// Remaining counts those that may still run, such as one in flight. It is nil if the server is older than 0.1.6, which
-// deletes only one undelivered message.
+// Remaining counts those that may still run, such as one in flight.
 func (q *Queue) CancelMessages(ctx context.Context, dedupID string, options ...Option) (*api.Deleted, error) {
 	request := withOptions(q.write("DELETE", "/messages").Param("dedup_id", dedupID), options, "Fence")
 	return fetch[api.Deleted](ctx, q.client, request)
@@ -105,8 +104,11 @@ func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *
 	}
 
 	handleWhole := func(ctx context.Context, job *Job) error {
-		if err := q.completeBatch(ctx, job); err != nil {
-			return err
+		if job.Role == "batch" {
+			if err := checkWhole(len(job.Items), job.Size, job.Generation); err != nil {
+				q.client.log.Warn("coracle: a batch is incomplete, and fails", "from", q.label(), "error", err)
+				return err
+			}
 		}
 		return handle(ctx, job)
 	}
@@ -117,7 +119,7 @@ func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *
 
 	err := work(ctx, q.client, source, handleWhole, options, " Owner InSession")
 	if errors.Is(err, ErrUnknownParameter) {
-		return &InvalidError{newBase(ErrInvalid, err, "%s takes no workers: for broadcast delivery, use Broadcast", q.label())}
+		return &InvalidError{newBase(ErrInvalid, err, "%s rejects workers: for broadcast delivery, use Broadcast", q.label())}
 	}
 	return err
 }
@@ -250,8 +252,13 @@ func (q *Queue) Broadcast(ctx context.Context, after int64, options ...Option) (
 		if err != nil {
 			return nil, err
 		}
+		if len(received.Items) > 0 {
+			if err := checkWhole(len(received.Items), received.Items[0].Size, received.Generation); err != nil {
+				return nil, err
+			}
+		}
 		if received.Generation > after || len(received.Items) > 0 {
-			return q.completeBroadcast(ctx, received)
+			return received, nil
 		}
 		if isLast {
 			return nil, notAcquired(q.label(), ErrBarrierWaiting, *s.wait, 0, nil)

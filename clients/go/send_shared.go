@@ -107,7 +107,7 @@ func distribute(route *route, shared *response, sends []*waitingSend) *failure {
 // failShared leaves each send to its own retry loop. No failure of the request as a whole is final for a message.
 func (o object) failShared(failed *failure, sends []*waitingSend) {
 	if !failed.isRetryable && failed.err.Effect() == EffectNone {
-		if isAny(failed.err, ErrRouteNotFound, ErrProtocol) {
+		if isAny(failed.err, ErrProtocol) {
 			o.client.combiner.pause()
 		}
 		return

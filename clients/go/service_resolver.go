@@ -42,11 +42,6 @@ func (r *Resolver) follow(ctx context.Context, c *Client, request *wire.Request)
 		reader.yield = reader.apply
 		err := c.stream(ctx, request, defaultHeartbeat, reader)
 		switch {
-		case reader.ignoresProtect:
-			if err := r.poll(ctx, c, request); err != nil {
-				return err
-			}
-			continue
 		case err == nil:
 			continue
 		case r.instances == nil || ctx.Err() != nil || !c.transport.copyOutlasts(err):
@@ -58,23 +53,6 @@ func (r *Resolver) follow(ctx context.Context, c *Client, request *wire.Request)
 	}
 }
 
-// poll downloads the whole list after each change, until the server has been upgraded.
-func (r *Resolver) poll(ctx context.Context, c *Client, request *wire.Request) error {
-	return longPoll(ctx, c, request, ErrServiceNotFound, func(service *api.ServiceInstances) bool {
-		if service == nil {
-			service = &api.ServiceInstances{}
-		}
-		r.update(func() { r.replace(service.Items, string(service.Strategy)) })
-		return watchesIgnoreProtect(c)
-	})
-}
-
-// watchesIgnoreProtect relies on release 0.1.2, the first to apply protect to watches and to identify its cluster.
-func watchesIgnoreProtect(c *Client) bool {
-	chosen, _ := c.transport.routes.affinity.current()
-	return chosen == cluster{}
-}
-
 // serviceReader applies one watch to a resolver.
 type serviceReader struct {
 	watcher[api.Instance]
@@ -82,18 +60,12 @@ type serviceReader struct {
 	client   *Client
 	path     string
 	// strategy is that of the latest snapshot.
-	strategy string
-	// ignoresProtect is set for servers before 0.1.2, which apply that setting only to lists.
-	ignoresProtect bool
-	isStale        bool
-	malformed      error
+	strategy  string
+	isStale   bool
+	malformed error
 }
 
 func (s *serviceReader) handle(frame *frame) error {
-	if watchesIgnoreProtect(s.client) {
-		s.ignoresProtect = true
-		return errStopped
-	}
 	if frame.Type == "snapshot" && (len(s.snapshot) == 0 || frame.Strategy != "") {
 		s.strategy = frame.Strategy
 	}

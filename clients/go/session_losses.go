@@ -124,7 +124,7 @@ func (l *lossChannel) needsOtherStream(scope []string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// A steady flow of new sessions must not replace each stream before it has reported anything.
-	mayReplace := len(scope) < 2 || !l.firstReport.IsZero() && time.Since(l.firstReport) >= lossDelay
+	mayReplace := len(scope) == 0 || !l.firstReport.IsZero() && time.Since(l.firstReport) >= lossDelay
 	isInUse := false
 	for _, s := range l.sessions {
 		if mayReplace && !s.isCovered && time.Since(s.since) >= lossDelay {
@@ -190,14 +190,10 @@ func (l *lossChannel) open(scope []string) (stop func()) {
 }
 
 func (l *lossChannel) follow(ctx context.Context, scope []string) {
-	// The watch of one session is precise with servers before 0.1.6 too.
-	request := wire.New("GET", "/v1/sessions/{id}", scope[0]).Param("initial", false)
-	if len(scope) > 1 {
-		request = wire.New("GET", "/v1/changes").Param("family", "sessions").Param("interval", lossInterval)
-		request.AddHeader("Coracle-Sessions", strings.Join(scope, ","))
-	}
+	request := wire.New("GET", "/v1/changes").Param("family", "sessions").Param("interval", lossInterval)
+	request.AddHeader("Coracle-Sessions", strings.Join(scope, ","))
 
-	reader := &lossReader{l, ctx, scope}
+	reader := &lossReader{l, ctx}
 	for {
 		err := l.client.stream(ctx, request, defaultHeartbeat, reader)
 		if ctx.Err() != nil {
@@ -215,8 +211,7 @@ func (l *lossChannel) follow(ctx context.Context, scope []string) {
 // lossReader marks the sessions that a stream reports.
 type lossReader struct {
 	*lossChannel
-	ctx   context.Context
-	scope []string
+	ctx context.Context
 }
 
 func (r *lossReader) resume(request *wire.Request) {
@@ -246,16 +241,13 @@ func (r *lossReader) handle(frame *frame) error {
 		r.mark(frame.Revision, api.ChangedNames{})
 	case "gap":
 		r.mark(frame.To, api.ChangedNames{Many: true})
-	case "change":
-		r.mark(frame.Revision, api.ChangedNames{Names: r.scope})
 	case "changed":
 		var changes []api.ChangedNames
 		if err := json.Unmarshal(frame.Changes, &changes); err != nil {
 			return err
 		}
 		for _, changed := range changes {
-			// Only a server before 0.1.6 reports "many", for the sessions of all clients.
-			r.mark(frame.Revision, api.ChangedNames{Names: changed.Names})
+			r.mark(frame.Revision, changed)
 		}
 		// Through a buffering proxy, each frame has its own request, so the node cannot keep the interval.
 		sleep(r.ctx, lossInterval/2)

@@ -106,9 +106,6 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		if failed.needsOwnRequest {
 			plan.sharedAttempt = nil
 		}
-		if waits.fallBack(failed) {
-			continue
-		}
 		if attempt == 1 && plan.key != "" && t.learnKeyExpiry(failed.err) {
 			// No other attempt has used the old key, so a new one cannot cause a duplicate.
 			plan.key = t.newKey()

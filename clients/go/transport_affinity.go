@@ -25,7 +25,7 @@ const (
 	maxLeftClusters    = 8
 )
 
-// cluster identifies a cluster. The zero value is that of a response from a proxy or an older server.
+// cluster identifies a cluster. The zero value is that of a response from a proxy.
 type cluster struct {
 	header, id, incarnation string
 	epoch                   uint64

@@ -19,17 +19,10 @@ type credentials struct {
 	tokenFile, user, passwordFile string
 	password                      *api.Secret
 	current                       atomic.Pointer[string]
-	// generation is done when current is replaced.
-	generation atomic.Pointer[tokenGeneration]
 	// refreshing is a lock that can be abandoned. It makes concurrent calls share one login.
 	refreshing chan struct{}
 	// rejected is the last login, if it was rejected. Like password, it is guarded by refreshing.
 	rejected *rejectedLogin
-}
-
-type tokenGeneration struct {
-	current context.Context
-	end     context.CancelFunc
 }
 
 type rejectedLogin struct {
@@ -50,26 +43,8 @@ func newCredentials(config *Config) *credentials {
 		password:     new(config.Password),
 		refreshing:   make(chan struct{}, 1),
 	}
-	c.set(strings.TrimSpace(string(config.Token)))
+	c.current.Store(new(strings.TrimSpace(string(config.Token))))
 	return c
-}
-
-func (c *credentials) set(token string) {
-	if previous := c.current.Swap(&token); previous != nil && *previous == token {
-		return
-	}
-	ctx, end := context.WithCancel(context.Background())
-	if previous := c.generation.Swap(&tokenGeneration{ctx, end}); previous != nil {
-		previous.end()
-	}
-}
-
-// untilReplaced returns a context that is done when the current token is replaced.
-func (c *credentials) untilReplaced() context.Context {
-	if c == nil {
-		return context.Background()
-	}
-	return c.generation.Load().current
 }
 
 // isRenewable reports whether a rejected token can be replaced.
@@ -103,7 +78,7 @@ func (t *transport) token(ctx context.Context, route *route, rejected string) (s
 	} else if err != nil {
 		return "", unusableFile(err)
 	}
-	c.set(token)
+	c.current.Store(&token)
 	return token, nil
 }
 
@@ -144,7 +119,7 @@ func (t *transport) logIn(ctx context.Context, route *route) (string, *failure) 
 	if err != nil || login.Token == "" {
 		return "", &failure{err: &ProtocolError{newBase(ErrProtocol, err, "the login at %s returned no token", route.base)}}
 	}
-	c.set(string(login.Token))
+	c.current.Store(new(string(login.Token)))
 	return string(login.Token), nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"coracle.invalid/client/internal/wire"
@@ -132,6 +133,9 @@ func parseProblem(request *wire.Request, body []byte) *ProblemError {
 		return nil
 	}
 	problem.errorBase = newBase(problem.Code, nil, "%v: %s: %s", request, string(problem.Code), problem.Detail)
+	if problem.Code == ErrUnknownParameter || problem.Code == ErrRouteNotFound || strings.Contains(problem.Detail, "unknown field") {
+		problem.message += "; " + upgradeAdvice
+	}
 	problem.isUnknown = member[Effect](problem, "effect") != EffectNone
 	for _, name := range []string{"code", "status", "retry", "detail", "effect"} {
 		delete(problem.Members, name)

@@ -61,8 +61,8 @@ func (t *transport) copyOutlasts(err error) bool {
 	return t.outlasts(err) && !isAny(err, ErrPermissionDenied)
 }
 
-// endsRegistration reports whether err is a final rejection. Released programs with a token file or a login rely on
-// their registrations to outlast a 403 too.
+// endsRegistration reports whether err is a final rejection. With a token file or a login, a registration outlasts a 403
+// too, because the next credentials may have the permission.
 func (t *transport) endsRegistration(err error) bool {
 	return isRejection(err) && !t.copyOutlasts(err) && !t.credentials.isRenewable()
 }

@@ -135,7 +135,7 @@ func TestPlainCallsSendZeroValuesAndReportEmptyResponses(t *testing.T) {
 	equal(t, must(calls.ServicesGet(ctx, "plain/a b", unchanged)), nil)
 }
 
-func TestValuesThatAnOlderServerInlinesKeepTheirBytes(t *testing.T) {
+func TestInlinedValuesKeepTheirBytes(t *testing.T) {
 	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
 		r.Header.Del("Coracle-Values")
 		forward.ServeHTTP(w, r)

@@ -11,10 +11,6 @@ type retriedWait struct {
 	end     time.Time
 	current *wire.Request
 	isRetry bool
-	// undecided are the attempts that the cluster may have recorded under the call's idempotency key.
-	undecided []*wire.Request
-	// isFixed is set once an older server has rejected the key because the wait differs.
-	isFixed bool
 }
 
 func newRetriedWait(request *wire.Request) retriedWait {
@@ -23,22 +19,10 @@ func newRetriedWait(request *wire.Request) retriedWait {
 
 // next returns the request for the next attempt.
 func (w *retriedWait) next() *wire.Request {
-	if w.isRetry && !w.isFixed && w.current.Wait > 0 {
+	if w.isRetry && w.current.Wait > 0 {
 		// A request without a wait has a different meaning: it does not keep its position in the wait queue.
 		w.current = w.current.WithWait(max(time.Until(w.end), time.Millisecond))
 	}
 	w.isRetry = true
 	return w.current
-}
-
-// fallBack records a failed attempt, and reports whether to repeat an earlier one exactly instead.
-func (w *retriedWait) fallBack(failed *failure) bool {
-	if isAny(failed.err, ErrIdempotencyKeyReused) && len(w.undecided) > 0 {
-		w.current, w.undecided, w.isFixed = w.undecided[0], w.undecided[1:], true
-		return true
-	}
-	if !w.isFixed && w.current.Wait > 0 && failed.err.Effect() == EffectUnknown {
-		w.undecided = append(w.undecided, w.current)
-	}
-	return false
 }

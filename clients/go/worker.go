@@ -55,7 +55,7 @@ func (timeLimitError) Unwrap() error { return context.DeadlineExceeded }
 type delivered struct {
 	receipt    string
 	deliveries int64
-	validFor   time.Duration // 0 if the server did not send it
+	validFor   time.Duration
 }
 
 // deliverySource is a queue or subscription with messages of type M.
@@ -91,9 +91,7 @@ type worker[M any] struct {
 	// ownSession is nil while the worker has none. It does not try to open one before nextSession.
 	ownSession  *Session
 	nextSession time.Time
-	// legacyUntil is when to try "keep" and "detach" again after an older server has rejected them.
-	legacyUntil time.Time
-	// separateAcksUntil is when to put acks into a receive again after a server or proxy has rejected that.
+	// separateAcksUntil is when to put acks into a receive again after a proxy has rejected that.
 	separateAcksUntil time.Time
 	// isSessionRequired is set once the server has shown that it identifies its one consumer by a session.
 	isSessionRequired bool

@@ -2,7 +2,6 @@ package coracle
 
 import (
 	"cmp"
-	"net/http"
 	"runtime"
 	"slices"
 	"time"
@@ -21,8 +20,7 @@ func (w *worker[M]) combiningSession() *Session {
 		session = w.ownSession
 	}
 
-	now := time.Now()
-	if session == nil || session.Check() != nil || now.Before(w.legacyUntil) || now.Before(w.separateAcksUntil) {
+	if session == nil || session.Check() != nil || time.Now().Before(w.separateAcksUntil) {
 		return nil
 	}
 	return session
@@ -112,7 +110,7 @@ func (w *worker[M]) completeReceive(receive combinedReceive[M], session *Session
 
 	if receive.err != nil {
 		if rejectsAcks(receive.err) {
-			w.separateAcksUntil = time.Now().Add(fallbackPeriod)
+			w.separateAcksUntil = time.Now().Add(separateAcksPeriod)
 		}
 		// The next receive that waits shows whether the error matters.
 		w.releaseAcks(receive.acks...)
@@ -154,17 +152,8 @@ func hasResults(results []api.Settled, acks []*lease) bool {
 	return true
 }
 
-// rejectsAcks reports whether a receive has failed for its form, such as too many parameters for a server before 0.1.5,
-// or too long a URL for a proxy.
-func rejectsAcks(err error) bool {
-	switch err := err.(type) {
-	case *ProblemError:
-		return err.Effect() == EffectNone && err.Status == http.StatusBadRequest && !problemFailure(err).isRetryable
-	case *ProtocolError:
-		return err.Effect() == EffectNone
-	}
-	return false
-}
+// rejectsAcks reports whether a proxy has rejected a receive, for example because its URL is too long.
+func rejectsAcks(err error) bool { return isAny(err, ErrProtocol) && EffectOf(err) == EffectNone }
 
 // yieldWhileGrowing lets runnable goroutines add to a batch until it has the given size. It never waits for one that is
 // blocked.

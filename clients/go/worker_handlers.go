@@ -76,21 +76,16 @@ func (w *worker[M]) reportGap(gap api.Gap) {
 	}
 }
 
-// newLeases returns a lease for each message, and those among them that have little or no known time left.
+// newLeases returns a lease for each message, and those among them that have little time left.
 func (w *worker[M]) newLeases(messages []*M, response *response, group *receivedGroup) (all, doubtful []*lease) {
 	now := clock.Now()
 	visibility := w.leases.visibility
 	waited, _ := time.ParseDuration(response.header.Get("Coracle-Waited"))
 	since := min(response.sent.Add(waited), now)
-	isReplay := response.header.Get("Idempotency-Replayed") == "true"
 
 	all = make([]*lease, len(messages))
 	for i, message := range messages {
 		d := w.prepare(message)
-		if d.validFor == 0 && !isReplay {
-			d.validFor = visibility
-		}
-		// Without valid_for, a replayed delivery is of unknown age, so it counts as expired until it is renewed.
 		all[i] = newLease(w.handling, d, group, since.Add(d.validFor))
 		if all[i].validUntil < now.Add(visibility/2) {
 			doubtful = append(doubtful, all[i])

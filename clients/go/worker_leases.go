@@ -122,7 +122,7 @@ func (l *leases) renewal(batch []*lease) *wire.Request {
 	return l.request.Clone().JSON(receiptsOf(batch))
 }
 
-// confirm renews deliveries that have little or no known time left, before they are handed out.
+// confirm renews deliveries that have little time left, before they are handed out.
 func (l *leases) confirm(ctx context.Context, batch []*lease) error {
 	if len(batch) == 0 {
 		return nil

@@ -11,8 +11,8 @@ import (
 const (
 	// receiveWait stays below the timeouts of proxies, and reveals a dead connection.
 	receiveWait = 20 * time.Second
-	// fallbackPeriod is how long a worker omits parameters that an older server or a proxy has rejected.
-	fallbackPeriod = 10 * time.Minute
+	// separateAcksPeriod is how long acks travel alone after a proxy has rejected a receive with acks.
+	separateAcksPeriod = 10 * time.Minute
 	// withdrawalTimeout limits how long a shutdown waits for the cluster to withdraw its receive.
 	withdrawalTimeout = 2 * time.Second
 )
@@ -27,7 +27,7 @@ func (w *worker[M]) receiveSession() (*Session, error) {
 		w.ownSession.closeOnce()
 		w.ownSession = nil
 	}
-	if !w.isSessionRequired && (time.Now().Before(w.legacyUntil) || time.Now().Before(w.nextSession)) {
+	if !w.isSessionRequired && time.Now().Before(w.nextSession) {
 		return nil, nil
 	}
 	if w.ownSession != nil {
@@ -47,7 +47,6 @@ func (w *worker[M]) receiveSession() (*Session, error) {
 
 // wait sends a receive that waits for messages. It also returns the session that it used, if any.
 func (w *worker[M]) wait(terms *wire.Request) (*response, *Session, error) {
-	isLegacy := time.Now().Before(w.legacyUntil)
 	session, err := w.receiveSession()
 	if err != nil {
 		return nil, nil, err
@@ -57,25 +56,19 @@ func (w *worker[M]) wait(terms *wire.Request) (*response, *Session, error) {
 	if session != nil {
 		request.Param("session", session.id)
 	}
-	keeps := session != nil && w.keepsPosition && !isLegacy
-	if keeps {
+	if session != nil && w.keepsPosition {
 		request.Param("keep", true)
 	}
-	detaches := session != w.session && !isLegacy
-	if detaches {
+	if session != w.session {
 		request.Param("detach", true)
 	}
 
 	response, err := w.waitInSession(request, session)
-	switch {
-	case (keeps || detaches) && isAny(err, ErrUnknownParameter):
-		w.legacyUntil = time.Now().Add(fallbackPeriod)
-	case session == nil && isAny(err, ErrSessionRequired):
+	if session == nil && isAny(err, ErrSessionRequired) {
 		w.isSessionRequired = true
-	default:
-		return response, session, err
+		return w.wait(terms)
 	}
-	return w.wait(terms)
+	return response, session, err
 }
 
 func (w *worker[M]) waitInSession(request *wire.Request, session *Session) (*response, error) {

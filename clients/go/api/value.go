@@ -41,8 +41,8 @@ func (f *valueFields) decode() Value {
 		return Value{}
 	}
 
-	// Older servers inline stored values, and events inline the state of objects. Inline JSON is never parsed, because
-	// its raw text is the stored bytes.
+	// Events inline the state of objects, and a response to a request without Coracle-Values inlines stored values.
+	// Inline JSON is never parsed, because its raw text is the stored bytes.
 	var text string
 	if !isJSON(f.ContentType) && json.Unmarshal(f.Inline, &text) == nil {
 		return Value{[]byte(text), f.ContentType}
