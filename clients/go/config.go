@@ -115,7 +115,7 @@ func (c *Config) validate() ([]*url.URL, error) {
 	case c.Token != "" && strings.TrimSpace(string(c.Token)) == "":
 		return nil, invalid("the token consists only of white space")
 	case c.Token != "" && !credential.IsToken(strings.TrimSpace(string(c.Token))):
-		return nil, invalid("the token is not one line of printable ASCII")
+		return nil, invalid("the token is not one word of ASCII")
 	case c.User != "" && (c.Password == "") == (c.PasswordFile == ""):
 		return nil, invalid("the user %q needs either a password or a password file", c.User)
 	case c.User == "" && c.Password != "":

@@ -82,3 +82,15 @@ func TestTheErrorForAWrongKeyNamesTheCause(t *testing.T) {
 		}
 	}
 }
+
+func TestASecretIsOneLineAndATokenOneWord(t *testing.T) {
+	if password := must(ReadPassword(save(t, []byte("\ufeff two words \r\n\r\n")).Path)); password != " two words " {
+		t.Errorf("got the password %q", password)
+	}
+	if _, err := ReadPassword(save(t, []byte("first\nsecond\n")).Path); !strings.Contains(fmt.Sprint(err), "one line") {
+		t.Errorf("got the error %v", err)
+	}
+	if _, err := ReadToken(save(t, []byte("two words\n")).Path); !strings.Contains(fmt.Sprint(err), "one word") {
+		t.Errorf("got the error %v", err)
+	}
+}

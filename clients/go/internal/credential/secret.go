@@ -18,8 +18,7 @@ const maxSecretBytes = 16 << 10
 
 var pathPrefix = regexp.MustCompile(`^([/.~\\]|[A-Za-z]:[/\\])`)
 
-// ReadPassword returns the only line of a file that is not blank, including its spaces. Several such lines are one
-// password, because programs may rely on that.
+// ReadPassword returns the only line of a file that is not blank, including its spaces.
 func ReadPassword(path string) (string, error) {
 	password, err := readLine(path)
 	return password, secretError("password", path, err)
@@ -29,14 +28,14 @@ func ReadPassword(path string) (string, error) {
 func ReadToken(path string) (string, error) {
 	token, err := readLine(path)
 	if token = strings.TrimSpace(token); err == nil && !IsToken(token) {
-		token, err = "", errors.New("it is not one line of printable ASCII")
+		token, err = "", errors.New("it is not one word of ASCII")
 	}
 	return token, secretError("token", path, err)
 }
 
-// IsToken reports whether text is printable ASCII.
+// IsToken reports whether text is printable ASCII without spaces.
 func IsToken(text string) bool {
-	return text != "" && !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' })
+	return text != "" && !strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
 func readLine(path string) (string, error) {
@@ -65,7 +64,7 @@ func readLine(path string) (string, error) {
 			continue
 		}
 		if found != "" {
-			return strings.TrimRight(text, "\r\n"), nil
+			return "", errors.New("it has more than one line")
 		}
 		found = line
 	}
