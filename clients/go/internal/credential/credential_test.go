@@ -1,10 +1,10 @@
 package credential
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
-	"encoding/asn1"
 	"encoding/pem"
 	"fmt"
 	"os"
@@ -40,14 +40,44 @@ func save(t *testing.T, parts ...[]byte) *File {
 	return &File{Path: path}
 }
 
-func TestABundleYieldsItsUsableCertificates(t *testing.T) {
-	certificate, _ := newIdentity()
-	trustedFor := func(purpose asn1.ObjectIdentifier) []byte {
-		return encode("TRUSTED CERTIFICATE", certificate, must(asn1.Marshal([][]asn1.ObjectIdentifier{{purpose}})))
+func TestABundleIsReadWholeOrRejected(t *testing.T) {
+	certificate, key := newIdentity()
+	plain := encode("CERTIFICATE", certificate)
+	windows := bytes.ReplaceAll(plain, []byte("\n"), []byte("\r\n"))
+	mark := []byte("\ufeff")
+	utf16 := []byte{0xff, 0xfe}
+	for _, character := range windows {
+		utf16 = append(utf16, character, 0)
 	}
-	file := save(t, encode("CERTIFICATE", []byte("damaged")), trustedFor(clientAuth), trustedFor(serverAuth))
-	if found := must(ReadCAs(file)); len(found) != 1 {
-		t.Fatalf("got %d certificates", len(found))
+	prefixed := func(prefix string) []byte {
+		return []byte(prefix + strings.ReplaceAll(string(plain), "\n", "\n"+prefix) + "\n")
+	}
+
+	const rejected = 0
+	for name, test := range map[string]struct {
+		parts [][]byte
+		want  int
+	}{
+		"DER":                    {[][]byte{certificate}, 1},
+		"Notepad":                {[][]byte{mark, windows, windows}, 2},
+		"no last line feed":      {[][]byte{plain, bytes.TrimSpace(plain)}, 2},
+		"with a key":             {[][]byte{encode("PRIVATE KEY", key), plain}, 1},
+		"commented out":          {[][]byte{prefixed("# "), plain}, 1},
+		"rejected by Go":         {[][]byte{encode("CERTIFICATE", []byte("other")), plain}, 1},
+		"empty":                  {nil, rejected},
+		"two in DER":             {[][]byte{certificate, certificate}, rejected},
+		"UTF-16":                 {[][]byte{utf16}, rejected},
+		"appended by PowerShell": {[][]byte{plain, utf16}, rejected},
+		"a mark inside":          {[][]byte{plain, mark, windows}, rejected},
+		"indented":               {[][]byte{prefixed("  "), plain}, rejected},
+		"joined":                 {[][]byte{bytes.TrimSpace(plain), plain, plain}, rejected},
+		"truncated":              {[][]byte{plain, plain[:100]}, rejected},
+		"trust settings":         {[][]byte{plain, encode("TRUSTED CERTIFICATE", certificate)}, rejected},
+	} {
+		found, err := ReadCAs(save(t, test.parts...))
+		if len(found) != test.want || test.want == rejected && !strings.Contains(fmt.Sprint(err), formatHint) {
+			t.Errorf("%s: got %d certificates, and the error %v", name, len(found), err)
+		}
 	}
 }
 
@@ -72,10 +102,10 @@ func TestTheErrorForAWrongKeyNamesTheCause(t *testing.T) {
 	certificate, _ := newIdentity()
 	_, otherKey := newIdentity()
 	for cause, content := range map[string][]byte{
-		"does not match":       otherKey,
-		"neither PEM nor DER":  certificate,
-		"it holds CERTIFICATE": encode("CERTIFICATE", certificate),
-		"empty":                nil,
+		"does not match":  otherKey,
+		"failed to parse": certificate,
+		"no PRIVATE KEY":  encode("CERTIFICATE", certificate),
+		"passphrase":      encode("ENCRYPTED PRIVATE KEY", []byte("unreadable")),
 	} {
 		if _, err := ReadIdentity(save(t, certificate), save(t, content)); !strings.Contains(fmt.Sprint(err), cause) {
 			t.Errorf("got the error %v, want %q", err, cause)
