@@ -22,6 +22,3 @@ func (c *Client) OccupyOutbox(family, name string) (leave func()) {
 		}
 	}
 }
-
-// CompareDecoders checks the fast path against encoding/json, and reports whether it accepts the document.
-var CompareDecoders = compareDecoders

@@ -1,43 +1,43 @@
-package coracle_test
+package coracle
 
 import (
-	"bufio"
-	"bytes"
-	"net/http"
+	"encoding/json"
+	jsonv2 "encoding/json/v2"
+	"reflect"
 	"testing"
-	"time"
-
-	coracle "coracle.invalid/client"
-	"coracle.invalid/client/api"
 )
 
-// A field that the server gains would otherwise only show in a benchmark.
-func TestTheUsualMessagesOfANodeTakeTheFastPath(t *testing.T) {
-	ctx, client := connect(t)
-	topic := client.Topic("fast")
-	expect(t, topic.Subscription("plain").Declare(ctx, api.SubscriptionConfig{}))
-	expect(t, topic.Subscription("forwarding").Declare(ctx, api.SubscriptionConfig{ForwardTo: new("fast-forwarded")}))
-	must(topic.Publish(ctx, coracle.Text("m"), coracle.Header("a", "b"), coracle.MessageKey("k"), coracle.TTL(time.Hour)))
-	must(client.Queue("fast").Send(ctx, coracle.Text("m"), coracle.Header("a", "b"), coracle.DedupID("d"), coracle.TTL(time.Hour)))
-	session := "&detach=true&session=" + must(client.Session(ctx, time.Minute)).ID()
-
-	for path, method := range map[string]string{
-		"queues/fast/receive?wait=1m" + session:                     "POST",
-		"queues/fast-forwarded/receive?wait=1m" + session:           "POST",
-		"topics/fast/subscriptions/plain/receive?wait=1m" + session: "POST",
-		"topics/fast/messages?watch=true&after=0":                   "GET",
+func TestTheFastPathAgreesWithUnmarshalJSON(t *testing.T) {
+	for document, isFast := range map[string]bool{
+		`{"items":[{"id":"4-0","value_base64":"AP8=","content_type":"a/b","headers":{"a":"\u00e9"},"deliveries":2,` +
+			`"until":"2026-01-01T00:00:00.978Z","valid_for":"29.9s"}],"acks":[{"receipt":"a","ok":true}],"session":"s"}`: true,
+		`{"items":[{"topic":"t","seq":1,"key":"k","value_base64":"","unknown":[null]}],"gap":{"from":1,"to":2}}`: true,
+		`{"items":[{"role":"batch","size":1,"items":[{"value_base64":"YQ=="}]}]}`:                                true,
+		`{"items":[{"value":{"a": 1.0},"content_type":"application/json"}]}`:                                     false,
+		`{"items":[{"value":null,"content_type":"application/json"}]}`:                                           false,
 	} {
-		request := must(http.NewRequestWithContext(ctx, method, node.URL+"/v1/"+path, nil))
-		request.Header.Set("Coracle-Values", "base64")
-		request.Close = true
-		response := must(http.DefaultClient.Do(request))
-		lines := bufio.NewScanner(response.Body)
-		equal(t, lines.Scan(), true)
-		expect(t, response.Body.Close())
+		compareBatches[Job](t, []byte(document), isFast)
+		compareBatches[Delivery](t, []byte(document), isFast)
+	}
+}
 
-		equal(t, bytes.Contains(lines.Bytes(), []byte("value_base64")), true)
-		if !coracle.CompareDecoders(t, lines.Bytes()) {
-			t.Errorf("%s: the fast path rejects %s", path, lines.Bytes())
-		}
+func compareBatches[M any](t *testing.T, document []byte, isFast bool) {
+	if err := jsonv2.Unmarshal(document, new(batch[M]), fastMessages); (err == nil) != isFast {
+		t.Errorf("%s: the fast path returns %v", document, err)
+	}
+
+	want := new(batch[M])
+	if err := json.Unmarshal(document, want); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := decodeBatch[M](&response{body: document}, nil); !reflect.DeepEqual(got, want) {
+		t.Errorf("%s: got %+v, %v, want %+v", document, got, err, want)
+	}
+}
+
+func TestATopicFrameTakesTheFastPath(t *testing.T) {
+	parsed, ok := readTopicFrame([]byte(`{"type":"change","after":1,"events":[{"seq":1,"value_base64":"YWJj"}]}` + "\n"))
+	if !ok || *parsed.After != 1 || parsed.messages[0].Value.String() != "abc" {
+		t.Errorf("got %+v, %v", parsed, ok)
 	}
 }

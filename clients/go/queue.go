@@ -82,9 +82,8 @@ func (q *Queue) CancelMessages(ctx context.Context, dedupID string, options ...O
 // [InSession], the worker opens a session of its own.
 func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *Job) error, options ...Option) error {
 	source := deliverySource[Job]{
-		label:       q.label(),
-		request:     func(action string) *wire.Request { return q.write("POST", action) },
-		readMessage: readJob,
+		label:   q.label(),
+		request: func(action string) *wire.Request { return q.write("POST", action) },
 		prepare: func(job *Job) delivered {
 			job.queue = q.name
 			return delivered{job.Receipt, job.Deliveries, time.Duration(job.ValidFor)}

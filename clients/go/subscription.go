@@ -44,9 +44,8 @@ func (s *Subscription) Work(
 	ctx context.Context, handle func(ctx context.Context, delivery *Delivery) error, options ...Option,
 ) error {
 	source := deliverySource[Delivery]{
-		label:       s.topic.label() + "/subscriptions/" + s.name,
-		request:     func(action string) *wire.Request { return s.write("POST", action) },
-		readMessage: readDelivery,
+		label:   s.topic.label() + "/subscriptions/" + s.name,
+		request: func(action string) *wire.Request { return s.write("POST", action) },
 		prepare: func(delivery *Delivery) delivered {
 			delivery.subscription = s
 			return delivered{delivery.Receipt, delivery.Deliveries, time.Duration(delivery.ValidFor)}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"coracle.invalid/client/api"
-	"coracle.invalid/client/internal/fastjson"
 	"coracle.invalid/client/internal/wire"
 )
 
@@ -60,10 +59,9 @@ type delivered struct {
 
 // deliverySource is a queue or subscription with messages of type M.
 type deliverySource[M any] struct {
-	label       string
-	request     func(action string) *wire.Request
-	readMessage func(*fastjson.Decoder) *M
-	prepare     func(*M) delivered
+	label   string
+	request func(action string) *wire.Request
+	prepare func(*M) delivered
 	// configuredVisibility reads the setting of the queue or subscription.
 	configuredVisibility func(context.Context) (api.Duration, error)
 	// keepsPosition is set if a receive can keep its position in the wait queue for the next one.
@@ -248,7 +246,7 @@ func (w *worker[M]) receive(limit int) error {
 	w.wasEmpty = false
 	w.hasBacklog = false
 	response, session, err := w.wait(w.receiveRequest(limit))
-	received, err := w.decodeBatch(response, err)
+	received, err := decodeBatch[M](response, err)
 	if isAny(err, ErrSubscriptionBusy) {
 		// Another session was the exclusive consumer for the whole wait.
 		return nil

@@ -76,7 +76,7 @@ func (w *worker[M]) receiveWithAcks(acks []*lease, session *Session) error {
 		requests++
 		go func() {
 			receive.response, receive.err = w.sendWithAcks(receive.acks, receive.limit, session)
-			receive.received, receive.err = w.decodeBatch(receive.response, receive.err)
+			receive.received, receive.err = decodeBatch[M](receive.response, receive.err)
 			results <- receive
 		}()
 	}
