@@ -1,7 +1,5 @@
 package coracle.client;
 
-import static java.util.concurrent.CompletableFuture.completedFuture;
-
 import coracle.client.errors.NotAcquiredException;
 import coracle.client.errors.SessionLostException;
 import coracle.client.generated.ErrorCode;
@@ -24,7 +22,6 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -134,20 +131,18 @@ final class Acquisition {
                 .header("Coracle-Within", waiting.header(release.session()))
                 .waiting(step)
                 .flag("keep", !step.isZero());
-        // The position depends on the access token of the latest acquire.
-        Cancellation tokenReplaced = context.transport().tokenReplaced();
 
-        return release.request(call, stop).thenCompose(response -> {
+        return release.request(call, stop).thenApply(response -> {
             if (!response.isPending()) {
                 List<Claim.Hold> holds = target.grants().apply(response);
                 release.session().check();
-                return completedFuture(Optional.of(new Claim(
+                return Optional.of(new Claim(
                         context,
                         target,
                         release,
                         holds,
                         lasting,
-                        response.revision().orElse(holds.get(0).token()))));
+                        response.revision().orElse(holds.get(0).token())));
             }
 
             if (deadline.hasPassed()) {
@@ -158,29 +153,7 @@ final class Acquisition {
                         null);
             }
 
-            return Futures.again(Futures.ended(stop.orElse(
-                    tokenReplaced, reading -> awaitChange(release.session(), response, deadline, reading))));
-        });
-    }
-
-    /**
-     * Continues a wait by reading, because each repeated acquire is a log entry. A grant or removal changes the session.
-     * It also ends before the wait's last step and with any error, because only an acquire decides.
-     */
-    private CompletableFuture<Boolean> awaitChange(
-            Session session, Response pending, Context.Deadline deadline, Cancellation stop) {
-        var after = new AtomicLong(pending.revision().orElse(0L));
-        return Futures.repeat(() -> {
-            if (after.get() == 0 || !deadline.step(Context.WAIT_STEP).equals(Context.WAIT_STEP)) {
-                return completedFuture(Optional.of(true));
-            }
-            Call call = Call.get("/v1/sessions/" + Text.segment(session.id()))
-                    .query("after", after.get())
-                    .waiting(Context.WAIT_STEP);
-            return context.send(call, stop).thenApply(response -> {
-                after.accumulateAndGet(response.revision().orElse(0L), Math::max);
-                return response.status() == 304 ? Optional.empty() : Optional.of(true);
-            });
+            return Optional.empty();
         });
     }
 

@@ -158,7 +158,7 @@ public final class Party implements AutoCloseable {
 
     /** A party that gives up its wait can already be inside too, if the last one has just arrived. */
     private Call withdrawal() {
-        return leaveCall().flag(Release.FAILED, !hasFinished);
+        return leaveCall().flag("failed", !hasFinished);
     }
 
     private Call leaveCall() {

@@ -9,7 +9,6 @@ import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
-import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
@@ -17,7 +16,6 @@ import coracle.client.internal.transport.Response;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 
@@ -160,8 +158,7 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
 
     /**
      * Deletes the messages with this {@link Message#dedupId} that wait, also for a retry, and frees the ID. The result's
-     * {@code remaining} counts those that may still run, such as one in flight. It is null if the server is older than
-     * 0.1.6, which deletes only one undelivered message.
+     * {@code remaining} counts those that may still run, such as one in flight.
      */
     public Model.Deleted cancelMessages(String dedupId, WriteOption... options) {
         return await(() -> async().cancelMessages(dedupId, options));
@@ -298,28 +295,25 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
                         .query("after", after)
                         .waiting(deadline.step(Receiver.WAIT_STEP));
                 return context.send(call, cancellation)
-                        .thenCompose(response -> broadcastIn(response, cancellation))
+                        .thenApply(this::broadcastIn)
                         .thenApply(found ->
                                 found.isPresent() || deadline.hasPassed() ? Optional.of(found) : Optional.empty());
             }));
         }
 
-        private CompletableFuture<Optional<Broadcast>> broadcastIn(Response response, Cancellation cancellation) {
+        private Optional<Broadcast> broadcastIn(Response response) {
             Model.QueueReceived received =
                     response.decodeIfPresent(Model.QueueReceived::fromJson).orElse(null);
             Long generation = received == null ? null : received.generation();
             if (generation == null) {
-                return completedFuture(Optional.empty());
-            }
-            if (!received.more()) {
-                return completedFuture(Optional.of(new Broadcast(generation, received.items())));
+                return Optional.empty();
             }
 
-            long size = Objects.requireNonNullElse(received.items().get(0).size(), 0L);
-            return Generations.readItems(Queue.this.source, generation, size, cancellation)
-                    .thenApply(items ->
-                            items.stream().map(Model.QueueMessage::fromJson).toList())
-                    .thenApply(items -> Optional.of(new Broadcast(generation, items)));
+            List<Model.QueueMessage> items = received.items();
+            if (!items.isEmpty()) {
+                Generations.checkWhole(items.size(), items.getFirst().size(), generation);
+            }
+            return Optional.of(new Broadcast(generation, items));
         }
 
         public CompletableFuture<Model.QueueControlled> signal(String signal) {

@@ -122,7 +122,7 @@ final class Receiver<M> {
         var jobs = Futures.attempt(() -> {
             reportGap(body.gap());
             return validity(response, items, visibility, cancellation)
-                    .thenCompose(valid -> toJobs(items, valid, visibility, cancellation));
+                    .thenCompose(valid -> toJobs(items, valid, visibility));
         });
         return jobs.whenComplete((value, error) -> {
                     if (error != null) {
@@ -139,7 +139,7 @@ final class Receiver<M> {
         }
     }
 
-    /** Returns until when each receipt is valid. Deliveries of unknown age, or that are nearly over, are renewed first. */
+    /** Returns until when each receipt is valid. Deliveries that are nearly over are renewed first. */
     private CompletableFuture<Map<String, Moment>> validity(
             Response response, List<Map<?, ?>> items, Duration visibility, Cancellation cancellation) {
         Moment built = response.built();
@@ -148,8 +148,8 @@ final class Receiver<M> {
 
         for (Map<?, ?> item : items) {
             Duration validFor = new Fields(item).optional("valid_for", Fields.DURATION);
-            Moment until = built.plus(validFor == null ? visibility : validFor);
-            if ((validFor == null && response.isReplayed()) || until.remaining().compareTo(enough) < 0) {
+            Moment until = built.plus(Objects.requireNonNullElse(validFor, Duration.ZERO));
+            if (until.remaining().compareTo(enough) < 0) {
                 Call renew = source.settle("renew", receipts(items))
                         .query("visibility", visibility)
                         .unkeyed();
@@ -164,7 +164,7 @@ final class Receiver<M> {
     }
 
     private CompletableFuture<List<Job<M>>> toJobs(
-            List<Map<?, ?>> items, Map<String, Moment> valid, Duration visibility, Cancellation cancellation) {
+            List<Map<?, ?>> items, Map<String, Moment> valid, Duration visibility) {
         // Decode everything first, so that a malformed message leaves no delivery in renewal.
         var contents = items.stream()
                 .map(item -> Job.Content.of(item, source.decoder()))
@@ -182,7 +182,7 @@ final class Receiver<M> {
         var jobs = new ArrayList<CompletableFuture<Optional<Job<M>>>>();
         deliveries.forEach((index, delivery) -> {
             var job = new Job<>(source, delivery, contents.get(index));
-            jobs.add(Generations.complete(source, job, items.get(index), cancellation));
+            jobs.add(Generations.ifWhole(source, job, items.get(index)));
         });
 
         if (jobs.size() < items.size()) {

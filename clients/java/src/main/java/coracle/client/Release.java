@@ -31,9 +31,6 @@ import org.jspecify.annotations.Nullable;
  * that safe at any time, and keeps the session's other claims unaffected.
  */
 final class Release {
-    /** Marks the release of a barrier's party that has not finished its work. An older server rejects it. */
-    static final String FAILED = "failed";
-
     private static final String HEADER = "Coracle-Claim";
 
     private final Context context;
@@ -41,7 +38,6 @@ final class Release {
     private final boolean ownsSession;
     private final List<String> objects;
     private final String name = UUID.randomUUID().toString();
-    private volatile boolean isNameRecorded = true;
 
     /** {@code objects} identifies what is claimed. New claims on those wait for this release. */
     Release(Context context, Session session, boolean ownsSession, List<String> objects) {
@@ -57,17 +53,12 @@ final class Release {
 
     /** Sends a request of the claim. */
     CompletableFuture<Response> request(Call call, Cancellation cancellation) {
-        return context.send(call.query("session", session.id()).header(HEADER, name), cancellation)
-                .thenApply(response -> {
-                    // A cluster that is being upgraded did not record the name, so a release by name would end nothing.
-                    isNameRecorded &= response.header(HEADER).isPresent();
-                    return response;
-                });
+        return context.send(identify(call), cancellation);
     }
 
-    /** Adds what identifies the claim to a call that ends it. */
+    /** Adds what identifies the claim to a call. */
     Call identify(Call call) {
-        return call.query("session", session.id()).header(HEADER, isNameRecorded ? name : null);
+        return call.query("session", session.id()).header(HEADER, name);
     }
 
     /**
@@ -112,11 +103,6 @@ final class Release {
     private CompletableFuture<Boolean> sendOnce(Call call) {
         var sent = context.engine().background().orElse(session.keepAlive().ended(), stop -> context.send(call, stop));
         return Futures.then(sent, response -> completedFuture(true), error -> {
-            if (Failures.hasCode(error, ErrorCode.UNKNOWN_PARAMETER) && call.has(FAILED)) {
-                call.forgetIdempotencyKey();
-                return sendOnce(call.flag(FAILED, false));
-            }
-
             boolean hadEnded = Failures.isSessionGone(error)
                     || error instanceof SessionLostException
                     || Failures.hasCode(

@@ -1,12 +1,10 @@
 package coracle.client;
 
 import static java.util.concurrent.CompletableFuture.completedFuture;
-import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
 import coracle.client.errors.ProtocolException;
-import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
 import coracle.client.internal.Engine;
@@ -16,8 +14,6 @@ import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Json;
 import coracle.client.internal.stream.ResumableStream;
 import coracle.client.internal.transport.Call;
-import coracle.client.internal.transport.ClusterId;
-import coracle.client.internal.transport.Failures;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.HashMap;
@@ -49,10 +45,6 @@ public final class Resolver implements AutoCloseable {
     private Picker filterPicker = Picker.shuffling(null);
     private boolean isDegraded;
     private volatile boolean isConnected;
-    /** Is set for a server before 0.1.2, which applies {@code protect} only to lists. */
-    private volatile boolean mustPoll;
-
-    private volatile @Nullable Long polledRevision;
 
     Resolver(Context context, Supplier<Call> request) {
         this.context = context;
@@ -136,31 +128,19 @@ public final class Resolver implements AutoCloseable {
         stop.cancel(new ClosedException("the resolver is closed", Effect.NONE));
     }
 
-    /** The release that applies {@code protect} to watches is also the first to identify its cluster. */
-    private boolean isServerOld() {
-        return context.transport().cluster().equals(ClusterId.UNKNOWN);
-    }
-
-    /** Follows one watch or makes one poll. */
+    /** Follows one watch. */
     private CompletableFuture<Void> update() {
         var frames = new ServiceFrames(request);
-        CompletableFuture<?> ended = mustPoll && isServerOld()
-                ? poll()
-                : ResumableStream.follow(
-                        context,
-                        frames,
-                        stop,
-                        update -> completedFuture(apply(update, frames) ? Optional.empty() : Optional.of(true)));
+        CompletableFuture<?> ended = ResumableStream.follow(
+                context,
+                frames,
+                stop,
+                update -> completedFuture(apply(update, frames) ? Optional.empty() : Optional.of(true)));
         return ended.thenCompose(_ -> context.scheduler().sleep(PAUSE, stop));
     }
 
     /** Returns whether the watch can continue. */
     private boolean apply(Update<Model.Instance> update, ServiceFrames frames) {
-        if (update instanceof Update.Snapshot && isServerOld()) {
-            mustPoll = true;
-            return false;
-        }
-
         if (update instanceof Update.Snapshot<Model.Instance> snapshot) {
             replace(snapshot.items(), frames.isDegraded(), frames.strategy());
         } else if (update instanceof Update.Change<Model.Instance> change) {
@@ -177,35 +157,8 @@ public final class Resolver implements AutoCloseable {
         return true;
     }
 
-    private CompletableFuture<Void> poll() {
-        Long after = polledRevision;
-        Call call = request.get().query("after", after).waiting(after == null ? Duration.ZERO : Context.WAIT_STEP);
-
-        return Futures.then(
-                context.send(call, stop),
-                response -> {
-                    var service = response.decodeIfPresent(Model.ServiceInstances::fromJson);
-                    service.ifPresent(found -> replace(found.items(), found.degraded(), found.strategy()));
-                    polledRevision = service.map(Model.ServiceInstances::revision)
-                            .or(response::revision)
-                            .orElse(after);
-                    return completedFuture(null);
-                },
-                error -> {
-                    if (!Failures.hasCode(error, ErrorCode.SERVICE_NOT_FOUND)) {
-                        return failedFuture(error);
-                    }
-
-                    replace(List.of(), false, null);
-                    polledRevision = Failures.member(error, "revision") instanceof Long revision ? revision : 0L;
-                    return context.scheduler().sleep(PAUSE.multipliedBy(4), stop);
-                });
-    }
-
     private CompletableFuture<Void> afterFailure(RuntimeException error) {
         stop.check();
-        // The position may be from before a restore.
-        polledRevision = null;
         if (!loaded.isDone()) {
             stop.cancel(error);
         } else if (context.transport().endsDiscovery(error)) {

@@ -23,8 +23,8 @@ import org.jspecify.annotations.Nullable;
  * deliveries are detached from it unless the server requires otherwise.
  */
 final class WorkerWait<M> {
-    /** How long a worker omits parameters that an older server or a proxy has rejected. */
-    private static final Duration FALLBACK_PERIOD = Duration.ofMinutes(10);
+    /** How long acknowledgements travel alone after a receive with them was rejected. */
+    private static final Duration SEPARATE_ACKS_PERIOD = Duration.ofMinutes(10);
 
     private static final Duration WITHDRAWAL_TIMEOUT = Duration.ofSeconds(2);
 
@@ -35,7 +35,6 @@ final class WorkerWait<M> {
     private final Cancellation withdrawn = new Cancellation();
     private volatile @Nullable Session ownSession;
     private volatile Moment nextSession;
-    private volatile Moment legacyUntil;
     private volatile Moment separateAcksUntil;
     private volatile boolean isSessionRequired;
 
@@ -46,7 +45,6 @@ final class WorkerWait<M> {
         context = source.context();
         receiver = new Receiver<>(source);
         nextSession = context.scheduler().now();
-        legacyUntil = nextSession;
         separateAcksUntil = nextSession;
         drained.onCancel(reason -> context.scheduler()
                 .endedWithin(WITHDRAWAL_TIMEOUT, closeSession())
@@ -54,44 +52,39 @@ final class WorkerWait<M> {
     }
 
     CompletableFuture<List<Job<M>>> receive(int max, Duration visibility) {
-        boolean isLegacy = !legacyUntil.hasPassed();
-        boolean wantsOwn = wantsOwnSession(isLegacy);
+        boolean wantsOwn = wantsOwnSession();
         CompletableFuture<Void> prepared = wantsOwn ? prepareSession() : completedFuture(null);
         return prepared.thenCompose(_ -> {
             stopping.check();
             Session own = wantsOwn ? ownSession : null;
-            boolean keeps = source.isQueue() && (own != null || source.session() != null) && !isLegacy;
-            boolean detaches = own != null && !isLegacy;
+            boolean keeps = source.isQueue() && (own != null || source.session() != null);
             Call call = receiver.call(max, Receiver.WAIT_STEP, visibility)
                     .flag("keep", keeps)
-                    .flag("detach", detaches);
+                    .flag("detach", own != null);
 
             var jobs = own == null
                     ? receiver.receive(call, visibility, stopping).thenApply(Receiver.Received::jobs)
                     : waitAs(own, call.query("session", own.id()), visibility);
             return Futures.recover(jobs, error -> {
-                if ((keeps || detaches) && Failures.hasCode(error, ErrorCode.UNKNOWN_PARAMETER)) {
-                    legacyUntil = context.scheduler().now().plus(FALLBACK_PERIOD);
-                } else if (!isSessionRequired && Failures.hasCode(error, ErrorCode.SESSION_REQUIRED)) {
-                    isSessionRequired = true;
-                } else {
+                if (isSessionRequired || !Failures.hasCode(error, ErrorCode.SESSION_REQUIRED)) {
                     return failedFuture(error);
                 }
+                isSessionRequired = true;
                 return receive(max, visibility);
             });
         });
     }
 
-    private boolean wantsOwnSession(boolean isLegacy) {
-        return source.session() == null && (isSessionRequired || (!isLegacy && nextSession.hasPassed()));
+    private boolean wantsOwnSession() {
+        return source.session() == null && (isSessionRequired || nextSession.hasPassed());
     }
 
     /** Whether a receive may carry acknowledgements, which must not wait for a new session. */
     boolean canCarryAcks() {
         Session own = ownSession;
         boolean lacksSession =
-                wantsOwnSession(false) && (own == null || own.keepAlive().hasEnded());
-        return legacyUntil.hasPassed() && separateAcksUntil.hasPassed() && !lacksSession;
+                wantsOwnSession() && (own == null || own.keepAlive().hasEnded());
+        return separateAcksUntil.hasPassed() && !lacksSession;
     }
 
     /** Builds a receive that acknowledges deliveries. It does not wait, which would delay their results. */
@@ -112,12 +105,12 @@ final class WorkerWait<M> {
                 own == null ? receiver.receive(call, visibility, closed) : receiveAs(own, call, visibility, closed));
         return received.whenComplete((value, error) -> {
             if (error != null && isLasting(Futures.cause(error))) {
-                separateAcksUntil = context.scheduler().now().plus(FALLBACK_PERIOD);
+                separateAcksUntil = context.scheduler().now().plus(SEPARATE_ACKS_PERIOD);
             }
         });
     }
 
-    /** Whether the next such request would fail too, as when a proxy or an older server limits the query. */
+    /** Whether the next such request would fail too, as when a proxy limits the query. */
     private static boolean isLasting(RuntimeException error) {
         return !Failures.isTemporary(error) && !Failures.isSessionGone(error);
     }

@@ -66,8 +66,7 @@ public sealed class WriteOption permits FencingToken {
      * #expiresIn} or {@link #expiresAt} applies.
      */
     public static WriteOption keepExpiry() {
-        // Older servers know only this name for it.
-        return keepSession();
+        return new WriteOption(call -> call.flag("keep_expiry", true), put -> put.keepExpiry(true));
     }
 
     /** Leaves the key attached to its current session. */

@@ -103,7 +103,7 @@ class InputTest {
     }
 
     @Test
-    void valuesFromAnOlderServerAreExactOrAnError() {
+    void inlinedValuesAreExactOrAnError() {
         assertEquals(Value.of("é"), value("{\"value\":\"é\",\"content_type\":\"text/plain; charset=utf-8\"}"));
         assertEquals(
                 Value.json("1\n"),

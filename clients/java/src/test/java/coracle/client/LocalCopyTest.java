@@ -40,19 +40,6 @@ class LocalCopyTest {
     }
 
     @Test
-    void aResolverPollsAServerWhoseWatchIgnoresProtect(TestServer server, Coracle owner) throws Exception {
-        try (var relay = new Relay(server.url());
-                var coracle = relay.newClient()) {
-            relay.drop("Coracle-Cluster");
-            var resolver = coracle.service("web").resolver();
-            owner.service("web").register("h", 1);
-            eventually(
-                    "a poll brings the instance",
-                    () -> relay.count("GET .*wait=.*") > 0 && resolver.pick().isPresent());
-        }
-    }
-
-    @Test
     void aResolverKnowsWhetherItsServiceIsDegraded(Coracle coracle) throws Exception {
         var web = coracle.service("web");
         web.configure(new Requests.ServiceConfig().protect(0.6));

@@ -41,7 +41,6 @@ final class Relay implements AutoCloseable {
     private final List<Hold> holds = new CopyOnWriteArrayList<>();
     private volatile Rejection rejection = new Rejection("", 0, "", "");
     private volatile boolean isBuffering;
-    private volatile String droppedHeader = "";
     private volatile UnaryOperator<String> targets = UnaryOperator.identity();
 
     Relay(String target) throws IOException {
@@ -84,11 +83,6 @@ final class Relay implements AutoCloseable {
     /** Passes on only complete responses. */
     void buffer() {
         isBuffering = true;
-    }
-
-    /** Removes a header from all further responses. */
-    void drop(String header) {
-        droppedHeader = header;
     }
 
     /** Passes the path and query of each further request through a function, which may block. */
@@ -154,7 +148,7 @@ final class Relay implements AutoCloseable {
             }
 
             node.getHeaderFields().forEach((name, values) -> {
-                if (name != null && !name.equalsIgnoreCase("Content-Length") && !name.equalsIgnoreCase(droppedHeader)) {
+                if (name != null && !name.equalsIgnoreCase("Content-Length")) {
                     exchange.getResponseHeaders().put(name, values);
                 }
             });

@@ -73,14 +73,13 @@ class StrictLeaveTest {
     }
 
     @Test
-    void aFailedPartyLeavesAnOlderServer(TestServer server) throws Exception {
+    void anOlderServerCausesTheAdviceToUpgradeIt(TestServer server) throws Exception {
         try (var relay = new Relay(server.url());
                 var coracle = relay.newClient()) {
-            relay.rewrite(target -> target.replace("failed=", "unknown="));
-            var barrier = create(coracle, 1);
-            barrier.session(coracle.session(LONG)).enter("a", LONG).close();
-            assertEquals(0, barrier.show().orElseThrow().inside());
-            assertEquals(1, relay.count(".*failed=.*"));
+            relay.rewrite(target -> target.replace("strict=", "unknown="));
+            var party = create(coracle, 1).enter("a", LONG);
+            var error = assertThrows(ProblemException.class, () -> party.leaveStrict(LONG));
+            assertTrue(error.getMessage().contains("upgrade the server"), error.getMessage());
         }
     }
 

@@ -25,7 +25,13 @@ public final class ProblemException extends CoracleException {
     private static String describe(Map<String, ?> document) {
         Object text =
                 document.get("detail") instanceof String detail && !detail.isEmpty() ? detail : document.get("title");
-        return document.get("code") + (text == null ? "" : ": " + text);
+        Object code = document.get("code");
+        String message = code + (text == null ? "" : ": " + text);
+
+        boolean isUnknownToServer = ErrorCode.UNKNOWN_PARAMETER.equals(code)
+                || ErrorCode.ROUTE_NOT_FOUND.equals(code)
+                || message.contains("unknown field");
+        return isUnknownToServer ? message + "; if the server is older than this library, upgrade the server" : message;
     }
 
     /** Returns the error code: a constant of {@link ErrorCode}, or one that a newer server has added. */

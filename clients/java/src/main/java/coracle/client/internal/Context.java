@@ -155,8 +155,7 @@ public record Context(Engine engine, Duration timeout, Supplier<@Nullable String
         return start(cancellation -> list(call, decoder, cancellation));
     }
 
-    /** Reads all pages of a list as one step of an operation. */
-    public <T> CompletableFuture<List<T>> list(Call call, Function<Map<?, ?>, T> decoder, Cancellation cancellation) {
+    private <T> CompletableFuture<List<T>> list(Call call, Function<Map<?, ?>, T> decoder, Cancellation cancellation) {
         call.query("limit", PAGE_SIZE);
         var items = new ArrayList<T>();
         return Futures.repeat(() -> send(call, cancellation)

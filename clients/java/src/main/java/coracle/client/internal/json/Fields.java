@@ -122,7 +122,8 @@ public final class Fields {
         String essence = contentType.split(";", -1)[0].strip().toLowerCase(Locale.ROOT);
         if (essence.equals(Value.JSON) || essence.endsWith("+json")) {
             throw new ProtocolException(
-                    "the server sent a JSON value inline, so its exact bytes are unknown; upgrade the server",
+                    "the server sent a JSON value inline, so its exact bytes are unknown; upgrade the server, and let any"
+                            + " proxy pass the Coracle-Values header",
                     Effect.NONE);
         }
         return Value.of(required("value", STRING).getBytes(UTF_8), contentType);

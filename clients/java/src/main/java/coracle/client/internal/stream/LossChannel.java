@@ -139,7 +139,7 @@ final class LossChannel {
             session.doubtful = position;
         }
         position = ids.isEmpty() ? 0 : position;
-        awaitsFirstReport = ids.size() > 1;
+        awaitsFirstReport = !ids.isEmpty();
 
         generation++;
         int source = generation;

@@ -11,7 +11,6 @@ import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
-import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Rotation;
@@ -72,15 +71,11 @@ final class SessionFeed implements ResumableStream.Frames<Duration> {
 
     @Override
     public Call resume() {
-        // The watch of one session is precise with servers before 0.1.6 too.
-        Call call = sessions.size() > 1
-                ? Call.get("/v1/changes")
-                        .query("family", "sessions")
-                        .query("interval", LossChannel.INTERVAL)
-                        .header("Coracle-Sessions", String.join(",", sessions))
-                : Call.get("/v1/sessions/" + Text.segment(sessions.get(0)))
-                        .query("initial", after == null ? "false" : null);
-        return call.query("after", after);
+        return Call.get("/v1/changes")
+                .query("family", "sessions")
+                .query("interval", LossChannel.INTERVAL)
+                .header("Coracle-Sessions", String.join(",", sessions))
+                .query("after", after);
     }
 
     @Override
@@ -88,10 +83,8 @@ final class SessionFeed implements ResumableStream.Frames<Duration> {
         return switch (type) {
             case "synced", "progress" -> report(frame, "revision", List.of(), false);
             case "gap" -> report(frame, "to", List.of(), true);
-            case "change" -> report(frame, "revision", sessions, false);
             case "changed" -> {
                 for (var changed : frame.list("changes", Fields.struct(Model.ChangedNames::fromJson))) {
-                    // Only a server before 0.1.6 reports "many", for the sessions of all clients.
                     report(frame, "revision", changed.names(), false);
                 }
                 // Through a buffering proxy, each frame has its own request, so the node cannot keep the interval.

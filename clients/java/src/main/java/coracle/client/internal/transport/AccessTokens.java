@@ -6,13 +6,11 @@ import coracle.client.errors.InvalidException;
 import coracle.client.errors.ProblemException;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
-import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Text;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.function.Function;
@@ -30,7 +28,6 @@ final class AccessTokens {
     private final Executor blocking;
     private final Function<Call, CompletableFuture<Response>> send;
     private @Nullable CompletableFuture<Optional<String>> current;
-    private Cancellation replaced = new Cancellation();
     private volatile @Nullable String lastSecret;
     private volatile boolean hasLoggedIn;
     private volatile @Nullable RejectedLogin rejectedLogin;
@@ -49,26 +46,14 @@ final class AccessTokens {
         return current;
     }
 
-    /** Returns the signal that {@link #discard} cancels. */
-    synchronized Cancellation replaced() {
-        return replaced;
-    }
-
     /** Forgets a rejected token. Returns whether there can be another one. */
-    boolean discard(CompletableFuture<Optional<String>> rejected) {
+    synchronized boolean discard(CompletableFuture<Optional<String>> rejected) {
         if (!(credentials instanceof Credentials.TokenFile || credentials instanceof Credentials.Login)) {
             return false;
         }
-        Cancellation signal;
-        synchronized (this) {
-            if (current != rejected) {
-                return true;
-            }
+        if (current == rejected) {
             current = null;
-            signal = replaced;
-            replaced = new Cancellation();
         }
-        signal.cancel(new CancellationException("the access token is being replaced"));
         return true;
     }
 

@@ -1,7 +1,7 @@
 package coracle.client.internal.transport;
 
 /**
- * The {@code Coracle-Cluster} header of a response. All parts are empty for a proxy or an older server.
+ * The {@code Coracle-Cluster} header of a response. All parts are empty for a proxy.
  *
  * @param incarnation is empty for a node that is still joining
  */

@@ -85,9 +85,6 @@ final class RetryLoop {
             throw withEffect(error, mayHaveApplied || (error instanceof ClosedException && !call.isRead()));
         }
 
-        if (waits.fallsBack(failure)) {
-            return completedFuture(Optional.empty());
-        }
         // No earlier attempt can have been applied, so a new key cannot cause a duplicate.
         if (mayReplaceKey && !mayHaveApplied && keys.adaptTo(failure)) {
             mayReplaceKey = false;

@@ -3,7 +3,6 @@ package coracle.client.internal.transport;
 import coracle.client.errors.CoracleException;
 import coracle.client.errors.Effect;
 import coracle.client.errors.ProtocolException;
-import coracle.client.generated.ErrorCode;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
@@ -118,7 +117,7 @@ public final class SharedRequests {
             return failure.toRepeat();
         }
 
-        if (Failures.hasCode(failure, ErrorCode.ROUTE_NOT_FOUND) || failure.error() instanceof ProtocolException) {
+        if (failure.error() instanceof ProtocolException) {
             pausedUntilNanos = System.nanoTime() + PAUSE.toNanos();
         }
         return null;

@@ -109,11 +109,6 @@ public final class Transport {
         return routes;
     }
 
-    /** Returns a signal that is cancelled when the current access token is rejected, and another one may follow. */
-    public Cancellation tokenReplaced() {
-        return tokens.replaced();
-    }
-
     private CompletableFuture<Boolean> probe(Routes.Lease suspect) {
         return new NodeProbe(scheduler, routes, balancer, dispatcher, suspect).run(background);
     }
@@ -132,8 +127,8 @@ public final class Transport {
     }
 
     /**
-     * Whether a 401 or 403 ends a registration or resolver. Released programs with a token file rely on them to outlast
-     * a 403 too.
+     * Whether a 401 or 403 ends a registration or resolver. With a token file they outlast a 403 too, because the next
+     * token may have the permission.
      */
     public boolean endsDiscovery(RuntimeException error) {
         return Failures.isDenied(error) && !rotation.canFix(error) && !hasTokenFile;
