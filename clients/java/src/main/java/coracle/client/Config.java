@@ -166,7 +166,7 @@ public final class Config {
         if (Text.checked("the access token", token).isBlank()) {
             throw new InvalidException("the access token is blank; pass a token, or set none");
         }
-        String secret = SecretFile.trimToken(token, "the access token is not one line of printable ASCII");
+        String secret = SecretFile.trimToken(token, "the access token is not one word of ASCII");
         credentials = new Credentials.Token(() -> secret);
         return this;
     }

@@ -3,9 +3,7 @@ package coracle.client.internal.transport;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import coracle.client.errors.InvalidException;
-import coracle.client.internal.Engine;
 import java.io.IOException;
-import java.lang.System.Logger.Level;
 import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.nio.file.AccessDeniedException;
@@ -18,8 +16,8 @@ import java.util.Objects;
 import java.util.regex.Pattern;
 
 /**
- * A token or password file, which is read as the command line reads it, except that further lines are ignored. Its
- * path is shown only if it cannot be the secret itself.
+ * A token or password file, which is read as the command line reads it. Its path is shown only if it cannot be
+ * the secret itself.
  *
  * @param what "token" or "password"
  */
@@ -27,8 +25,7 @@ public record SecretFile(String what, Path path) {
     private static final int MAX_BYTES = 16 * 1024;
     private static final Pattern PATH_START = Pattern.compile("[/.~\\\\]|[A-Za-z]:[/\\\\]");
     private static final Pattern BLANK = Pattern.compile("\\p{IsWhite_Space}*");
-    private static final Pattern TOKEN =
-            Pattern.compile("\\p{IsWhite_Space}*([!-~](?:[ -~]*[!-~])?)\\p{IsWhite_Space}*");
+    private static final Pattern TOKEN = Pattern.compile("\\p{IsWhite_Space}*([!-~]+)\\p{IsWhite_Space}*");
 
     /** Returns the token without surrounding white space, or fails with {@code error}. */
     public static String trimToken(String text, String error) {
@@ -40,10 +37,10 @@ public record SecretFile(String what, Path path) {
     }
 
     String readToken() {
-        return trimToken(readLine(), describe("it is not printable ASCII"));
+        return trimToken(readLine(), describe("it is not one word of ASCII"));
     }
 
-    /** Returns the first line that is not blank, including its spaces. */
+    /** Returns the only line that is not blank, including its spaces. */
     String readLine() {
         List<String> all = readText().lines().filter(line -> !line.isEmpty()).toList();
         // A password can consist of spaces, if the file has nothing else.
@@ -54,7 +51,7 @@ public record SecretFile(String what, Path path) {
             throw new InvalidException(describe("it is empty"));
         }
         if (lines.size() > 1) {
-            Engine.LOG.log(Level.WARNING, "the {0} file {1} has several lines; only the first is used", what, this);
+            throw new InvalidException(describe("it has more than one line"));
         }
         return lines.get(0);
     }

@@ -1,7 +1,9 @@
 package coracle.client.internal.transport;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import coracle.client.errors.InvalidException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import org.junit.jupiter.api.Test;
@@ -15,8 +17,11 @@ class CredentialsTest {
     }
 
     @Test
-    void laterLinesAreIgnored(@TempDir Path folder) throws Exception {
-        Path file = Files.writeString(folder.resolve("password"), "secret\na remark\n");
-        assertEquals("secret", new SecretFile("password", file).readLine());
+    void aPasswordIsOneLineAndATokenOneWord(@TempDir Path folder) throws Exception {
+        Path password = Files.writeString(folder.resolve("password"), "secret\na remark\n");
+        assertThrows(InvalidException.class, new SecretFile("password", password)::readLine);
+
+        Path token = Files.writeString(folder.resolve("token"), "two words\n");
+        assertThrows(InvalidException.class, new SecretFile("token", token)::readToken);
     }
 }
