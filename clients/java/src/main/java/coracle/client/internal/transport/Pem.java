@@ -1,5 +1,7 @@
 package coracle.client.internal.transport;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+
 import coracle.client.errors.TlsException;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
@@ -18,41 +20,25 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Base64;
 import java.util.List;
-import java.util.Optional;
-import java.util.Set;
 import java.util.regex.Pattern;
-import java.util.stream.Collectors;
-import org.jspecify.annotations.Nullable;
 
 /**
- * The content of a file with certificates or an unencrypted private key: DER, or PEM in any text encoding and layout.
- * It accepts what the command line accepts.
+ * The content of a PEM or DER file with certificates or an unencrypted private key. It splits PEM into sections,
+ * because the JDK has no final API for keys in PEM, and its certificate parser ignores the labels.
  */
 record Pem(Path file, byte[] content) {
     private static final String BEGIN = "-----BEGIN ";
     /** How PEM starts after it was encoded in base64. */
     private static final String ENCODED_BEGIN = "LS0tLS1";
 
-    private static final String ENCRYPTED = "it is encrypted; remove the passphrase with"
-            + " `openssl pkey -in FILE -out plain.key`, or configure an SSLContext";
-    private static final Pattern ACTIVE_BEGIN = Pattern.compile("[ \t\"']*-----(BEGIN|END) ");
-    private static final Set<String> CERTIFICATES = Set.of("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE");
+    private static final String FORMAT_HINT = "use PEM in ASCII or DER, and a key without a passphrase; convert a file"
+            + " with `openssl x509`, `openssl pkey` or `openssl pkcs12 -nodes`";
 
-    /** A PEM label, and the text after it up to the next section. */
-    private record Section(String label, String rest) {
-        /** Returns no bytes if the section is damaged. */
-        byte[] bytes() {
-            try {
-                return Base64.getMimeDecoder().decode(rest.substring(0, Math.max(0, rest.indexOf("-----END "))));
-            } catch (IllegalArgumentException malformed) {
-                return new byte[0];
-            }
-        }
-
-        String damage() {
-            return "its " + label + " is damaged or truncated";
-        }
-    }
+    /** A section, which may follow UTF-8's byte-order mark. */
+    private static final Pattern SECTION = Pattern.compile(
+            "(?m)^(?:\\xef\\xbb\\xbf)?-----BEGIN ([A-Z0-9 ]{1,40})-----([A-Za-z0-9+/=\\s]*)-----END \\1-----\\h*$");
+    /** The first line of a section that is not commented out. */
+    private static final Pattern ACTIVE_BEGIN = Pattern.compile("(?md)^[^#\\n]*" + BEGIN);
 
     /** Whether PEM was given in place of a path. It may be a private key, so it must not be shown. */
     static boolean isData(Path file) {
@@ -70,57 +56,31 @@ record Pem(Path file, byte[] content) {
         }
     }
 
-    /** Returns at least one certificate. It skips damaged ones if there are others, as in a public bundle. */
-    List<Certificate> certificates(Der.Purpose purpose) throws CertificateException {
+    /** Returns at least one certificate. */
+    List<Certificate> certificates() {
         var found = new ArrayList<Certificate>();
-        String damage = null;
-        for (Section section : sections()) {
-            if (CERTIFICATES.contains(section.label())) {
-                var certificate = certificate(section.bytes());
-                if (certificate.isEmpty()) {
-                    damage = section.damage();
-                } else if (Der.isTrusted(section.bytes(), purpose)) {
-                    found.add(certificate.get());
+        try {
+            var factory = CertificateFactory.getInstance("X.509");
+            for (byte[] der : sections("the certificate", "CERTIFICATE")) {
+                var certificate = factory.generateCertificate(new ByteArrayInputStream(der));
+                // The factory ignores what follows, such as the settings with which OpenSSL distrusts a certificate.
+                if (!Arrays.equals(certificate.getEncoded(), der)) {
+                    throw unusable("the certificate", "it has trust settings or other additional data");
                 }
+                found.add(certificate);
             }
-        }
-
-        if (sections().isEmpty()) {
-            certificate(content).ifPresent(found::add);
-        }
-
-        if (found.isEmpty()) {
-            throw unusable("the certificate", damage);
+        } catch (CertificateException malformed) {
+            // The factory's message can quote the content, which may be a key.
+            throw unusable("the certificate", "it is not an X.509 certificate");
         }
         return found;
     }
 
-    private static Optional<Certificate> certificate(byte[] der) throws CertificateException {
-        var factory = CertificateFactory.getInstance("X.509");
-        try {
-            // The factory would also read PEM, by its own rules.
-            return Der.isSequence(der)
-                    ? Optional.of(factory.generateCertificate(new ByteArrayInputStream(der)))
-                    : Optional.empty();
-        } catch (CertificateException malformed) {
-            return Optional.empty();
-        }
-    }
-
     /** Returns the first key. {@code publicKey} determines its algorithm. */
     PrivateKey privateKey(PublicKey publicKey) throws GeneralSecurityException {
-        Section section = sections().stream()
-                .filter(found ->
-                        found.label().endsWith("PRIVATE KEY") && !found.label().startsWith("ENCRYPTED"))
-                .findFirst()
-                .orElse(null);
-        if (section != null && section.rest().contains(",ENCRYPTED")) {
-            throw unusable("the private key", ENCRYPTED);
-        }
-
-        byte[] key = section == null ? content : section.bytes();
+        byte[] key = sections("the private key", "PRIVATE KEY").getFirst();
         var factory = KeyFactory.getInstance(publicKey.getAlgorithm());
-        // The content decides the format, because some programs write one format under the label of another.
+        // The content decides the format, because DER has no label.
         for (byte[] pkcs8 : List.of(key, Der.toPkcs8(key, publicKey))) {
             try {
                 return factory.generatePrivate(new PKCS8EncodedKeySpec(pkcs8));
@@ -128,62 +88,38 @@ record Pem(Path file, byte[] content) {
                 continue;
             }
         }
-
-        throw unusable(
-                "the private key", section == null ? null : section.damage() + ", or is not of the certificate's type");
+        throw unusable("the private key", "it is encrypted, damaged or not of the certificate's type");
     }
 
-    /** Without a {@code reason}, the error describes what the file contains instead. */
-    TlsException unusable(String what, @Nullable String reason) {
-        return new TlsException(
-                "cannot use " + what + " in " + file + ": " + (reason == null ? describeContent() : reason), null);
+    TlsException unusable(String what, String reason) {
+        return new TlsException("cannot use " + what + " in " + file + ": " + reason + "; " + FORMAT_HINT, null);
     }
 
-    /** Returns the ASCII characters, which covers UTF-16 and byte-order marks, without commented-out BEGIN lines. */
-    private String text() {
-        var ascii = new StringBuilder();
-        for (byte character : content) {
-            if (character > 0) {
-                ascii.append((char) character);
-            }
+    /** Returns the sections whose label ends with {@code kind}, and at least one. A file in DER is one section. */
+    private List<byte[]> sections(String what, String kind) {
+        String text = new String(content, ISO_8859_1);
+        if (!text.contains(BEGIN)) {
+            return List.of(content);
         }
-        return ascii.toString()
-                .lines()
-                .filter(line ->
-                        !line.contains(BEGIN) || ACTIVE_BEGIN.matcher(line).lookingAt())
-                .collect(Collectors.joining("\n"))
-                .replace("\\n", "\n")
-                .replace("\\r", "\n");
-    }
 
-    private List<Section> sections() {
-        return Arrays.stream(text().split(BEGIN))
-                .skip(1)
-                .map(section -> section.split("-----", 2))
-                .filter(parts -> parts.length == 2)
-                .map(parts -> new Section(parts[0], parts[1]))
+        // Skipping an unreadable section would silently shorten a bundle.
+        var sections = SECTION.matcher(text).results().toList();
+        if (sections.size() < ACTIVE_BEGIN.matcher(text).results().count() || text.contains("\0")) {
+            throw unusable(what, "a PEM section is damaged, encrypted, indented or in another encoding");
+        }
+
+        var matching = sections.stream()
+                .filter(section -> section.group(1).endsWith(kind))
                 .toList();
-    }
-
-    private String describeContent() {
-        List<Section> sections = sections();
-        if (text().isBlank()) {
-            return "the file is empty";
+        if (matching.isEmpty()) {
+            throw unusable(what, "it has no " + kind + " section");
         }
-        if (sections.isEmpty()) {
-            return text().strip().startsWith(ENCODED_BEGIN)
-                    ? "it is base64-encoded PEM; decode it with `base64 -d`"
-                    : "it is neither PEM nor DER; convert a .p12 or .pfx file with `openssl pkcs12 -in FILE -nodes`";
+        try {
+            return matching.stream()
+                    .map(section -> Base64.getMimeDecoder().decode(section.group(2)))
+                    .toList();
+        } catch (IllegalArgumentException malformed) {
+            throw unusable(what, "a PEM section is damaged");
         }
-
-        String label = sections.getLast().label();
-        return switch (label) {
-            case "ENCRYPTED PRIVATE KEY" -> ENCRYPTED;
-            case "PKCS7" -> "it is PKCS#7; extract the certificates with `openssl pkcs7 -in FILE -print_certs`";
-            case "CERTIFICATE REQUEST", "NEW CERTIFICATE REQUEST" ->
-                "it is a certificate signing request; have a CA sign it";
-            case "TRUSTED CERTIFICATE" -> "its certificates are marked as not trusted for this purpose";
-            default -> "the file does not contain one; it holds " + label.substring(0, Math.min(label.length(), 40));
-        };
     }
 }

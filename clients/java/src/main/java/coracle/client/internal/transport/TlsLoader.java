@@ -123,7 +123,7 @@ final class TlsLoader {
             return null;
         }
         KeyStore store = emptyStore();
-        for (Certificate certificate : files.get(settings.caFile()).certificates(Der.Purpose.SERVER)) {
+        for (Certificate certificate : files.get(settings.caFile()).certificates()) {
             store.setCertificateEntry("ca-" + store.size(), certificate);
         }
         var factory = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
@@ -135,7 +135,7 @@ final class TlsLoader {
         if (settings.certFile() == null) {
             return null;
         }
-        var chain = new ArrayList<>(files.get(settings.certFile()).certificates(Der.Purpose.CLIENT));
+        var chain = new ArrayList<>(files.get(settings.certFile()).certificates());
         PrivateKey key =
                 moveOwnToFront(chain, files.get(Objects.requireNonNullElse(settings.keyFile(), settings.certFile())));
         KeyStore store = emptyStore();

@@ -1,7 +1,6 @@
 package coracle.client.internal.transport;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -13,7 +12,6 @@ import java.security.KeyPair;
 import java.security.KeyPairGenerator;
 import java.util.Arrays;
 import java.util.Base64;
-import java.util.HexFormat;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -51,19 +49,8 @@ class PemTest {
         assertTrue(assertThrows(TlsException.class, () -> encrypted.privateKey(publicKey))
                 .getMessage()
                 .contains("is encrypted"));
-        assertThrows(TlsException.class, () -> encrypted.certificates(Der.Purpose.SERVER));
+        assertThrows(TlsException.class, encrypted::certificates);
         assertThrows(TlsException.class, () -> Pem.read("the CA", folder.resolve("missing")));
-    }
-
-    @Test
-    void readsThePurposesOfATrustedCertificate() {
-        String serverAuth = "06082b06010505070301";
-        byte[] trusted = HexFormat.of().parseHex("3000300c300a" + serverAuth);
-        byte[] rejected = HexFormat.of().parseHex("3000300ca00a" + serverAuth);
-        assertTrue(Der.isTrusted(trusted, Der.Purpose.SERVER));
-        assertFalse(Der.isTrusted(trusted, Der.Purpose.CLIENT));
-        assertFalse(Der.isTrusted(rejected, Der.Purpose.SERVER));
-        assertTrue(Der.isTrusted(rejected, Der.Purpose.CLIENT));
     }
 
     private Path write(String label, byte[] der) throws IOException {

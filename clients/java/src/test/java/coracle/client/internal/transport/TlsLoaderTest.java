@@ -1,5 +1,8 @@
 package coracle.client.internal.transport;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+import static java.nio.charset.StandardCharsets.UTF_16LE;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -29,6 +32,41 @@ class TlsLoaderTest {
 
         var mismatch = assertThrows(TlsException.class, new TlsLoader(new Tls(null, null, ca, key), true)::context);
         assertTrue(mismatch.getMessage().contains("does not match"), mismatch.getMessage());
+    }
+
+    @Test
+    void aBundleIsReadWholeOrRejected() throws Exception {
+        cert("ca");
+        cert("client", "ann");
+        Path file = folder.resolve("ann.pem");
+        String plain = Files.readString(file);
+        String windows = plain.replace("\n", "\r\n");
+        String notepad = new String(("\ufeff" + windows).getBytes(UTF_8), ISO_8859_1);
+        String utf16 = new String(("\ufeff" + windows).getBytes(UTF_16LE), ISO_8859_1);
+        String der =
+                new String(Pem.read("the CA", file).certificates().getFirst().getEncoded(), ISO_8859_1);
+
+        assertEquals(1, count(der));
+        assertEquals(2, count(notepad + windows));
+        assertEquals(2, count(plain + plain.strip()));
+        assertEquals(1, count(Files.readString(folder.resolve("ann.key")) + plain));
+        assertEquals(1, count(plain.replaceAll("(?m)^", "# ") + plain));
+
+        for (String content : List.of(
+                "",
+                der + der,
+                utf16,
+                plain + utf16,
+                plain.indent(2) + plain,
+                plain.strip() + plain + plain,
+                plain + plain.substring(0, 100))) {
+            var error = assertThrows(TlsException.class, () -> count(content), content);
+            assertTrue(error.getMessage().contains("openssl x509"), error.getMessage());
+        }
+    }
+
+    private int count(String bytes) {
+        return new Pem(folder, bytes.getBytes(ISO_8859_1)).certificates().size();
     }
 
     private void cert(String... arguments) throws Exception {
