@@ -56,7 +56,7 @@ step_format() {
 step_generated() {
 	python3 -m api.codegen --check
 	python3 -m api.parity
-	python3 -m unittest api.codegen.test_released api.parity.test_check
+	python3 -m unittest api.parity.test_check
 	python3 docs/recipes/snippets.py --check
 }
 

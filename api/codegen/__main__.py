@@ -6,7 +6,6 @@ import json
 import sys
 from pathlib import Path
 
-from . import released
 from .model import NOTICE, Api
 from .operations import load
 from .schemas import UnsupportedError
@@ -33,25 +32,15 @@ def main() -> int:
     known = sorted(path.stem.removeprefix("emit_") for path in HERE.glob("emit_*.py"))
     parser = argparse.ArgumentParser(prog="python3 -m api.codegen", description=__doc__)
     parser.add_argument("--check", action="store_true", help="fail instead of changing a file")
-    parser.add_argument("--release", metavar="VERSION", help="freeze the new types and calls")
     parser.add_argument("languages", nargs="*", metavar="LANGUAGE", help="default: all")
     args = parser.parse_args()
     for language in set(args.languages) - set(known):
         parser.error(f"unknown language {language!r}; choose from {', '.join(known)}")
-    shapes = released.read()
+
     try:
-        api = released.keep(load(json.loads((ROOT / "api/openapi.json").read_bytes())), shapes)
+        api = load(json.loads((ROOT / "api/openapi.json").read_bytes()))
     except UnsupportedError as error:
         sys.exit(f"api/codegen cannot represent api/openapi.json: {error}")
-    except released.BreakingChangeError as error:
-        sys.exit(f"api/openapi.json would break programs that use a released client: {error}")
-    if args.release:
-        path = released.FOLDER / f"{args.release}.json"
-        if path.exists():
-            parser.error(f"{args.release} is already recorded in {path.relative_to(ROOT)}")
-        path.write_text(released.record(api, shapes))
-        print(f"wrote {path.relative_to(ROOT)}")
-        return 0
 
     outdated = False
     for language in args.languages or known:

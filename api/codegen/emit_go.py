@@ -4,7 +4,7 @@ import re
 import textwrap
 from collections.abc import Sequence
 
-from .model import NOTICE, Api, Field, Operation, Param, Struct, Type
+from .model import NOTICE, Api, Field, Operation, Struct, Type
 
 INITIALISMS = {"api", "dns", "id", "json", "kv", "ok", "ttl", "url"}
 SCALARS = {
@@ -25,10 +25,6 @@ ZERO_IS_MEANINGFUL = {"int", "float", "bool", "duration"}
 ABSENT_IS_NOT_ZERO = {("Queue", "group_concurrency"), ("Deleted", "remaining")}
 # So are these strings in requests, which clear a setting if they are empty.
 EMPTY_IS_MEANINGFUL = {("SubscriptionConfig", "forward_to")}
-# `==` on a struct with a field of one of these kinds does not compile, or can panic for `json`.
-NOT_COMPARABLE = {"list", "map", "bytes", "value", "json"}
-# In this release, calls with equal parameters share a type through an alias.
-RELEASE_WITH_ALIASES = "0.1.2"
 
 
 def exported(name: str) -> str:
@@ -56,27 +52,6 @@ def go_type(of: Type, optional: bool = False, sent: bool = False) -> str:
     return "*" * pointer + (exported(of.name) if of.name else SCALARS[of.kind])
 
 
-def is_comparable(api: Api, members: Sequence[Field | Param]) -> bool:
-    """Whether `==` compiles for the released form of a struct with these members."""
-    names = {member.name for member in members}
-
-    def allows_comparison(member: Field | Param) -> bool:
-        if member.type.kind == "struct":
-            return not member.required or is_comparable(api, api.structs[member.type.name].fields)
-        is_twin = member.name.endswith("_base64") and member.name.removesuffix("_base64") in names
-        return is_twin or member.type.kind not in NOT_COMPARABLE - {"json"}
-
-    return all(allows_comparison(member) for member in members if not member.added)
-
-
-def member_type(member: Field | Param, *, sent: bool, in_comparable: bool) -> str:
-    """An added slice or map is behind a pointer, if `==` on its struct has to keep working."""
-    pointer = member.added and in_comparable and member.type.kind in NOT_COMPARABLE
-    if pointer and member.type.kind == "value":
-        raise ValueError("a comparable Go struct cannot gain a stored value: nest it in an object")
-    return "*" * pointer + go_type(member.type, not member.required, sent)
-
-
 def binary_strings(struct: Struct) -> list[str]:
     """Returns the fields with a `_base64` twin. One Go string holds either."""
     names = {field.name for field in struct.fields}
@@ -85,7 +60,7 @@ def binary_strings(struct: Struct) -> list[str]:
     ]
 
 
-def field_lines(api: Api, struct: Struct, field: Field) -> list[str]:
+def field_lines(struct: Struct, field: Field) -> list[str]:
     name = exported(field.name)
     tag = field.name + ("" if field.required else ",omitzero")
     doc = field.doc or f"{name} is the field {field.name}."
@@ -94,7 +69,7 @@ def field_lines(api: Api, struct: Struct, field: Field) -> list[str]:
     elif field.name in binary_strings(struct):
         tag, doc = "-", f"The {field.name}, which may contain any bytes."
     sent = struct.sent or (struct.name, field.name) in ABSENT_IS_NOT_ZERO
-    of = member_type(field, sent=sent, in_comparable=is_comparable(api, struct.fields))
+    of = go_type(field.type, not field.required, sent)
     if (struct.name, field.name) in EMPTY_IS_MEANINGFUL:
         of = f"*{of}"
     return [*comment(doc, "\t"), f'\t{name} {of} `json:"{tag}"`']
@@ -136,47 +111,27 @@ def types(api: Api) -> list[str]:
         lines += [*comment(f"{name}: {struct.doc or 'A JSON object.'}"), f"type {name} struct {{"]
         for field in struct.fields:
             if field.name not in twins:
-                lines += field_lines(api, struct, field)
+                lines += field_lines(struct, field)
         lines += ["}", "", *codec(struct)]
     return lines
 
 
-def sharing_params(api: Api, operation: Operation) -> list[Operation]:
-    """Returns the calls whose parameters have the same Go type. The first one declares it."""
-
-    def released(call: Operation) -> list[tuple[str, str, bool]]:
-        return [(p.name, go_type(p.type), p.required) for p in call.query if not p.added]
-
-    if operation.release != RELEASE_WITH_ALIASES or not (own := released(operation)):
-        return [operation]
-    return [it for it in api.operations if it.release == operation.release and released(it) == own]
-
-
-def params_type(api: Api, operation: Operation) -> list[str]:
-    """Returns the type of a call's parameters. A shared type has the additions of all its calls."""
+def params_type(operation: Operation) -> list[str]:
     name = exported(operation.name)
-    lines = [f"// {name}Params are the query parameters of [Client.{name}]."]
-    calls = sharing_params(api, operation)
-    if calls[0] is not operation:
-        return [*lines, f"type {name}Params = {exported(calls[0].name)}Params", ""]
-
-    in_comparable = is_comparable(api, operation.query)
-    users: dict[tuple[str, str, str], list[str]] = {}
-    for call in calls:
-        for param in call.query:
-            of = member_type(param, sent=True, in_comparable=in_comparable)
-            tag = f'`query:"{param.name}{",required" * param.required}"`'
-            users.setdefault((exported(param.name), of, tag), []).append(exported(call.name))
-    if len({field for field, _, _ in users}) < len(users):
-        raise ValueError(f"the calls that share {name}Params give one parameter different types")
-    for (field, _, _), names in users.items():
-        if len(names) < len(calls):
-            accepting = ", ".join(f"[Client.{it}]" for it in names)
-            lines += comment(f"Other calls share this type. {field} is only for {accepting}.")
-    return [*lines, f"type {name}Params struct {{", *aligned(list(users)), "}", ""]
+    rows = [
+        (
+            exported(param.name),
+            go_type(param.type, not param.required, sent=True),
+            f'`query:"{param.name}{",required" * param.required}"`',
+        )
+        for param in operation.query
+    ]
+    doc = f"// {name}Params are the query parameters of [Client.{name}]."
+    return [doc, f"type {name}Params struct {{", *aligned(rows), "}", ""]
 
 
-def method(operation: Operation, name: str, *, with_params: bool) -> list[str]:
+def method(operation: Operation) -> list[str]:
+    name = exported(operation.name)
     arguments = ["ctx context.Context"]
     arguments += [f"{param.name} {go_type(param.type)}" for param in operation.path_params]
     names = "".join(
@@ -190,8 +145,8 @@ def method(operation: Operation, name: str, *, with_params: bool) -> list[str]:
         arguments.append(f"body {go_type(operation.body.type, not operation.body.required)}")
         is_value = operation.body.type.kind == "value"
         request += ".Raw(body.Bytes, body.ContentType)" if is_value else ".JSON(body)"
-    if with_params:
-        arguments.append(f"params *{exported(operation.name)}Params")
+    if operation.query:
+        arguments.append(f"params *{name}Params")
         request += ".Params(params)"
     if not operation.authenticated:
         request += ".Anonymous()"
@@ -206,12 +161,8 @@ def method(operation: Operation, name: str, *, with_params: bool) -> list[str]:
 def calls(api: Api) -> list[str]:
     lines = ["import (", '\t"context"', "", '\t"coracle.invalid/client/internal/wire"', ")", ""]
     for operation in api.operations:
-        name = exported(operation.name)
-        takes_params = any(not param.added for param in operation.query)
-        lines += params_type(api, operation) if operation.query else []
-        lines += method(operation, name, with_params=takes_params)
-        if operation.query and not takes_params:
-            lines += method(operation, f"{name}WithParams", with_params=True)
+        lines += params_type(operation) if operation.query else []
+        lines += method(operation)
     return lines
 
 

@@ -9,10 +9,8 @@ from .model import NOTICE, Api, Field, Operation, Param, Struct, Type, camel
 
 FOLDER = "clients/java/src/main/java/coracle/client/generated"
 WIDTH = 120
-# Response types of later releases are classes, which can gain fields.
-RELEASES_WITH_RECORDS = ("0.1.2", "0.1.3")
 
-# Java's keywords, and the methods of Object that a record component or setter may not hide.
+# Java's keywords, and the methods of Object that an accessor or setter may not hide.
 RESERVED = {"if", "else", "return", "default", "class", "new", "final", "wait", "notify"}
 RENAMED = {"if": "when", "else": "otherwise", "return": "returning", "wait": "waitFor"}
 
@@ -35,7 +33,6 @@ IMPORTS = (
     "coracle.client.Value",
     "coracle.client.internal.Context",
     "coracle.client.internal.concurrent.Blocking",
-    "coracle.client.internal.json.AddedField",
     "coracle.client.internal.json.Fields",
     "coracle.client.internal.json.RequestBody",
     "coracle.client.internal.json.Text",
@@ -141,20 +138,6 @@ def decoded(field: Field) -> str:
     return f'in.{method}("{field.name}", {reader(field.type)})'
 
 
-def added_field(field: Field) -> list[str]:
-    """Returns the storage and accessor of a field that must not become a record component."""
-    type_ = field_type(field)
-    absent = {"list": "List.of()", "map": "Map.of()", "bool": "false"}.get(field.type.kind, "null")
-    stored = "Boolean" if type_ == "boolean" else type_
-    constant = field.name.upper()
-    return [
-        f"private static final AddedField<{stored}> {constant} = new AddedField<>({absent});",
-        "",
-        *javadoc(described(field), "It is not a component of this record."),
-        f"public {type_} {identifier(field.name)}() {{ return {constant}.get(this); }}",
-    ]
-
-
 def block(head: str, body: Iterable[str]) -> list[str]:
     return [f"{head} {{", *indent(body), "}"]
 
@@ -185,22 +168,6 @@ def printer(struct: Struct) -> list[str]:
     return block("@Override public String toString()", body)
 
 
-def record(api: Api, struct: Struct) -> list[str]:
-    components = [field for field in struct.fields if not field.added]
-    added = [field for field in struct.fields if field.added]
-    tags = [f"@param {identifier(it.name)} {described(it)}" for it in components if it.doc]
-    start = "var decoded =" if added else "return"
-    body = listed(f"{start} new {struct.name}(", map(decoded, components), ");")
-    body += [f"{field.name.upper()}.set(decoded, {decoded(field)});" for field in added]
-    body += ["return decoded;"] if added else []
-    members = [*decoder(api, struct, body), *separated([*map(added_field, added), encoder(struct)])]
-    if added or any(field.type.kind == "secret" for field in components):
-        members += ["", *printer(struct)]
-    declared = (f"{field_type(field)} {identifier(field.name)}" for field in components)
-    head = listed(f"public record {struct.name}(", declared, ") implements JsonResponse {")
-    return [*javadoc(prose(struct.doc), *tags), *head, *indent(members), "}"]
-
-
 def response_class(api: Api, struct: Struct) -> list[str]:
     """Returns a class without a public constructor, so that a new field breaks no program."""
     fields = [(field, field_type(field), identifier(field.name)) for field in struct.fields]
@@ -220,10 +187,6 @@ def response_class(api: Api, struct: Struct) -> list[str]:
     members = [*(f"private final {type_} {name};" for _, type_, name in fields), *separated(blocks)]
     head = f"public static final class {struct.name} implements JsonResponse"
     return [*javadoc(prose(struct.doc)), *block(head, members)]
-
-
-def response(api: Api, struct: Struct) -> list[str]:
-    return (record if struct.release in RELEASES_WITH_RECORDS else response_class)(api, struct)
 
 
 def setter(owner: str, item: Field | Param) -> list[str]:
@@ -372,10 +335,8 @@ def emit(api: Api) -> dict[str, str]:
     classes = {
         "Model": namespace(
             "Model",
-            "The API's responses. An absent list or map is empty, and an absent boolean is false. "
-            "A field that is newer than its record has an accessor, but is not a component, so "
-            "{@code equals} ignores it. The methods of {@link JsonResponse} include it.",
-            separated(response(api, struct) for struct in structs if struct.received),
+            "The API's responses. An absent list or map is empty, and an absent boolean is false.",
+            separated(response_class(api, struct) for struct in structs if struct.received),
         ),
         "Requests": namespace(
             "Requests",

@@ -90,9 +90,9 @@ def is_present(struct: Struct, field: Field) -> bool:
     """Whether the decoded object always has the field, even if the JSON names vary."""
     if struct.name in ("Event", "HistoryEvent"):
         return field.required
-    has_twin = any(it.name == f"{field.name}_base64" and not it.added for it in struct.fields)
+    has_twin = any(it.name == f"{field.name}_base64" for it in struct.fields)
     is_stored_value = field.type.kind == "value" and struct.name != "QueueFinalizer"
-    return field.required or has_twin or (is_stored_value and not field.added)
+    return field.required or has_twin or is_stored_value
 
 
 def model(api: Api, struct: Struct) -> list[str]:

@@ -17,7 +17,6 @@ SCALARS = {
     "bool": "boolean",
     "json": "unknown",
 }
-OPTIONS = {"signal", "timeout", "traceparent", "fence"}
 BODIES = {"struct": "json", "json": "json", "value": "value", "int": "integer"}
 
 
@@ -162,22 +161,13 @@ def method(call: Operation) -> list[str]:
     default = "" if any(required for _, _, required in params) else " = {}"
     kind = call_kind(call)
     options = "WriteOptions" if call.idempotency_key else "CallOptions"
-    if given and not call.body and all(param.added for param in given):
-        # The call was released with its options as the first argument, so they hold its parameters.
-        if taken := OPTIONS & {param.name for param in given}:
-            raise ValueError(f"{call.name} has an option named {taken.pop()}: rename the parameter")
-        names = ", ".join(f"{param.name}: {camel(param.name)}Value" for param in given)
-        signature = [f"{{ {names}, ...options }}: {options} & {{ {fields} }} = {{}}"]
-        passed = f"{{ {names} }}"
-    else:
-        signature = [f"params: {{ {fields} }}{default}"] if params else []
-        signature.append(f"options?: {options}")
-        passed = "params" if params else "{}"
+    signature = [f"params: {{ {fields} }}{default}"] if params else []
+    signature.append(f"options?: {options}")
     result = f"api.{call.result.name}" + (" | undefined" if call.may_be_empty else "")
 
     query = "&".join(f"{name}={value}" for name, value in call.fixed_query)
     arguments = [f"'{call.method} {call.path}{'?' if query else ''}{query}'"]
-    arguments += [passed, "options"]
+    arguments += ["params" if params else "{}", "options"]
     details = [f"kind: '{kind}'"] if kind else []
     details += [f"body: '{BODIES[call.body.type.kind]}'"] if call.body else []
     if details:

@@ -57,8 +57,6 @@ class Field:
     type: Type
     required: bool
     doc: str
-    added: bool = False
-    """It is newer than the first release of its struct, whose shape it must not change."""
     write_only: bool = False
     """It is a setting that responses have beside `config`, not inside."""
 
@@ -74,8 +72,6 @@ class Struct:
     """It occurs in a request body, so it needs an encoder."""
     received: bool
     """It occurs in a response, so it needs a decoder."""
-    release: str | None = None
-    """The first release that had this type."""
 
 
 @dataclass(frozen=True)
@@ -89,8 +85,6 @@ class Param:
     type: Type
     required: bool
     doc: str
-    added: bool = False
-    """It is newer than the first release of its call, whose signature it must not change."""
 
 
 @dataclass(frozen=True)
@@ -125,8 +119,6 @@ class Operation:
     """Every attempt of a call carries the same `Idempotency-Key`."""
     authenticated: bool
     """False for calls that need no credentials, such as the login."""
-    release: str | None = None
-    """The first release that had this call."""
 
     @property
     def waits(self) -> bool:

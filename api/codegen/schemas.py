@@ -10,7 +10,7 @@ from .model import Field, Kind, Type
 Json = dict[str, Any]
 
 NAMED: dict[str, Kind] = {"Duration": "duration", "DurationRequest": "duration", "Secret": "secret"}
-# The clients have released these schemas under names that the document has only as aliases.
+# The clients' manuals show these schemas under names that the document has only as aliases.
 ALIASES = {"BarrierSpec": "NewBarrier"}
 SCALARS: dict[str, Kind] = {"integer": "int", "number": "float", "boolean": "bool"}
 VALUE_FIELDS = ("value", "value_base64", "exact_base64", "content_type")

@@ -66,14 +66,8 @@ func (c *Client) AuthDryRun(ctx context.Context, params *AuthDryRunParams) (*Aut
 }
 
 // AuthInitParams are the query parameters of [Client.AuthInit].
-// Other calls share this type. Reset is only for [Client.LocksPut], [Client.QueuesPut].
-// Other calls share this type. Merge is only for [Client.LocksPut], [Client.QueuesPut].
-// Other calls share this type. Comment is only for [Client.Txn].
 type AuthInitParams struct {
-	IfHeld  []string `query:"if_held"`
-	Reset   []string `query:"reset"`
-	Merge   *bool    `query:"merge"`
-	Comment string   `query:"comment"`
+	IfHeld []string `query:"if_held"`
 }
 
 // AuthInit sends POST /v1/auth/init. Enable authentication and create the first admin token.
@@ -87,7 +81,9 @@ func (c *Client) AuthLogin(ctx context.Context, body Login) (*LoggedIn, error) {
 }
 
 // AuthLogoutParams are the query parameters of [Client.AuthLogout].
-type AuthLogoutParams = AuthInitParams
+type AuthLogoutParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // AuthLogout sends POST /v1/auth/logout. Log out by revoking the login's token.
 func (c *Client) AuthLogout(ctx context.Context, params *AuthLogoutParams) (*Deleted, error) {
@@ -95,7 +91,11 @@ func (c *Client) AuthLogout(ctx context.Context, params *AuthLogoutParams) (*Del
 }
 
 // AuthMeParams are the query parameters of [Client.AuthMe].
-type AuthMeParams = AuthDryRunParams
+type AuthMeParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // AuthMe sends GET /v1/auth/me. Get the caller's identity and permissions.
 func (c *Client) AuthMe(ctx context.Context, params *AuthMeParams) (*Me, error) {
@@ -103,7 +103,9 @@ func (c *Client) AuthMe(ctx context.Context, params *AuthMeParams) (*Me, error) 
 }
 
 // AuthOwnTokensDeleteParams are the query parameters of [Client.AuthOwnTokensDelete].
-type AuthOwnTokensDeleteParams = AuthInitParams
+type AuthOwnTokensDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // AuthOwnTokensDelete sends DELETE /v1/auth/own-tokens/{name}. Revoke a token that the calling user created for
 // itself.
@@ -112,7 +114,11 @@ func (c *Client) AuthOwnTokensDelete(ctx context.Context, name string, params *A
 }
 
 // AuthOwnTokensListParams are the query parameters of [Client.AuthOwnTokensList].
-type AuthOwnTokensListParams = AuthDryRunParams
+type AuthOwnTokensListParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // AuthOwnTokensList sends GET /v1/auth/own-tokens. List the tokens that the calling user created for itself.
 func (c *Client) AuthOwnTokensList(ctx context.Context, params *AuthOwnTokensListParams) (*TokenPage, error) {
@@ -120,7 +126,9 @@ func (c *Client) AuthOwnTokensList(ctx context.Context, params *AuthOwnTokensLis
 }
 
 // AuthOwnTokensPutParams are the query parameters of [Client.AuthOwnTokensPut].
-type AuthOwnTokensPutParams = AuthInitParams
+type AuthOwnTokensPutParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // AuthOwnTokensPut sends PUT /v1/auth/own-tokens/{name}. Create a token for the calling user.
 func (c *Client) AuthOwnTokensPut(ctx context.Context, name string, body *OwnTokenConfig, params *AuthOwnTokensPutParams) (*Token, error) {
@@ -133,7 +141,9 @@ func (c *Client) AuthPassword(ctx context.Context, body PasswordChange) (*User, 
 }
 
 // AuthRolesDeleteParams are the query parameters of [Client.AuthRolesDelete].
-type AuthRolesDeleteParams = AuthInitParams
+type AuthRolesDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // AuthRolesDelete sends DELETE /v1/auth/roles/{name}. Delete a role and remove it from all users and tokens.
 func (c *Client) AuthRolesDelete(ctx context.Context, name string, params *AuthRolesDeleteParams) (*RoleDeleted, error) {
@@ -141,7 +151,11 @@ func (c *Client) AuthRolesDelete(ctx context.Context, name string, params *AuthR
 }
 
 // AuthRolesGetParams are the query parameters of [Client.AuthRolesGet].
-type AuthRolesGetParams = AuthDryRunParams
+type AuthRolesGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // AuthRolesGet sends GET /v1/auth/roles/{name}. Get a role.
 func (c *Client) AuthRolesGet(ctx context.Context, name string, params *AuthRolesGetParams) (*AuthRole, error) {
@@ -176,7 +190,9 @@ func (c *Client) AuthRolesPut(ctx context.Context, name string, body RoleConfig,
 }
 
 // AuthRotateParams are the query parameters of [Client.AuthRotate].
-type AuthRotateParams = AuthInitParams
+type AuthRotateParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // AuthRotate sends POST /v1/auth/rotate. Replace the secret of the request's token.
 func (c *Client) AuthRotate(ctx context.Context, body *TokenRotation, params *AuthRotateParams) (*Token, error) {
@@ -184,7 +200,11 @@ func (c *Client) AuthRotate(ctx context.Context, body *TokenRotation, params *Au
 }
 
 // AuthStatusGetParams are the query parameters of [Client.AuthStatusGet].
-type AuthStatusGetParams = AuthDryRunParams
+type AuthStatusGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // AuthStatusGet sends GET /v1/auth/status. Check whether authentication is enabled (closed).
 func (c *Client) AuthStatusGet(ctx context.Context, params *AuthStatusGetParams) (*AuthStatus, error) {
@@ -192,7 +212,9 @@ func (c *Client) AuthStatusGet(ctx context.Context, params *AuthStatusGetParams)
 }
 
 // AuthStatusPutParams are the query parameters of [Client.AuthStatusPut].
-type AuthStatusPutParams = AuthInitParams
+type AuthStatusPutParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // AuthStatusPut sends PUT /v1/auth/status. Enable or disable authentication.
 func (c *Client) AuthStatusPut(ctx context.Context, body AuthStatusRequest, params *AuthStatusPutParams) (*AuthStatus, error) {
@@ -200,7 +222,9 @@ func (c *Client) AuthStatusPut(ctx context.Context, body AuthStatusRequest, para
 }
 
 // AuthTokensDeleteParams are the query parameters of [Client.AuthTokensDelete].
-type AuthTokensDeleteParams = AuthInitParams
+type AuthTokensDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // AuthTokensDelete sends DELETE /v1/auth/tokens/{name}. Revoke a token.
 func (c *Client) AuthTokensDelete(ctx context.Context, name string, params *AuthTokensDeleteParams) (*Deleted, error) {
@@ -208,7 +232,11 @@ func (c *Client) AuthTokensDelete(ctx context.Context, name string, params *Auth
 }
 
 // AuthTokensGetParams are the query parameters of [Client.AuthTokensGet].
-type AuthTokensGetParams = AuthDryRunParams
+type AuthTokensGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // AuthTokensGet sends GET /v1/auth/tokens/{name}. Get a token, without its secret.
 func (c *Client) AuthTokensGet(ctx context.Context, name string, params *AuthTokensGetParams) (*Token, error) {
@@ -216,7 +244,14 @@ func (c *Client) AuthTokensGet(ctx context.Context, name string, params *AuthTok
 }
 
 // AuthTokensListParams are the query parameters of [Client.AuthTokensList].
-type AuthTokensListParams = AuthRolesListParams
+type AuthTokensListParams struct {
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // AuthTokensList sends GET /v1/auth/tokens. List tokens.
 func (c *Client) AuthTokensList(ctx context.Context, params *AuthTokensListParams) (*TokenPage, error) {
@@ -245,7 +280,9 @@ func (c *Client) AuthTxn(ctx context.Context, body *AuthTxn, params *AuthTxnPara
 }
 
 // AuthUsersDeleteParams are the query parameters of [Client.AuthUsersDelete].
-type AuthUsersDeleteParams = AuthInitParams
+type AuthUsersDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // AuthUsersDelete sends DELETE /v1/auth/users/{name}. Delete a user and its tokens.
 func (c *Client) AuthUsersDelete(ctx context.Context, name string, params *AuthUsersDeleteParams) (*Deleted, error) {
@@ -253,7 +290,11 @@ func (c *Client) AuthUsersDelete(ctx context.Context, name string, params *AuthU
 }
 
 // AuthUsersGetParams are the query parameters of [Client.AuthUsersGet].
-type AuthUsersGetParams = AuthDryRunParams
+type AuthUsersGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // AuthUsersGet sends GET /v1/auth/users/{name}. Get a user.
 func (c *Client) AuthUsersGet(ctx context.Context, name string, params *AuthUsersGetParams) (*User, error) {
@@ -261,7 +302,14 @@ func (c *Client) AuthUsersGet(ctx context.Context, name string, params *AuthUser
 }
 
 // AuthUsersListParams are the query parameters of [Client.AuthUsersList].
-type AuthUsersListParams = AuthRolesListParams
+type AuthUsersListParams struct {
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // AuthUsersList sends GET /v1/auth/users. List users.
 func (c *Client) AuthUsersList(ctx context.Context, params *AuthUsersListParams) (*UserPage, error) {
@@ -269,7 +317,11 @@ func (c *Client) AuthUsersList(ctx context.Context, params *AuthUsersListParams)
 }
 
 // AuthUsersLoginsParams are the query parameters of [Client.AuthUsersLogins].
-type AuthUsersLoginsParams = AuthDryRunParams
+type AuthUsersLoginsParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // AuthUsersLogins sends GET /v1/auth/users/{name}/logins. List a user's logins.
 func (c *Client) AuthUsersLogins(ctx context.Context, name string, params *AuthUsersLoginsParams) (*LoginInfoPage, error) {
@@ -277,7 +329,11 @@ func (c *Client) AuthUsersLogins(ctx context.Context, name string, params *AuthU
 }
 
 // AuthUsersPutParams are the query parameters of [Client.AuthUsersPut].
-type AuthUsersPutParams = AuthRolesPutParams
+type AuthUsersPutParams struct {
+	IfMatch     string   `query:"if_match"`
+	IfNoneMatch string   `query:"if_none_match"`
+	IfHeld      []string `query:"if_held"`
+}
 
 // AuthUsersPut sends PUT /v1/auth/users/{name}. Create a user, or change its roles or password.
 func (c *Client) AuthUsersPut(ctx context.Context, name string, body *UserConfig, params *AuthUsersPutParams) (*User, error) {
@@ -297,7 +353,9 @@ func (c *Client) BarriersAwait(ctx context.Context, name string, params *Barrier
 }
 
 // BarriersCloseParams are the query parameters of [Client.BarriersClose].
-type BarriersCloseParams = AuthInitParams
+type BarriersCloseParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // BarriersClose sends POST /v1/barriers/{name}/close. Close a gate, creating it if necessary.
 func (c *Client) BarriersClose(ctx context.Context, name string, params *BarriersCloseParams) (*Gate, error) {
@@ -305,7 +363,9 @@ func (c *Client) BarriersClose(ctx context.Context, name string, params *Barrier
 }
 
 // BarriersDeleteParams are the query parameters of [Client.BarriersDelete].
-type BarriersDeleteParams = AuthInitParams
+type BarriersDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // BarriersDelete sends DELETE /v1/barriers/{name}. Delete a barrier, which breaks it for waiting parties.
 func (c *Client) BarriersDelete(ctx context.Context, name string, params *BarriersDeleteParams) (*Deleted, error) {
@@ -342,14 +402,12 @@ func (c *Client) BarriersEnter(ctx context.Context, name string, params *Barrier
 }
 
 // BarriersGetParams are the query parameters of [Client.BarriersGet].
-// Other calls share this type. WithReceipt is only for [Client.QueuesMessagesGet].
 type BarriersGetParams struct {
 	Consistency string    `query:"consistency"`
 	MaxStale    *Duration `query:"max_stale"`
 	MinRevision *int64    `query:"min_revision"`
 	Wait        *Duration `query:"wait"`
 	After       *int64    `query:"after"`
-	WithReceipt *bool     `query:"with_receipt"`
 }
 
 // BarriersGet sends GET /v1/barriers/{name}. Get a barrier with its present and missing parties. The result is
@@ -364,10 +422,10 @@ type BarriersLeaveParams struct {
 	Session    string    `query:"session"`
 	Wait       *Duration `query:"wait"`
 	Generation *int64    `query:"generation"`
-	Claim      string    `query:"claim"`
-	IfHeld     []string  `query:"if_held"`
 	Strict     *bool     `query:"strict"`
 	Failed     *bool     `query:"failed"`
+	Claim      string    `query:"claim"`
+	IfHeld     []string  `query:"if_held"`
 }
 
 // BarriersLeave sends POST /v1/barriers/{name}/leave. Leave a double barrier and wait until all parties have
@@ -398,7 +456,9 @@ func (c *Client) BarriersList(ctx context.Context, params *BarriersListParams) (
 }
 
 // BarriersOpenParams are the query parameters of [Client.BarriersOpen].
-type BarriersOpenParams = AuthInitParams
+type BarriersOpenParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // BarriersOpen sends POST /v1/barriers/{name}/open. Open a gate, creating it if necessary.
 func (c *Client) BarriersOpen(ctx context.Context, name string, params *BarriersOpenParams) (*Gate, error) {
@@ -406,7 +466,9 @@ func (c *Client) BarriersOpen(ctx context.Context, name string, params *Barriers
 }
 
 // BarriersPutParams are the query parameters of [Client.BarriersPut].
-type BarriersPutParams = AuthInitParams
+type BarriersPutParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // BarriersPut sends PUT /v1/barriers/{name}. Create a barrier, or reconfigure one that has no parties.
 func (c *Client) BarriersPut(ctx context.Context, name string, body NewBarrier, params *BarriersPutParams) (*Barrier, error) {
@@ -414,7 +476,11 @@ func (c *Client) BarriersPut(ctx context.Context, name string, body NewBarrier, 
 }
 
 // ClusterParams are the query parameters of [Client.Cluster].
-type ClusterParams = AuthDryRunParams
+type ClusterParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // Cluster sends GET /v1/cluster. Get this node's view of the cluster, even without a leader.
 func (c *Client) Cluster(ctx context.Context, params *ClusterParams) (*Cluster, error) {
@@ -435,7 +501,11 @@ func (c *Client) CountersAdd(ctx context.Context, name string, params *CountersA
 }
 
 // CountersDeleteParams are the query parameters of [Client.CountersDelete].
-type CountersDeleteParams = AuthRolesPutParams
+type CountersDeleteParams struct {
+	IfMatch     string   `query:"if_match"`
+	IfNoneMatch string   `query:"if_none_match"`
+	IfHeld      []string `query:"if_held"`
+}
 
 // CountersDelete sends DELETE /v1/counters/{name}. Delete a counter, which resets it to 0.
 func (c *Client) CountersDelete(ctx context.Context, name string, params *CountersDeleteParams) (*Counted, error) {
@@ -443,7 +513,11 @@ func (c *Client) CountersDelete(ctx context.Context, name string, params *Counte
 }
 
 // CountersDeleteManyParams are the query parameters of [Client.CountersDeleteMany].
-type CountersDeleteManyParams = BarriersDeleteManyParams
+type CountersDeleteManyParams struct {
+	Prefix string   `query:"prefix"`
+	All    *bool    `query:"all"`
+	IfHeld []string `query:"if_held"`
+}
 
 // CountersDeleteMany sends DELETE /v1/counters. Delete all counters whose names start with a prefix.
 func (c *Client) CountersDeleteMany(ctx context.Context, params *CountersDeleteManyParams) (*Deleted, error) {
@@ -451,7 +525,13 @@ func (c *Client) CountersDeleteMany(ctx context.Context, params *CountersDeleteM
 }
 
 // CountersGetParams are the query parameters of [Client.CountersGet].
-type CountersGetParams = BarriersGetParams
+type CountersGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // CountersGet sends GET /v1/counters/{name}. Read a counter, which is 0 if it was never written. The result is
 // nil if the response has no body (204 or 304).
@@ -460,7 +540,19 @@ func (c *Client) CountersGet(ctx context.Context, name string, params *CountersG
 }
 
 // CountersListParams are the query parameters of [Client.CountersList].
-type CountersListParams = BarriersListParams
+type CountersListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // CountersList sends GET /v1/counters. List counters. The result is nil if the response has no body (204 or
 // 304).
@@ -469,7 +561,11 @@ func (c *Client) CountersList(ctx context.Context, params *CountersListParams) (
 }
 
 // CountersPutParams are the query parameters of [Client.CountersPut].
-type CountersPutParams = AuthRolesPutParams
+type CountersPutParams struct {
+	IfMatch     string   `query:"if_match"`
+	IfNoneMatch string   `query:"if_none_match"`
+	IfHeld      []string `query:"if_held"`
+}
 
 // CountersPut sends PUT /v1/counters/{name}. Set a counter.
 func (c *Client) CountersPut(ctx context.Context, name string, body int64, params *CountersPutParams) (*Counted, error) {
@@ -494,7 +590,13 @@ func (c *Client) ElectionsCampaign(ctx context.Context, name string, body Value,
 }
 
 // ElectionsGetParams are the query parameters of [Client.ElectionsGet].
-type ElectionsGetParams = BarriersGetParams
+type ElectionsGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // ElectionsGet sends GET /v1/elections/{name}. Get an election with its leader, the leader's value and the
 // waiting candidates. The result is nil if the response has no body (204 or 304).
@@ -587,7 +689,9 @@ func (c *Client) FencesCheck(ctx context.Context, name string, params *FencesChe
 }
 
 // FencesDeleteParams are the query parameters of [Client.FencesDelete].
-type FencesDeleteParams = AuthInitParams
+type FencesDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // FencesDelete sends DELETE /v1/fences/{name}. Delete the record of a resource's highest token.
 func (c *Client) FencesDelete(ctx context.Context, name string, params *FencesDeleteParams) (*Deleted, error) {
@@ -595,7 +699,11 @@ func (c *Client) FencesDelete(ctx context.Context, name string, params *FencesDe
 }
 
 // FencesDeleteManyParams are the query parameters of [Client.FencesDeleteMany].
-type FencesDeleteManyParams = BarriersDeleteManyParams
+type FencesDeleteManyParams struct {
+	Prefix string   `query:"prefix"`
+	All    *bool    `query:"all"`
+	IfHeld []string `query:"if_held"`
+}
 
 // FencesDeleteMany sends DELETE /v1/fences. Delete all fences whose names start with a prefix.
 func (c *Client) FencesDeleteMany(ctx context.Context, params *FencesDeleteManyParams) (*Deleted, error) {
@@ -603,7 +711,13 @@ func (c *Client) FencesDeleteMany(ctx context.Context, params *FencesDeleteManyP
 }
 
 // FencesGetParams are the query parameters of [Client.FencesGet].
-type FencesGetParams = BarriersGetParams
+type FencesGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // FencesGet sends GET /v1/fences/{name}. Get the highest token that a resource has seen, or 0. The result is nil
 // if the response has no body (204 or 304).
@@ -612,7 +726,19 @@ func (c *Client) FencesGet(ctx context.Context, name string, params *FencesGetPa
 }
 
 // FencesListParams are the query parameters of [Client.FencesList].
-type FencesListParams = BarriersListParams
+type FencesListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // FencesList sends GET /v1/fences. List resources whose tokens have been checked. The result is nil if the
 // response has no body (204 or 304).
@@ -638,7 +764,19 @@ func (c *Client) GroupsGet(ctx context.Context, name string, params *GroupsGetPa
 }
 
 // GroupsListParams are the query parameters of [Client.GroupsList].
-type GroupsListParams = BarriersListParams
+type GroupsListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // GroupsList sends GET /v1/groups. List groups that have members. The result is nil if the response has no body
 // (204 or 304).
@@ -696,12 +834,12 @@ type HistoryParams struct {
 	Item        string    `query:"item"`
 	Op          string    `query:"op"`
 	Principal   string    `query:"principal"`
+	Until       string    `query:"until"`
 	Limit       *int64    `query:"limit"`
 	Cursor      string    `query:"cursor"`
 	Consistency string    `query:"consistency"`
 	MaxStale    *Duration `query:"max_stale"`
 	MinRevision *int64    `query:"min_revision"`
-	Until       string    `query:"until"`
 }
 
 // History sends GET /v1/history. List past events, newest first.
@@ -712,12 +850,12 @@ func (c *Client) History(ctx context.Context, params *HistoryParams) (*History, 
 // KVAppendParams are the query parameters of [Client.KVAppend].
 type KVAppendParams struct {
 	Key       string    `query:"key,required"`
-	Session   string    `query:"session"`
-	TTL       *Duration `query:"ttl"`
-	IfHeld    []string  `query:"if_held"`
 	Comment   string    `query:"comment"`
 	ExpiresIn *Duration `query:"expires_in"`
 	ExpiresAt string    `query:"expires_at"`
+	Session   string    `query:"session"`
+	TTL       *Duration `query:"ttl"`
+	IfHeld    []string  `query:"if_held"`
 }
 
 // KVAppend sends POST /v1/kv. Create a sequential key under a folder.
@@ -731,8 +869,8 @@ type KVDeleteParams struct {
 	IfMatch     string   `query:"if_match"`
 	IfNoneMatch string   `query:"if_none_match"`
 	Return      string   `query:"return"`
-	IfHeld      []string `query:"if_held"`
 	Comment     string   `query:"comment"`
+	IfHeld      []string `query:"if_held"`
 }
 
 // KVDelete sends DELETE /v1/kv. Delete a key.
@@ -746,8 +884,8 @@ type KVDeleteRangeParams struct {
 	Start   string   `query:"start"`
 	End     string   `query:"end"`
 	All     *bool    `query:"all"`
-	IfHeld  []string `query:"if_held"`
 	Comment string   `query:"comment"`
+	IfHeld  []string `query:"if_held"`
 }
 
 // KVDeleteRange sends DELETE /v1/kv. Delete a range of keys.
@@ -826,14 +964,14 @@ type KVPutParams struct {
 	IfNoneMatch string    `query:"if_none_match"`
 	Return      string    `query:"return"`
 	KeepSession *bool     `query:"keep_session"`
-	Session     string    `query:"session"`
-	TTL         *Duration `query:"ttl"`
-	IfHeld      []string  `query:"if_held"`
 	KeepExpiry  *bool     `query:"keep_expiry"`
 	KeepValue   *bool     `query:"keep_value"`
 	Comment     string    `query:"comment"`
 	ExpiresIn   *Duration `query:"expires_in"`
 	ExpiresAt   string    `query:"expires_at"`
+	Session     string    `query:"session"`
+	TTL         *Duration `query:"ttl"`
+	IfHeld      []string  `query:"if_held"`
 }
 
 // KVPut sends PUT /v1/kv. Write a key.
@@ -864,7 +1002,9 @@ func (c *Client) LatchesCountDown(ctx context.Context, name string, params *Latc
 }
 
 // LatchesDeleteParams are the query parameters of [Client.LatchesDelete].
-type LatchesDeleteParams = AuthInitParams
+type LatchesDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // LatchesDelete sends DELETE /v1/latches/{name}. Delete a latch.
 func (c *Client) LatchesDelete(ctx context.Context, name string, params *LatchesDeleteParams) (*Deleted, error) {
@@ -872,7 +1012,11 @@ func (c *Client) LatchesDelete(ctx context.Context, name string, params *Latches
 }
 
 // LatchesDeleteManyParams are the query parameters of [Client.LatchesDeleteMany].
-type LatchesDeleteManyParams = BarriersDeleteManyParams
+type LatchesDeleteManyParams struct {
+	Prefix string   `query:"prefix"`
+	All    *bool    `query:"all"`
+	IfHeld []string `query:"if_held"`
+}
 
 // LatchesDeleteMany sends DELETE /v1/latches. Delete all latches whose names start with a prefix.
 func (c *Client) LatchesDeleteMany(ctx context.Context, params *LatchesDeleteManyParams) (*Deleted, error) {
@@ -880,7 +1024,13 @@ func (c *Client) LatchesDeleteMany(ctx context.Context, params *LatchesDeleteMan
 }
 
 // LatchesGetParams are the query parameters of [Client.LatchesGet].
-type LatchesGetParams = BarriersGetParams
+type LatchesGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // LatchesGet sends GET /v1/latches/{name}. Get a latch and the members that have not counted down. The result is
 // nil if the response has no body (204 or 304).
@@ -889,7 +1039,19 @@ func (c *Client) LatchesGet(ctx context.Context, name string, params *LatchesGet
 }
 
 // LatchesListParams are the query parameters of [Client.LatchesList].
-type LatchesListParams = BarriersListParams
+type LatchesListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // LatchesList sends GET /v1/latches. List latches. The result is nil if the response has no body (204 or 304).
 func (c *Client) LatchesList(ctx context.Context, params *LatchesListParams) (*LatchPage, error) {
@@ -897,7 +1059,9 @@ func (c *Client) LatchesList(ctx context.Context, params *LatchesListParams) (*L
 }
 
 // LatchesPutParams are the query parameters of [Client.LatchesPut].
-type LatchesPutParams = AuthInitParams
+type LatchesPutParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // LatchesPut sends PUT /v1/latches/{name}. Create a latch with a count, or with the members that must count
 // down.
@@ -919,11 +1083,11 @@ type LocksAcquireParams struct {
 	Keep      *bool     `query:"keep"`
 	Owner     string    `query:"owner"`
 	Note      string    `query:"note"`
+	Within    string    `query:"within"`
 	Session   string    `query:"session"`
 	TTL       *Duration `query:"ttl"`
 	Claim     string    `query:"claim"`
 	IfHeld    []string  `query:"if_held"`
-	Within    string    `query:"within"`
 }
 
 // LocksAcquire sends POST /v1/locks/{name}/acquire. Acquire a lock, or wait for it.
@@ -936,11 +1100,11 @@ type LocksCreateParams struct {
 	Wait    *Duration `query:"wait"`
 	Keep    *bool     `query:"keep"`
 	Owner   string    `query:"owner"`
+	Within  string    `query:"within"`
 	Session string    `query:"session"`
 	TTL     *Duration `query:"ttl"`
 	Claim   string    `query:"claim"`
 	IfHeld  []string  `query:"if_held"`
-	Within  string    `query:"within"`
 }
 
 // LocksCreate sends POST /v1/locks. Acquire several locks atomically.
@@ -962,7 +1126,13 @@ func (c *Client) LocksDelete(ctx context.Context, name string, params *LocksDele
 }
 
 // LocksGetParams are the query parameters of [Client.LocksGet].
-type LocksGetParams = BarriersGetParams
+type LocksGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // LocksGet sends GET /v1/locks/{name}. Get a lock with its holders and wait queue. The result is nil if the
 // response has no body (204 or 304).
@@ -971,7 +1141,20 @@ func (c *Client) LocksGet(ctx context.Context, name string, params *LocksGetPara
 }
 
 // LocksListParams are the query parameters of [Client.LocksList].
-type LocksListParams = ElectionsListParams
+type LocksListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Attention   *bool     `query:"attention"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // LocksList sends GET /v1/locks. List locks that are held or waited for. The result is nil if the response has
 // no body (204 or 304).
@@ -980,7 +1163,11 @@ func (c *Client) LocksList(ctx context.Context, params *LocksListParams) (*LockP
 }
 
 // LocksPutParams are the query parameters of [Client.LocksPut].
-type LocksPutParams = AuthInitParams
+type LocksPutParams struct {
+	Reset  []string `query:"reset"`
+	Merge  *bool    `query:"merge"`
+	IfHeld []string `query:"if_held"`
+}
 
 // LocksPut sends PUT /v1/locks/{name}. Change a lock's lock_delay, min_hold or max_hold.
 func (c *Client) LocksPut(ctx context.Context, name string, body *LockConfigRequest, params *LocksPutParams) (*Lock, error) {
@@ -1001,7 +1188,11 @@ func (c *Client) LocksRelease(ctx context.Context, name string, params *LocksRel
 }
 
 // LocksRenewParams are the query parameters of [Client.LocksRenew].
-type LocksRenewParams = ElectionsRenewParams
+type LocksRenewParams struct {
+	Session string `query:"session,required"`
+	Token   *int64 `query:"token"`
+	Claim   string `query:"claim"`
+}
 
 // LocksRenew sends POST /v1/locks/{name}/renew. Renew the session, if it holds the lock.
 func (c *Client) LocksRenew(ctx context.Context, name string, params *LocksRenewParams) (*Renewed, error) {
@@ -1009,7 +1200,12 @@ func (c *Client) LocksRenew(ctx context.Context, name string, params *LocksRenew
 }
 
 // LocksTransferParams are the query parameters of [Client.LocksTransfer].
-type LocksTransferParams = ElectionsTransferParams
+type LocksTransferParams struct {
+	Session string   `query:"session,required"`
+	To      string   `query:"to,required"`
+	Token   *int64   `query:"token"`
+	IfHeld  []string `query:"if_held"`
+}
 
 // LocksTransfer sends POST /v1/locks/{name}/transfer. Transfer a lock to another session.
 func (c *Client) LocksTransfer(ctx context.Context, name string, params *LocksTransferParams) (*Renewed, error) {
@@ -1035,7 +1231,9 @@ func (c *Client) MaintenanceHash(ctx context.Context) (*StateHash, error) {
 }
 
 // MembersCreateParams are the query parameters of [Client.MembersCreate].
-type MembersCreateParams = AuthInitParams
+type MembersCreateParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // MembersCreate sends POST /v1/members. Add a node as a learner.
 func (c *Client) MembersCreate(ctx context.Context, body MemberAdd, params *MembersCreateParams) (*MemberAdded, error) {
@@ -1043,7 +1241,9 @@ func (c *Client) MembersCreate(ctx context.Context, body MemberAdd, params *Memb
 }
 
 // MembersDeleteParams are the query parameters of [Client.MembersDelete].
-type MembersDeleteParams = AuthInitParams
+type MembersDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // MembersDelete sends DELETE /v1/members/{id}. Remove a member permanently.
 func (c *Client) MembersDelete(ctx context.Context, id string, params *MembersDeleteParams) (*MemberRemoved, error) {
@@ -1061,7 +1261,9 @@ func (c *Client) MembersList(ctx context.Context) (*MemberPage, error) {
 }
 
 // MembersPromoteParams are the query parameters of [Client.MembersPromote].
-type MembersPromoteParams = AuthInitParams
+type MembersPromoteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // MembersPromote sends POST /v1/members/{id}/promote. Promote a learner to a voter.
 func (c *Client) MembersPromote(ctx context.Context, id string, params *MembersPromoteParams) (*Member, error) {
@@ -1069,7 +1271,9 @@ func (c *Client) MembersPromote(ctx context.Context, id string, params *MembersP
 }
 
 // MembersTransferParams are the query parameters of [Client.MembersTransfer].
-type MembersTransferParams = AuthInitParams
+type MembersTransferParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // MembersTransfer sends POST /v1/members/{id}/transfer. Transfer Raft leadership to a voter.
 func (c *Client) MembersTransfer(ctx context.Context, id string, params *MembersTransferParams) (*Member, error) {
@@ -1101,7 +1305,9 @@ func (c *Client) QueuesBreak(ctx context.Context, name string, params *QueuesBre
 }
 
 // QueuesCloseParams are the query parameters of [Client.QueuesClose].
-type QueuesCloseParams = AuthInitParams
+type QueuesCloseParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // QueuesClose sends POST /v1/queues/{name}/close. Pause delivery while still accepting messages.
 func (c *Client) QueuesClose(ctx context.Context, name string, params *QueuesCloseParams) (*QueueControlled, error) {
@@ -1109,7 +1315,9 @@ func (c *Client) QueuesClose(ctx context.Context, name string, params *QueuesClo
 }
 
 // QueuesDeleteParams are the query parameters of [Client.QueuesDelete].
-type QueuesDeleteParams = AuthInitParams
+type QueuesDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // QueuesDelete sends DELETE /v1/queues/{name}. Delete a queue with all its messages.
 func (c *Client) QueuesDelete(ctx context.Context, name string, params *QueuesDeleteParams) (*Deleted, error) {
@@ -1138,7 +1346,13 @@ func (c *Client) QueuesFlow(ctx context.Context, name string, body *QueueFlow, p
 }
 
 // QueuesGetParams are the query parameters of [Client.QueuesGet].
-type QueuesGetParams = BarriersGetParams
+type QueuesGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // QueuesGet sends GET /v1/queues/{name}. Get a queue's configuration, message counts and waiting receivers. The
 // result is nil if the response has no body (204 or 304).
@@ -1147,7 +1361,20 @@ func (c *Client) QueuesGet(ctx context.Context, name string, params *QueuesGetPa
 }
 
 // QueuesListParams are the query parameters of [Client.QueuesList].
-type QueuesListParams = ElectionsListParams
+type QueuesListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Attention   *bool     `query:"attention"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // QueuesList sends GET /v1/queues. List queues. The result is nil if the response has no body (204 or 304).
 func (c *Client) QueuesList(ctx context.Context, params *QueuesListParams) (*QueuePage, error) {
@@ -1176,9 +1403,9 @@ type QueuesMessagesCreateParams struct {
 	ID         string    `query:"id"`
 	Session    string    `query:"session"`
 	Wait       *Duration `query:"wait"`
-	IfHeld     []string  `query:"if_held"`
 	Generation *int64    `query:"generation"`
 	Replace    *bool     `query:"replace"`
+	IfHeld     []string  `query:"if_held"`
 }
 
 // QueuesMessagesCreate sends POST /v1/queues/{name}/messages. Send the body as a message.
@@ -1187,7 +1414,19 @@ func (c *Client) QueuesMessagesCreate(ctx context.Context, name string, body Val
 }
 
 // QueuesMessagesCreateBatchParams are the query parameters of [Client.QueuesMessagesCreateBatch].
-type QueuesMessagesCreateBatchParams = QueuesMessagesCreateParams
+type QueuesMessagesCreateBatchParams struct {
+	Priority   *int64    `query:"priority"`
+	Group      string    `query:"group"`
+	Delay      *Duration `query:"delay"`
+	TTL        *Duration `query:"ttl"`
+	DedupID    string    `query:"dedup_id"`
+	ID         string    `query:"id"`
+	Session    string    `query:"session"`
+	Wait       *Duration `query:"wait"`
+	Generation *int64    `query:"generation"`
+	Replace    *bool     `query:"replace"`
+	IfHeld     []string  `query:"if_held"`
+}
 
 // QueuesMessagesCreateBatch sends POST /v1/queues/{name}/messages. Send several messages at once.
 func (c *Client) QueuesMessagesCreateBatch(ctx context.Context, name string, body QueueSendMany, params *QueuesMessagesCreateBatchParams) (*QueueSentMany, error) {
@@ -1195,7 +1434,9 @@ func (c *Client) QueuesMessagesCreateBatch(ctx context.Context, name string, bod
 }
 
 // QueuesMessagesDeleteParams are the query parameters of [Client.QueuesMessagesDelete].
-type QueuesMessagesDeleteParams = AuthInitParams
+type QueuesMessagesDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // QueuesMessagesDelete sends DELETE /v1/queues/{name}/messages/{id}. Delete one message, in any state.
 func (c *Client) QueuesMessagesDelete(ctx context.Context, name string, id string, params *QueuesMessagesDeleteParams) (*Deleted, error) {
@@ -1203,7 +1444,14 @@ func (c *Client) QueuesMessagesDelete(ctx context.Context, name string, id strin
 }
 
 // QueuesMessagesGetParams are the query parameters of [Client.QueuesMessagesGet].
-type QueuesMessagesGetParams = BarriersGetParams
+type QueuesMessagesGetParams struct {
+	WithReceipt *bool     `query:"with_receipt"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // QueuesMessagesGet sends GET /v1/queues/{name}/messages/{id}. Get one message without receiving it. The result
 // is nil if the response has no body (204 or 304).
@@ -1217,6 +1465,7 @@ type QueuesMessagesListParams struct {
 	Generation  *int64    `query:"generation"`
 	ID          string    `query:"id"`
 	Group       string    `query:"group"`
+	DedupID     string    `query:"dedup_id"`
 	Contains    string    `query:"contains"`
 	Preview     *int64    `query:"preview"`
 	Limit       *int64    `query:"limit"`
@@ -1227,7 +1476,6 @@ type QueuesMessagesListParams struct {
 	MinRevision *int64    `query:"min_revision"`
 	Wait        *Duration `query:"wait"`
 	After       *int64    `query:"after"`
-	DedupID     string    `query:"dedup_id"`
 }
 
 // QueuesMessagesList sends GET /v1/queues/{name}/messages. List messages without receiving them. The result is
@@ -1279,7 +1527,11 @@ func (c *Client) QueuesPurge(ctx context.Context, name string, params *QueuesPur
 }
 
 // QueuesPutParams are the query parameters of [Client.QueuesPut].
-type QueuesPutParams = AuthInitParams
+type QueuesPutParams struct {
+	Reset  []string `query:"reset"`
+	Merge  *bool    `query:"merge"`
+	IfHeld []string `query:"if_held"`
+}
 
 // QueuesPut sends PUT /v1/queues/{name}. Create a queue, or change its settings.
 func (c *Client) QueuesPut(ctx context.Context, name string, body *QueueConfigRequest, params *QueuesPutParams) (*Queue, error) {
@@ -1309,11 +1561,11 @@ type QueuesReceiveParams struct {
 	Acks       []string  `query:"acks"`
 	Owner      string    `query:"owner"`
 	Wait       *Duration `query:"wait"`
+	Keep       *bool     `query:"keep"`
+	Detach     *bool     `query:"detach"`
 	Session    string    `query:"session"`
 	TTL        *Duration `query:"ttl"`
 	IfHeld     []string  `query:"if_held"`
-	Keep       *bool     `query:"keep"`
-	Detach     *bool     `query:"detach"`
 }
 
 // QueuesReceive sends POST /v1/queues/{name}/receive. Receive messages, or wait for them. The result is nil if
@@ -1563,7 +1815,13 @@ func (c *Client) SemaphoresDelete(ctx context.Context, name string, params *Sema
 }
 
 // SemaphoresGetParams are the query parameters of [Client.SemaphoresGet].
-type SemaphoresGetParams = BarriersGetParams
+type SemaphoresGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // SemaphoresGet sends GET /v1/semaphores/{name}. Get a semaphore with its limit, holders and wait queue. The
 // result is nil if the response has no body (204 or 304).
@@ -1572,7 +1830,20 @@ func (c *Client) SemaphoresGet(ctx context.Context, name string, params *Semapho
 }
 
 // SemaphoresListParams are the query parameters of [Client.SemaphoresList].
-type SemaphoresListParams = ElectionsListParams
+type SemaphoresListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Attention   *bool     `query:"attention"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // SemaphoresList sends GET /v1/semaphores. List semaphores. The result is nil if the response has no body (204
 // or 304).
@@ -1581,7 +1852,9 @@ func (c *Client) SemaphoresList(ctx context.Context, params *SemaphoresListParam
 }
 
 // SemaphoresPutParams are the query parameters of [Client.SemaphoresPut].
-type SemaphoresPutParams = AuthInitParams
+type SemaphoresPutParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // SemaphoresPut sends PUT /v1/semaphores/{name}. Set a semaphore's limit permanently.
 func (c *Client) SemaphoresPut(ctx context.Context, name string, body SemaphoreConfig, params *SemaphoresPutParams) (*Semaphore, error) {
@@ -1589,7 +1862,12 @@ func (c *Client) SemaphoresPut(ctx context.Context, name string, body SemaphoreC
 }
 
 // SemaphoresReleaseParams are the query parameters of [Client.SemaphoresRelease].
-type SemaphoresReleaseParams = LocksReleaseParams
+type SemaphoresReleaseParams struct {
+	Session string   `query:"session,required"`
+	Token   *int64   `query:"token"`
+	Claim   string   `query:"claim"`
+	IfHeld  []string `query:"if_held"`
+}
 
 // SemaphoresRelease sends POST /v1/semaphores/{name}/release. Release the permits, or leave the wait queue.
 func (c *Client) SemaphoresRelease(ctx context.Context, name string, params *SemaphoresReleaseParams) (*Released, error) {
@@ -1597,7 +1875,11 @@ func (c *Client) SemaphoresRelease(ctx context.Context, name string, params *Sem
 }
 
 // SemaphoresRenewParams are the query parameters of [Client.SemaphoresRenew].
-type SemaphoresRenewParams = ElectionsRenewParams
+type SemaphoresRenewParams struct {
+	Session string `query:"session,required"`
+	Token   *int64 `query:"token"`
+	Claim   string `query:"claim"`
+}
 
 // SemaphoresRenew sends POST /v1/semaphores/{name}/renew. Renew the session, if it holds permits.
 func (c *Client) SemaphoresRenew(ctx context.Context, name string, params *SemaphoresRenewParams) (*Renewed, error) {
@@ -1605,7 +1887,12 @@ func (c *Client) SemaphoresRenew(ctx context.Context, name string, params *Semap
 }
 
 // SemaphoresTransferParams are the query parameters of [Client.SemaphoresTransfer].
-type SemaphoresTransferParams = ElectionsTransferParams
+type SemaphoresTransferParams struct {
+	Session string   `query:"session,required"`
+	To      string   `query:"to,required"`
+	Token   *int64   `query:"token"`
+	IfHeld  []string `query:"if_held"`
+}
 
 // SemaphoresTransfer sends POST /v1/semaphores/{name}/transfer. Transfer the permits to another session.
 func (c *Client) SemaphoresTransfer(ctx context.Context, name string, params *SemaphoresTransferParams) (*Renewed, error) {
@@ -1613,7 +1900,9 @@ func (c *Client) SemaphoresTransfer(ctx context.Context, name string, params *Se
 }
 
 // ServicesDeleteParams are the query parameters of [Client.ServicesDelete].
-type ServicesDeleteParams = AuthInitParams
+type ServicesDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // ServicesDelete sends DELETE /v1/services/{name}. Reset a service's settings, keeping its instances.
 func (c *Client) ServicesDelete(ctx context.Context, name string, params *ServicesDeleteParams) (*Deleted, error) {
@@ -1662,8 +1951,8 @@ type ServicesInstancesDeleteParams struct {
 	Generation *int64   `query:"generation"`
 	Session    string   `query:"session"`
 	Claim      string   `query:"claim"`
-	IfHeld     []string `query:"if_held"`
 	Failed     *bool    `query:"failed"`
+	IfHeld     []string `query:"if_held"`
 }
 
 // ServicesInstancesDelete sends DELETE /v1/services/{name}/instances/{id}. Deregister an instance.
@@ -1708,7 +1997,13 @@ func (c *Client) ServicesInstancesEnable(ctx context.Context, name string, id st
 }
 
 // ServicesInstancesGetParams are the query parameters of [Client.ServicesInstancesGet].
-type ServicesInstancesGetParams = BarriersGetParams
+type ServicesInstancesGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // ServicesInstancesGet sends GET /v1/services/{name}/instances/{id}. Get an instance. The result is nil if the
 // response has no body (204 or 304).
@@ -1754,10 +2049,10 @@ func (c *Client) ServicesInstancesPut(ctx context.Context, name string, id strin
 type ServicesInstancesRenewParams struct {
 	Generation *int64   `query:"generation"`
 	Status     string   `query:"status"`
+	Note       string   `query:"note"`
 	Weight     *int64   `query:"weight"`
 	Load       string   `query:"load"`
 	IfHeld     []string `query:"if_held"`
-	Note       string   `query:"note"`
 }
 
 // ServicesInstancesRenew sends POST /v1/services/{name}/instances/{id}/renew. Renew an instance, and optionally
@@ -1803,7 +2098,20 @@ func (c *Client) ServicesInstancesSetWeight(ctx context.Context, name string, id
 }
 
 // ServicesListParams are the query parameters of [Client.ServicesList].
-type ServicesListParams = ElectionsListParams
+type ServicesListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Attention   *bool     `query:"attention"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // ServicesList sends GET /v1/services. List services. The result is nil if the response has no body (204 or
 // 304).
@@ -1836,9 +2144,9 @@ func (c *Client) ServicesPick(ctx context.Context, name string, params *Services
 
 // ServicesPutParams are the query parameters of [Client.ServicesPut].
 type ServicesPutParams struct {
+	Reset  []string `query:"reset"`
 	Merge  *bool    `query:"merge"`
 	IfHeld []string `query:"if_held"`
-	Reset  []string `query:"reset"`
 }
 
 // ServicesPut sends PUT /v1/services/{name}. Configure a service.
@@ -1859,7 +2167,9 @@ func (c *Client) SessionsCreate(ctx context.Context, body *SessionCreate, params
 }
 
 // SessionsDeleteParams are the query parameters of [Client.SessionsDelete].
-type SessionsDeleteParams = AuthInitParams
+type SessionsDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // SessionsDelete sends DELETE /v1/sessions/{id}. End a session and everything attached to it.
 func (c *Client) SessionsDelete(ctx context.Context, id string, params *SessionsDeleteParams) (*SessionClosed, error) {
@@ -1867,7 +2177,13 @@ func (c *Client) SessionsDelete(ctx context.Context, id string, params *Sessions
 }
 
 // SessionsGetParams are the query parameters of [Client.SessionsGet].
-type SessionsGetParams = BarriersGetParams
+type SessionsGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // SessionsGet sends GET /v1/sessions/{id}. Get a session and everything attached to it. The result is nil if the
 // response has no body (204 or 304).
@@ -1876,7 +2192,20 @@ func (c *Client) SessionsGet(ctx context.Context, id string, params *SessionsGet
 }
 
 // SessionsListParams are the query parameters of [Client.SessionsList].
-type SessionsListParams = ElectionsListParams
+type SessionsListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Attention   *bool     `query:"attention"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // SessionsList sends GET /v1/sessions. List sessions. The result is nil if the response has no body (204 or
 // 304).
@@ -1885,7 +2214,20 @@ func (c *Client) SessionsList(ctx context.Context, params *SessionsListParams) (
 }
 
 // SessionsListBriefParams are the query parameters of [Client.SessionsListBrief].
-type SessionsListBriefParams = ElectionsListParams
+type SessionsListBriefParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Attention   *bool     `query:"attention"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // SessionsListBrief sends GET /v1/sessions. List sessions, with counts of what is attached to them. The result
 // is nil if the response has no body (204 or 304).
@@ -1905,7 +2247,9 @@ func (c *Client) SessionsRenew(ctx context.Context, id string, body *SessionRene
 }
 
 // SettingsParams are the query parameters of [Client.Settings].
-type SettingsParams = AuthInitParams
+type SettingsParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // Settings sends POST /v1/settings. Change the cluster's settings.
 func (c *Client) Settings(ctx context.Context, body SettingsChange, params *SettingsParams) (*ClusterSettings, error) {
@@ -1913,7 +2257,11 @@ func (c *Client) Settings(ctx context.Context, body SettingsChange, params *Sett
 }
 
 // SummaryParams are the query parameters of [Client.Summary].
-type SummaryParams = AuthDryRunParams
+type SummaryParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // Summary sends GET /v1/summary. Get how many voters may fail and what needs attention, even without a leader.
 func (c *Client) Summary(ctx context.Context, params *SummaryParams) (*Summary, error) {
@@ -1921,7 +2269,9 @@ func (c *Client) Summary(ctx context.Context, params *SummaryParams) (*Summary, 
 }
 
 // TopicsDeleteParams are the query parameters of [Client.TopicsDelete].
-type TopicsDeleteParams = AuthInitParams
+type TopicsDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // TopicsDelete sends DELETE /v1/topics/{topic}. Delete a topic with its messages, limits and subscriptions.
 func (c *Client) TopicsDelete(ctx context.Context, topic string, params *TopicsDeleteParams) (*TopicDeleted, error) {
@@ -1929,7 +2279,13 @@ func (c *Client) TopicsDelete(ctx context.Context, topic string, params *TopicsD
 }
 
 // TopicsGetParams are the query parameters of [Client.TopicsGet].
-type TopicsGetParams = BarriersGetParams
+type TopicsGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // TopicsGet sends GET /v1/topics/{topic}. Get a topic's message counts and retention limits. The result is nil
 // if the response has no body (204 or 304).
@@ -1938,7 +2294,20 @@ func (c *Client) TopicsGet(ctx context.Context, topic string, params *TopicsGetP
 }
 
 // TopicsListParams are the query parameters of [Client.TopicsList].
-type TopicsListParams = ElectionsListParams
+type TopicsListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Attention   *bool     `query:"attention"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // TopicsList sends GET /v1/topics. List topics, and patterns that have subscriptions. The result is nil if the
 // response has no body (204 or 304).
@@ -1960,7 +2329,12 @@ func (c *Client) TopicsMessagesCreate(ctx context.Context, topic string, body Va
 }
 
 // TopicsMessagesCreateBatchParams are the query parameters of [Client.TopicsMessagesCreateBatch].
-type TopicsMessagesCreateBatchParams = TopicsMessagesCreateParams
+type TopicsMessagesCreateBatchParams struct {
+	Key           string    `query:"key"`
+	TTL           *Duration `query:"ttl"`
+	ExpectLastSeq *int64    `query:"expect_last_seq"`
+	IfHeld        []string  `query:"if_held"`
+}
 
 // TopicsMessagesCreateBatch sends POST /v1/topics/{topic}/messages. Send several messages at once.
 func (c *Client) TopicsMessagesCreateBatch(ctx context.Context, topic string, body PublishBatch, params *TopicsMessagesCreateBatchParams) (*Published, error) {
@@ -1968,7 +2342,11 @@ func (c *Client) TopicsMessagesCreateBatch(ctx context.Context, topic string, bo
 }
 
 // TopicsMessagesGetParams are the query parameters of [Client.TopicsMessagesGet].
-type TopicsMessagesGetParams = AuthDryRunParams
+type TopicsMessagesGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // TopicsMessagesGet sends GET /v1/topics/{topic}/messages/{seq}. Get one message.
 func (c *Client) TopicsMessagesGet(ctx context.Context, topic string, seq int64, params *TopicsMessagesGetParams) (*TopicMessage, error) {
@@ -1993,7 +2371,11 @@ func (c *Client) TopicsMessagesList(ctx context.Context, topic string, params *T
 }
 
 // TopicsPutParams are the query parameters of [Client.TopicsPut].
-type TopicsPutParams = ServicesPutParams
+type TopicsPutParams struct {
+	Reset  []string `query:"reset"`
+	Merge  *bool    `query:"merge"`
+	IfHeld []string `query:"if_held"`
+}
 
 // TopicsPut sends PUT /v1/topics/{topic}. Change a topic's retention limits.
 func (c *Client) TopicsPut(ctx context.Context, topic string, body *TopicConfigRequest, params *TopicsPutParams) (*Topic, error) {
@@ -2001,7 +2383,10 @@ func (c *Client) TopicsPut(ctx context.Context, topic string, body *TopicConfigR
 }
 
 // TopicsSubscriptionsAckParams are the query parameters of [Client.TopicsSubscriptionsAck].
-type TopicsSubscriptionsAckParams = QueuesAckParams
+type TopicsSubscriptionsAckParams struct {
+	Receipt []string `query:"receipt"`
+	IfHeld  []string `query:"if_held"`
+}
 
 // TopicsSubscriptionsAck sends POST /v1/topics/{topic}/subscriptions/{name}/ack. Acknowledge deliveries.
 func (c *Client) TopicsSubscriptionsAck(ctx context.Context, topic string, name string, body *ReceiptsRequest, params *TopicsSubscriptionsAckParams) (*SettledMany, error) {
@@ -2009,7 +2394,9 @@ func (c *Client) TopicsSubscriptionsAck(ctx context.Context, topic string, name 
 }
 
 // TopicsSubscriptionsDeleteParams are the query parameters of [Client.TopicsSubscriptionsDelete].
-type TopicsSubscriptionsDeleteParams = AuthInitParams
+type TopicsSubscriptionsDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
 
 // TopicsSubscriptionsDelete sends DELETE /v1/topics/{topic}/subscriptions/{name}. Delete a subscription.
 func (c *Client) TopicsSubscriptionsDelete(ctx context.Context, topic string, name string, params *TopicsSubscriptionsDeleteParams) (*Deleted, error) {
@@ -2017,7 +2404,11 @@ func (c *Client) TopicsSubscriptionsDelete(ctx context.Context, topic string, na
 }
 
 // TopicsSubscriptionsGetParams are the query parameters of [Client.TopicsSubscriptionsGet].
-type TopicsSubscriptionsGetParams = AuthDryRunParams
+type TopicsSubscriptionsGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // TopicsSubscriptionsGet sends GET /v1/topics/{topic}/subscriptions/{name}. Get a subscription with its position
 // and lag.
@@ -2026,7 +2417,16 @@ func (c *Client) TopicsSubscriptionsGet(ctx context.Context, topic string, name 
 }
 
 // TopicsSubscriptionsListParams are the query parameters of [Client.TopicsSubscriptionsList].
-type TopicsSubscriptionsListParams = ServicesInstancesListParams
+type TopicsSubscriptionsListParams struct {
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // TopicsSubscriptionsList sends GET /v1/topics/{topic}/subscriptions. List the subscriptions of a topic or
 // pattern. The result is nil if the response has no body (204 or 304).
@@ -2035,7 +2435,14 @@ func (c *Client) TopicsSubscriptionsList(ctx context.Context, topic string, para
 }
 
 // TopicsSubscriptionsNackParams are the query parameters of [Client.TopicsSubscriptionsNack].
-type TopicsSubscriptionsNackParams = QueuesNackParams
+type TopicsSubscriptionsNackParams struct {
+	Receipt []string  `query:"receipt"`
+	Delay   *Duration `query:"delay"`
+	Count   *bool     `query:"count"`
+	Fatal   *bool     `query:"fatal"`
+	Reason  string    `query:"reason"`
+	IfHeld  []string  `query:"if_held"`
+}
 
 // TopicsSubscriptionsNack sends POST /v1/topics/{topic}/subscriptions/{name}/nack. Requeue deliveries.
 func (c *Client) TopicsSubscriptionsNack(ctx context.Context, topic string, name string, body *ReceiptsRequest, params *TopicsSubscriptionsNackParams) (*SettledMany, error) {
@@ -2043,7 +2450,11 @@ func (c *Client) TopicsSubscriptionsNack(ctx context.Context, topic string, name
 }
 
 // TopicsSubscriptionsPutParams are the query parameters of [Client.TopicsSubscriptionsPut].
-type TopicsSubscriptionsPutParams = ServicesPutParams
+type TopicsSubscriptionsPutParams struct {
+	Reset  []string `query:"reset"`
+	Merge  *bool    `query:"merge"`
+	IfHeld []string `query:"if_held"`
+}
 
 // TopicsSubscriptionsPut sends PUT /v1/topics/{topic}/subscriptions/{name}. Create a durable subscription, or
 // change its settings.
@@ -2052,7 +2463,12 @@ func (c *Client) TopicsSubscriptionsPut(ctx context.Context, topic string, name 
 }
 
 // TopicsSubscriptionsReceiptsParams are the query parameters of [Client.TopicsSubscriptionsReceipts].
-type TopicsSubscriptionsReceiptsParams = QueuesReceiptsParams
+type TopicsSubscriptionsReceiptsParams struct {
+	Session     string    `query:"session,required"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // TopicsSubscriptionsReceipts sends GET /v1/topics/{topic}/subscriptions/{name}/receipts. Get the receipts of
 // the deliveries that are attached to a session.
@@ -2067,10 +2483,10 @@ type TopicsSubscriptionsReceiveParams struct {
 	Visibility *Duration `query:"visibility"`
 	Ack        *bool     `query:"ack"`
 	Acks       []string  `query:"acks"`
+	Detach     *bool     `query:"detach"`
 	Session    string    `query:"session"`
 	TTL        *Duration `query:"ttl"`
 	IfHeld     []string  `query:"if_held"`
-	Detach     *bool     `query:"detach"`
 }
 
 // TopicsSubscriptionsReceive sends POST /v1/topics/{topic}/subscriptions/{name}/receive. Receive messages to
@@ -2080,7 +2496,11 @@ func (c *Client) TopicsSubscriptionsReceive(ctx context.Context, topic string, n
 }
 
 // TopicsSubscriptionsRenewParams are the query parameters of [Client.TopicsSubscriptionsRenew].
-type TopicsSubscriptionsRenewParams = QueuesRenewParams
+type TopicsSubscriptionsRenewParams struct {
+	Receipt    []string  `query:"receipt"`
+	Visibility *Duration `query:"visibility"`
+	IfHeld     []string  `query:"if_held"`
+}
 
 // TopicsSubscriptionsRenew sends POST /v1/topics/{topic}/subscriptions/{name}/renew. Extend the visibility
 // timeout of deliveries.
@@ -2101,7 +2521,10 @@ func (c *Client) TopicsSubscriptionsSeek(ctx context.Context, topic string, name
 }
 
 // TxnParams are the query parameters of [Client.Txn].
-type TxnParams = AuthInitParams
+type TxnParams struct {
+	Comment string   `query:"comment"`
+	IfHeld  []string `query:"if_held"`
+}
 
 // Txn sends POST /v1/txn. Change several keys atomically if all comparisons succeed.
 func (c *Client) Txn(ctx context.Context, body Txn, params *TxnParams) (*TxnResult, error) {
@@ -2206,8 +2629,8 @@ type VersionsSetPolicyParams struct {
 	Prefix      string    `query:"prefix,required"`
 	Keep        *int64    `query:"keep"`
 	KeepDeleted *Duration `query:"keep_deleted"`
-	IfHeld      []string  `query:"if_held"`
 	Merge       *bool     `query:"merge"`
+	IfHeld      []string  `query:"if_held"`
 }
 
 // VersionsSetPolicy sends PUT /v1/versions/policies. Keep the last versions of each key under a prefix.

@@ -405,14 +405,14 @@ type AttentionItem struct {
 	Message string `json:"message"`
 	// How urgent it is.
 	Severity Severity `json:"severity"`
-	// The resource type, if it is about objects.
-	Family string `json:"family,omitzero"`
-	// The name of the object, member or token, if it is about exactly one. For a session, it is the ID.
-	Name string `json:"name,omitzero"`
 	// True if POST /v1/attention/dismiss ends the problem. Otherwise absent.
 	Dismissible bool `json:"dismissible,omitzero"`
+	// The resource type, if it is about objects.
+	Family string `json:"family,omitzero"`
 	// The number of messages that were lost since the problem began. Absent if it is unknown.
 	Lost int64 `json:"lost,omitzero"`
+	// The name of the object, member or token, if it is about exactly one. For a session, it is the ID.
+	Name string `json:"name,omitzero"`
 	// When the problem began, or the oldest affected work arrived. Absent if that is unknown.
 	Since time.Time `json:"since,omitzero"`
 	// The name of the subscription, if it is about a subscription's lost messages.
@@ -686,6 +686,8 @@ type Cluster struct {
 	Term int64 `json:"term"`
 	// The software version of the responding node.
 	Version string `json:"version"`
+	// The retained history, which starts after compact_revision, as stored on the responding node.
+	History *HistoryStatus `json:"history,omitzero"`
 	// Whether the responding node was started with --hold-level.
 	HoldLevel bool `json:"hold_level,omitzero"`
 	// The member ID of the Raft leader, or null if there is none.
@@ -697,8 +699,6 @@ type Cluster struct {
 	Settings *ClusterSettings `json:"settings,omitzero"`
 	// The hash of the state at revision. All nodes have the same hash at the same revision.
 	StateHash string `json:"state_hash,omitzero"`
-	// The retained history, which starts after compact_revision, as stored on the responding node.
-	History *HistoryStatus `json:"history,omitzero"`
 	// True if the responding node is an unoptimized build, which is several times slower. Otherwise absent.
 	Unoptimized bool `json:"unoptimized,omitzero"`
 }
@@ -895,6 +895,8 @@ type Entry struct {
 	ModRevision int64 `json:"mod_revision"`
 	// The number of writes to the key since it was created, starting at 1.
 	Version int64 `json:"version"`
+	// When the key expires, if it has a deadline.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// The key, which may contain any bytes.
 	Key string `json:"-"`
 	// The session that the key is attached to, if any.
@@ -903,8 +905,6 @@ type Entry struct {
 	Size int64 `json:"size,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
-	// When the key expires, if it has a deadline.
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -948,6 +948,8 @@ type Event struct {
 	Cause string `json:"cause,omitzero"`
 	// True if the key did not exist before.
 	Create bool `json:"create,omitzero"`
+	// When the written key expires, if it has a deadline.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// The affected part of the object, such as a message, service instance or group member.
 	Item string `json:"item,omitzero"`
 	// The key, which may contain any bytes.
@@ -956,6 +958,8 @@ type Event struct {
 	Mode Mode `json:"mode,omitzero"`
 	// The object's name, for all resource types except kv.
 	Name string `json:"name,omitzero"`
+	// Where a message that is sent or removed came from, if it was forwarded, dead-lettered or redriven.
+	Origin *MessageOrigin `json:"origin,omitzero"`
 	// Free-form text with which the client identified itself, if any.
 	Owner string `json:"owner,omitzero"`
 	// The revision of the previous change. It is 0 or absent if the key did not exist.
@@ -985,10 +989,6 @@ type Event struct {
 	Value Value `json:"-"`
 	// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
 	Version int64 `json:"version,omitzero"`
-	// When the written key expires, if it has a deadline.
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
-	// Where a message that is sent or removed came from, if it was forwarded, dead-lettered or redriven.
-	Origin *MessageOrigin `json:"origin,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -1191,6 +1191,8 @@ type HistoryEvent struct {
 	Cause string `json:"cause,omitzero"`
 	// True if the key did not exist before.
 	Create bool `json:"create,omitzero"`
+	// When the written key expires, if it has a deadline.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// The affected part of the object, such as a message, service instance or group member.
 	Item string `json:"item,omitzero"`
 	// The key, which may contain any bytes.
@@ -1199,6 +1201,8 @@ type HistoryEvent struct {
 	Mode Mode `json:"mode,omitzero"`
 	// The object's name, for all resource types except kv.
 	Name string `json:"name,omitzero"`
+	// Where a message that is sent or removed came from, if it was forwarded, dead-lettered or redriven.
+	Origin *MessageOrigin `json:"origin,omitzero"`
 	// Free-form text with which the client identified itself, if any.
 	Owner string `json:"owner,omitzero"`
 	// The revision of the previous change. It is 0 or absent if the key did not exist.
@@ -1228,10 +1232,6 @@ type HistoryEvent struct {
 	Value any `json:"value,omitzero"`
 	// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
 	Version int64 `json:"version,omitzero"`
-	// When the written key expires, if it has a deadline.
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
-	// Where a message that is sent or removed came from, if it was forwarded, dead-lettered or redriven.
-	Origin *MessageOrigin `json:"origin,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -1325,6 +1325,13 @@ type Instance struct {
 	Lost time.Time `json:"lost,omitzero"`
 	// Application-defined metadata.
 	Meta map[string]string `json:"meta,omitzero"`
+	// The reason that the instance or an operator gave for its status. Absent after a drain or an expiry.
+	Note string `json:"note,omitzero"`
+	// The status that the instance will have when its maintenance ends. Only present while an operator has taken it
+	// out of rotation.
+	OwnStatus InstanceStatus `json:"own_status,omitzero"`
+	// The weight that the instance has reported. Only present while an operator has overridden it.
+	OwnWeight int64 `json:"own_weight,omitzero"`
 	// The main port.
 	Port int64 `json:"port,omitzero"`
 	// Additional ports, by name.
@@ -1337,6 +1344,8 @@ type Instance struct {
 	Tags []string `json:"tags,omitzero"`
 	// The instance's time to live, if it has one.
 	TTL Duration `json:"ttl,omitzero"`
+	// True if the instance registered as unverified and has not reported passing or warning yet. Otherwise absent.
+	Unverified bool `json:"unverified,omitzero"`
 	// Since when the instance has been available for calls.
 	UpSince time.Time `json:"up_since,omitzero"`
 	// Time until the instance expires, if that was requested. Count it from when the request was sent.
@@ -1347,15 +1356,6 @@ type Instance struct {
 	Warning string `json:"warning,omitzero"`
 	// The instance's zone, which a pick can prefer.
 	Zone string `json:"zone,omitzero"`
-	// The reason that the instance or an operator gave for its status. Absent after a drain or an expiry.
-	Note string `json:"note,omitzero"`
-	// The status that the instance will have when its maintenance ends. Only present while an operator has taken it
-	// out of rotation.
-	OwnStatus InstanceStatus `json:"own_status,omitzero"`
-	// The weight that the instance has reported. Only present while an operator has overridden it.
-	OwnWeight int64 `json:"own_weight,omitzero"`
-	// True if the instance registered as unverified and has not reported passing or warning yet. Otherwise absent.
-	Unverified bool `json:"unverified,omitzero"`
 }
 
 // InstancePage: One page of a list, at one revision.
@@ -1745,20 +1745,14 @@ type Limits struct {
 	// Maximum number of list items and object fields in a JSON body. The value of an operation or message counts as
 	// one.
 	BodyItemsMax int64 `json:"body_items_max,omitzero"`
-	// A page of a list ends with the item that takes it past this size, and has a next_cursor if there are more.
-	PageBytesMax int64 `json:"page_bytes_max,omitzero"`
-	// Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus 64
-	// bytes for each key.
-	TransactionResponseBytesMax int64 `json:"transaction_response_bytes_max,omitzero"`
-	// Maximum number of keys that the ranges of a writing etcd transaction may scan, in addition to one pass over
-	// all keys.
-	TransactionScanKeysMax int64 `json:"transaction_scan_keys_max,omitzero"`
 	// Maximum size of a write's comment.
 	CommentBytesMax int64 `json:"comment_bytes_max,omitzero"`
 	// Maximum size of the note of a service instance.
 	InstanceNoteBytesMax int64 `json:"instance_note_bytes_max,omitzero"`
 	// Maximum time for which a deleted key keeps its versions.
 	KeepDeletedMax Duration `json:"keep_deleted_max,omitzero"`
+	// A page of a list ends with the item that takes it past this size, and has a next_cursor if there are more.
+	PageBytesMax int64 `json:"page_bytes_max,omitzero"`
 	// Maximum count and burst of a rate.
 	RateTokensMax int64 `json:"rate_tokens_max,omitzero"`
 	// Maximum total size of the old values of the keys that have changed since a rollback's revision.
@@ -1767,6 +1761,12 @@ type Limits struct {
 	RollbackKeysMax int64 `json:"rollback_keys_max,omitzero"`
 	// Maximum size of the message that a schedule sends.
 	ScheduleValueBytesMax int64 `json:"schedule_value_bytes_max,omitzero"`
+	// Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus 64
+	// bytes for each key.
+	TransactionResponseBytesMax int64 `json:"transaction_response_bytes_max,omitzero"`
+	// Maximum number of keys that the ranges of a writing etcd transaction may scan, in addition to one pass over
+	// all keys.
+	TransactionScanKeysMax int64 `json:"transaction_scan_keys_max,omitzero"`
 	// Maximum number of versioned prefixes.
 	VersionedPrefixesMax int64 `json:"versioned_prefixes_max,omitzero"`
 	// Maximum number of versions that a key keeps.
@@ -2045,10 +2045,16 @@ type Operation struct {
 	Delta *int64 `json:"delta,omitzero"`
 	// For release: the name of the election to resign from.
 	Election string `json:"election,omitzero"`
+	// For put: delete the key at this time, which must be in the future.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// For put: delete the key after this time, from a second to 100 years.
+	ExpiresIn *Duration `json:"expires_in,omitzero"`
 	// For send: the message group.
 	Group string `json:"group,omitzero"`
 	// For send and publish: application-defined message headers.
 	Headers map[string]string `json:"headers,omitzero"`
+	// For put: keep the key's current deadline or session. If it has neither, expires_in or expires_at applies.
+	KeepExpiry *bool `json:"keep_expiry,omitzero"`
 	// For put: keep the key attached to its current session.
 	KeepSession *bool `json:"keep_session,omitzero"`
 	// The key, which may contain any bytes.
@@ -2085,12 +2091,6 @@ type Operation struct {
 	TTL *Duration `json:"ttl,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
-	// For put: delete the key at this time, which must be in the future.
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
-	// For put: delete the key after this time, from a second to 100 years.
-	ExpiresIn *Duration `json:"expires_in,omitzero"`
-	// For put: keep the key's current deadline or session. If it has neither, expires_in or expires_at applies.
-	KeepExpiry *bool `json:"keep_expiry,omitzero"`
 }
 
 // MarshalJSON implements [json.Marshaler].
@@ -2328,6 +2328,8 @@ type Put struct {
 	Revision int64 `json:"revision"`
 	// The key's new version: 1 if the put created it, and 0 if the caller lacks permission to read the key.
 	Version int64 `json:"version"`
+	// When the key expires, if it now has a deadline.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// The key, which may contain any bytes.
 	Key string `json:"-"`
 	// The entry that was replaced. Only present with return=previous, and if the key existed.
@@ -2336,8 +2338,6 @@ type Put struct {
 	Session string `json:"session,omitzero"`
 	// Time until the private session expires. Absent if there is no private session.
 	ValidFor Duration `json:"valid_for,omitzero"`
-	// When the key expires, if it now has a deadline.
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -2391,12 +2391,16 @@ type Queue struct {
 	Ready int64 `json:"ready"`
 	// The number of waiting receivers.
 	Waiting int64 `json:"waiting"`
+	// How many deliveries an idle queue can make at once. Only present with rate.
+	Burst int64 `json:"burst,omitzero"`
 	// The active consumer's session, if the queue is single_active and has one.
 	Consumer string `json:"consumer,omitzero"`
 	// The first 100 waiting receivers. Absent in a list of queues.
 	Consumers []QueueConsumer `json:"consumers,omitzero"`
 	// The name of the dead-letter queue, if any.
 	DeadLetter string `json:"dead_letter,omitzero"`
+	// while_waiting if a dedup_id lasts only until its message is delivered.
+	Dedup QueueDedup `json:"dedup,omitzero"`
 	// For a barrier queue: the released generation that is being delivered.
 	Draining *QueueDraining `json:"draining,omitzero"`
 	// The number of messages removed without becoming dead letters, because their ttl or the retention passed.
@@ -2406,22 +2410,16 @@ type Queue struct {
 	Filling *QueueFilling `json:"filling,omitzero"`
 	// For a barrier queue: the number of released generations that are waiting to be delivered.
 	GenerationsWaiting int64 `json:"generations_waiting,omitzero"`
-	// When the oldest remaining message was sent. Absent if the queue is empty.
-	Oldest time.Time `json:"oldest,omitzero"`
-	// The age of the oldest remaining message. Absent if the queue is empty.
-	OldestAge Duration `json:"oldest_age,omitzero"`
-	// What has happened to the queue's messages since it was created. Absent below feature level 7.
-	Totals *QueueTotals `json:"totals,omitzero"`
-	// How many deliveries an idle queue can make at once. Only present with rate.
-	Burst int64 `json:"burst,omitzero"`
-	// while_waiting if a dedup_id lasts only until its message is delivered.
-	Dedup QueueDedup `json:"dedup,omitzero"`
 	// How many messages of one group can be in flight, where 0 means any number. Absent if 1.
 	GroupConcurrency *int64 `json:"group_concurrency,omitzero"`
 	// How many messages can be in flight. Absent if there is no limit.
 	MaxInFlight int64 `json:"max_in_flight,omitzero"`
 	// When the rate allows the next delivery. Only present if waiting_for is rate.
 	NextDelivery time.Time `json:"next_delivery,omitzero"`
+	// When the oldest remaining message was sent. Absent if the queue is empty.
+	Oldest time.Time `json:"oldest,omitzero"`
+	// The age of the oldest remaining message. Absent if the queue is empty.
+	OldestAge Duration `json:"oldest_age,omitzero"`
 	// fair if groups take turns. Absent for the default, as are the other settings of flow control.
 	Order QueueOrder `json:"order,omitzero"`
 	// When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck. Absent if
@@ -2429,6 +2427,8 @@ type Queue struct {
 	OverdueSince time.Time `json:"overdue_since,omitzero"`
 	// The rate of deliveries, such as 100/1m. Absent if there is no limit.
 	Rate string `json:"rate,omitzero"`
+	// What has happened to the queue's messages since it was created. Absent below feature level 7.
+	Totals *QueueTotals `json:"totals,omitzero"`
 	// How long the queue is kept while it is unused. Absent if it is kept until it is deleted.
 	TTL Duration `json:"ttl,omitzero"`
 	// Why the ready messages cannot be delivered: paused, max_in_flight or rate. Absent if they can.
@@ -2526,40 +2526,40 @@ type QueueConfig struct {
 	SingleActive bool `json:"single_active"`
 	// The release condition and delivery mode. Only for a queue of kind barrier.
 	Barrier *QueueBarrier `json:"barrier,omitzero"`
-	// The name of the dead-letter queue. The default is this queue's name followed by .dead.
-	DeadLetter string `json:"dead_letter,omitzero"`
-	// How long a dedup_id is remembered. The default is 5 minutes.
-	DedupWindow Duration `json:"dedup_window,omitzero"`
-	// The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
-	MaxDeliveries int64 `json:"max_deliveries,omitzero"`
-	// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
-	MaxLength int64 `json:"max_length,omitzero"`
-	// Messages older than this are removed and counted as dropped. By default, they are kept until they are
-	// acknowledged. A message's delay must be shorter.
-	Retention Duration `json:"retention,omitzero"`
-	// The backoff after a failed delivery. If absent, the message is ready again immediately.
-	Retry *QueueBackoff `json:"retry,omitzero"`
-	// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
-	// days, default 30 seconds.
-	Visibility Duration `json:"visibility,omitzero"`
 	// How many deliveries an idle queue can make at once. It requires rate, and defaults to its count.
 	Burst int64 `json:"burst,omitzero"`
+	// The name of the dead-letter queue. The default is this queue's name followed by .dead.
+	DeadLetter string `json:"dead_letter,omitzero"`
 	// How long a dedup_id lasts. The default is window.
 	Dedup QueueDedup `json:"dedup,omitzero"`
+	// How long a dedup_id is remembered. The default is 5 minutes.
+	DedupWindow Duration `json:"dedup_window,omitzero"`
 	// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
 	GroupConcurrency int64 `json:"group_concurrency,omitzero"`
 	// The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
 	// quota applies.
 	MaxBytes int64 `json:"max_bytes,omitzero"`
+	// The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
+	MaxDeliveries int64 `json:"max_deliveries,omitzero"`
 	// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
 	MaxInFlight int64 `json:"max_in_flight,omitzero"`
+	// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
+	MaxLength int64 `json:"max_length,omitzero"`
 	// The order among message groups. The default is arrival.
 	Order QueueOrder `json:"order,omitzero"`
 	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
 	Rate string `json:"rate,omitzero"`
+	// Messages older than this are removed and counted as dropped. By default, they are kept until they are
+	// acknowledged. A message's delay must be shorter.
+	Retention Duration `json:"retention,omitzero"`
+	// The backoff after a failed delivery. If absent, the message is ready again immediately.
+	Retry *QueueBackoff `json:"retry,omitzero"`
 	// A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
 	// waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
 	TTL Duration `json:"ttl,omitzero"`
+	// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
+	// days, default 30 seconds.
+	Visibility Duration `json:"visibility,omitzero"`
 }
 
 // QueueConfigRequest: A queue's configuration, and the body of PUT /v1/queues/{name}. An omitted setting keeps
@@ -2567,20 +2567,35 @@ type QueueConfig struct {
 type QueueConfigRequest struct {
 	// The release condition and delivery mode. Only for a queue of kind barrier.
 	Barrier *QueueBarrierRequest `json:"barrier,omitzero"`
+	// How many deliveries an idle queue can make at once. It requires rate, and defaults to its count.
+	Burst *int64 `json:"burst,omitzero"`
 	// The name of the dead-letter queue. The default is this queue's name followed by .dead.
 	DeadLetter string `json:"dead_letter,omitzero"`
+	// How long a dedup_id lasts. The default is window.
+	Dedup QueueDedup `json:"dedup,omitzero"`
 	// How long a dedup_id is remembered. The default is 5 minutes.
 	DedupWindow *Duration `json:"dedup_window,omitzero"`
+	// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
+	GroupConcurrency *int64 `json:"group_concurrency,omitzero"`
 	// The delivery order. The default is fifo.
 	Kind QueueKind `json:"kind,omitzero"`
+	// The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
+	// quota applies.
+	MaxBytes *int64 `json:"max_bytes,omitzero"`
 	// The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
 	MaxDeliveries *int64 `json:"max_deliveries,omitzero"`
+	// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
+	MaxInFlight *int64 `json:"max_in_flight,omitzero"`
 	// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
 	MaxLength *int64 `json:"max_length,omitzero"`
+	// The order among message groups. The default is arrival.
+	Order QueueOrder `json:"order,omitzero"`
 	// What happens to a new message when max_length or max_bytes is reached. The default is reject.
 	Overflow Overflow `json:"overflow,omitzero"`
 	// Whether delivery is paused. reset=all does not resume a queue.
 	Paused *bool `json:"paused,omitzero"`
+	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
+	Rate string `json:"rate,omitzero"`
 	// Messages older than this are removed and counted as dropped. By default, they are kept until they are
 	// acknowledged. A message's delay must be shorter.
 	Retention *Duration `json:"retention,omitzero"`
@@ -2588,27 +2603,12 @@ type QueueConfigRequest struct {
 	Retry *QueueBackoffRequest `json:"retry,omitzero"`
 	// Whether only one consumer session may receive at a time.
 	SingleActive *bool `json:"single_active,omitzero"`
-	// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
-	// days, default 30 seconds.
-	Visibility *Duration `json:"visibility,omitzero"`
-	// How many deliveries an idle queue can make at once. It requires rate, and defaults to its count.
-	Burst *int64 `json:"burst,omitzero"`
-	// How long a dedup_id lasts. The default is window.
-	Dedup QueueDedup `json:"dedup,omitzero"`
-	// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
-	GroupConcurrency *int64 `json:"group_concurrency,omitzero"`
-	// The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
-	// quota applies.
-	MaxBytes *int64 `json:"max_bytes,omitzero"`
-	// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
-	MaxInFlight *int64 `json:"max_in_flight,omitzero"`
-	// The order among message groups. The default is arrival.
-	Order QueueOrder `json:"order,omitzero"`
-	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
-	Rate string `json:"rate,omitzero"`
 	// A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
 	// waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
 	TTL *Duration `json:"ttl,omitzero"`
+	// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
+	// days, default 30 seconds.
+	Visibility *Duration `json:"visibility,omitzero"`
 }
 
 // QueueConsumer: A receiver that is waiting for messages.
@@ -2798,6 +2798,8 @@ type QueueMessage struct {
 	Sent time.Time `json:"sent"`
 	// The message's origin. Only present for a dead letter.
 	Dead *QueueDeadLetter `json:"dead,omitzero"`
+	// The deduplication ID with which the message was sent. Only present when a message is read.
+	DedupID string `json:"dedup_id,omitzero"`
 	// When the message expires and is no longer delivered.
 	Expires time.Time `json:"expires,omitzero"`
 	// The generation of a released barrier queue item, or of a batch or finalizer message.
@@ -2822,6 +2824,8 @@ type QueueMessage struct {
 	Receipt string `json:"receipt,omitzero"`
 	// The type of a barrier queue message. Absent for an ordinary item.
 	Role QueueMessageRole `json:"role,omitzero"`
+	// The message's sequence number in that topic.
+	Seq int64 `json:"seq,omitzero"`
 	// The session that the delivery is attached to, if any.
 	Session string `json:"session,omitzero"`
 	// When the current delivery began. Only present for a message in flight.
@@ -2830,6 +2834,12 @@ type QueueMessage struct {
 	Size int64 `json:"size,omitzero"`
 	// The message's state. Only present when messages are read without being received.
 	State QueueMessageState `json:"state,omitzero"`
+	// The topic to which the message was published, if a subscription has forwarded it.
+	Topic string `json:"topic,omitzero"`
+	// The origin of that topic's message. Only present if it is a dead letter from a subscription.
+	TopicDead *TopicDeadLetter `json:"topic_dead,omitzero"`
+	// The W3C traceparent of the call that sent or published the message, if it was traced.
+	Traceparent string `json:"traceparent,omitzero"`
 	// True if preview cut the value. value_base64 then has its first bytes, which may end within a character.
 	Truncated bool `json:"truncated,omitzero"`
 	// When the visibility timeout or delay ends, by the cluster's clock. Absent if the delivery ends only with its
@@ -2842,16 +2852,6 @@ type QueueMessage struct {
 	Value Value `json:"-"`
 	// The size of the whole value in bytes. Only present with preview.
 	ValueSize int64 `json:"value_size,omitzero"`
-	// The deduplication ID with which the message was sent. Only present when a message is read.
-	DedupID string `json:"dedup_id,omitzero"`
-	// The message's sequence number in that topic.
-	Seq int64 `json:"seq,omitzero"`
-	// The topic to which the message was published, if a subscription has forwarded it.
-	Topic string `json:"topic,omitzero"`
-	// The origin of that topic's message. Only present if it is a dead letter from a subscription.
-	TopicDead *TopicDeadLetter `json:"topic_dead,omitzero"`
-	// The W3C traceparent of the call that sent or published the message, if it was traced.
-	Traceparent string `json:"traceparent,omitzero"`
 	// Why the message has not been delivered. Only present when a waiting message is read.
 	WaitingFor QueueWaitingFor `json:"waiting_for,omitzero"`
 }
@@ -3112,6 +3112,8 @@ type Registration struct {
 	Address string `json:"address,omitzero"`
 	// Application-defined metadata.
 	Meta map[string]string `json:"meta,omitzero"`
+	// The reason for status, such as connection refused: at most 256 bytes, without control characters.
+	Note string `json:"note,omitzero"`
 	// The main port.
 	Port *int64 `json:"port,omitzero"`
 	// Additional ports, by name.
@@ -3122,17 +3124,15 @@ type Registration struct {
 	Status InstanceStatus `json:"status,omitzero"`
 	// Application-defined tags.
 	Tags []string `json:"tags,omitzero"`
+	// If true, the instance is never picked, not even under protect, until it first reports passing or warning.
+	// status then defaults to starting.
+	Unverified *bool `json:"unverified,omitzero"`
 	// The instance's application-defined version.
 	Version string `json:"version,omitzero"`
 	// The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic.
 	Weight *int64 `json:"weight,omitzero"`
 	// The instance's zone, which a pick can prefer.
 	Zone string `json:"zone,omitzero"`
-	// The reason for status, such as connection refused: at most 256 bytes, without control characters.
-	Note string `json:"note,omitzero"`
-	// If true, the instance is never picked, not even under protect, until it first reports passing or warning.
-	// status then defaults to starting.
-	Unverified *bool `json:"unverified,omitzero"`
 }
 
 // RejectedDeadlock: A lock request that was rejected with would_deadlock because it would have completed a cycle
@@ -3271,24 +3271,24 @@ type ScheduleConfig struct {
 	// Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two runs,
 	// default 0.
 	Jitter Duration `json:"jitter,omitzero"`
+	// The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
+	// queue's max_deliveries.
+	MaxAttempts int64 `json:"max_attempts,omitzero"`
 	// The message to send, of at most 64 KiB. It is empty by default.
 	Message *ScheduleMessage `json:"message,omitzero"`
 	// What happens while the previous run is still active. The default is skip. A topic supports only allow.
 	OnOverlap ScheduleOverlap `json:"on_overlap,omitzero"`
+	// The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue.
+	Priority int64 `json:"priority,omitzero"`
 	// The queue that gets the messages. Without queue and topic, it is the schedule's name followed by .runs.
 	Queue string `json:"queue,omitzero"`
+	// A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
+	// a queue. By default, a run waits for as long as the queue retains it.
+	StartingDeadline Duration `json:"starting_deadline,omitzero"`
 	// The topic that gets the messages, instead of a queue.
 	Topic string `json:"topic,omitzero"`
 	// The IANA time zone of cron, such as Europe/Berlin. The default is UTC.
 	Zone string `json:"zone,omitzero"`
-	// The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
-	// queue's max_deliveries.
-	MaxAttempts int64 `json:"max_attempts,omitzero"`
-	// The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue.
-	Priority int64 `json:"priority,omitzero"`
-	// A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
-	// a queue. By default, a run waits for as long as the queue retains it.
-	StartingDeadline Duration `json:"starting_deadline,omitzero"`
 }
 
 // ScheduleConfigRequest: Body of PUT /v1/schedules/{name}. It needs exactly one of cron, every and at. Absent
@@ -3309,24 +3309,24 @@ type ScheduleConfigRequest struct {
 	// Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two runs,
 	// default 0.
 	Jitter *Duration `json:"jitter,omitzero"`
+	// The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
+	// queue's max_deliveries.
+	MaxAttempts *int64 `json:"max_attempts,omitzero"`
 	// The message to send, of at most 64 KiB. It is empty by default.
 	Message *ScheduleMessageRequest `json:"message,omitzero"`
 	// What happens while the previous run is still active. The default is skip. A topic supports only allow.
 	OnOverlap ScheduleOverlap `json:"on_overlap,omitzero"`
+	// The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue.
+	Priority *int64 `json:"priority,omitzero"`
 	// The queue that gets the messages. Without queue and topic, it is the schedule's name followed by .runs.
 	Queue string `json:"queue,omitzero"`
+	// A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
+	// a queue. By default, a run waits for as long as the queue retains it.
+	StartingDeadline *Duration `json:"starting_deadline,omitzero"`
 	// The topic that gets the messages, instead of a queue.
 	Topic string `json:"topic,omitzero"`
 	// The IANA time zone of cron, such as Europe/Berlin. The default is UTC.
 	Zone string `json:"zone,omitzero"`
-	// The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
-	// queue's max_deliveries.
-	MaxAttempts *int64 `json:"max_attempts,omitzero"`
-	// The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue.
-	Priority *int64 `json:"priority,omitzero"`
-	// A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
-	// a queue. By default, a run waits for as long as the queue retains it.
-	StartingDeadline *Duration `json:"starting_deadline,omitzero"`
 }
 
 // ScheduleMessage: The message that a schedule sends.
@@ -3404,12 +3404,12 @@ type ScheduleRun struct {
 	State ScheduleRunState `json:"state"`
 	// The due time, or the time of the trigger. Of several times, the last.
 	Time time.Time `json:"time"`
+	// The number of attempts that count towards max_attempts, including a running one.
+	Attempts int64 `json:"attempts,omitzero"`
 	// When the message left the queue.
 	Ended time.Time `json:"ended,omitzero"`
 	// The ID of the message in the queue.
 	MessageID string `json:"message_id,omitzero"`
-	// The number of attempts that count towards max_attempts, including a running one.
-	Attempts int64 `json:"attempts,omitzero"`
 	// Why the run or its latest failed attempt did not succeed, such as exit code 1. At most 200 bytes are kept.
 	Reason string `json:"reason,omitzero"`
 	// When the latest attempt started.
@@ -3565,8 +3565,6 @@ type ServiceInstances struct {
 	Revision int64 `json:"revision"`
 	// The service's configuration, if one was set.
 	Config *ServiceConfig `json:"config,omitzero"`
-	// A human-readable warning, present if some instances are permanent, or if the filters match none.
-	Warning string `json:"warning,omitzero"`
 	// The service's name in DNS, such as web.service.coracle. Absent if the responding node does not serve DNS, or
 	// if DNS cannot serve the name.
 	DNSName string `json:"dns_name,omitzero"`
@@ -3575,6 +3573,8 @@ type ServiceInstances struct {
 	KeptOverrides []Instance `json:"kept_overrides,omitzero"`
 	// The strategy of picks that name none, if one was set.
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
+	// A human-readable warning, present if some instances are permanent, or if the filters match none.
+	Warning string `json:"warning,omitzero"`
 }
 
 // ServicePage: One page of a list, at one revision.
@@ -3814,10 +3814,10 @@ type SettingsChange struct {
 	HistoryBytes *int64 `json:"history_bytes,omitzero"`
 	// The maximum number of changes retained in history. 9007199254740991 means unlimited.
 	HistoryCount *int64 `json:"history_count,omitzero"`
-	// The storage quota, in bytes of live data. Above it, writes that add data are rejected.
-	QuotaBytes *int64 `json:"quota_bytes,omitzero"`
 	// The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
 	HistoryMemoryBytes *int64 `json:"history_memory_bytes,omitzero"`
+	// The storage quota, in bytes of live data. Above it, writes that add data are rejected.
+	QuotaBytes *int64 `json:"quota_bytes,omitzero"`
 }
 
 // Settled: The result of ack, nack or renew for one receipt.
@@ -3895,24 +3895,24 @@ type Subscription struct {
 	Topic string `json:"topic"`
 	// How long a delivery may stay unacknowledged before it is redelivered.
 	Visibility Duration `json:"visibility"`
+	// The session names of the consumers that have the 50 oldest messages in flight, the oldest first.
+	BusyConsumers []string `json:"busy_consumers,omitzero"`
 	// The session that currently receives from an exclusive subscription, if any.
 	Consumer string `json:"consumer,omitzero"`
 	// If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns.
 	Filter string `json:"filter,omitzero"`
-	// True if the actual lag may be greater than lag.
-	LagIsMore bool `json:"lag_is_more,omitzero"`
-	// When a client last received from the subscription, to the minute. Absent if none has.
-	LastRead time.Time `json:"last_read,omitzero"`
-	// When the oldest undelivered message was published. Absent if there is none.
-	Oldest time.Time `json:"oldest,omitzero"`
-	// The session names of the consumers that have the 50 oldest messages in flight, the oldest first.
-	BusyConsumers *[]string `json:"busy_consumers,omitzero"`
 	// The queue into which the subscription forwards its messages, if any. They count as delivered and acknowledged.
 	ForwardTo string `json:"forward_to,omitzero"`
 	// Why that queue does not take the next message. Absent while forwarding works.
 	HeldBack SubscriptionHeldBack `json:"held_back,omitzero"`
+	// True if the actual lag may be greater than lag.
+	LagIsMore bool `json:"lag_is_more,omitzero"`
+	// When a client last received from the subscription, to the minute. Absent if none has.
+	LastRead time.Time `json:"last_read,omitzero"`
 	// The number of messages that expired unconsumed since that problem was last dismissed. Absent if 0.
 	Lost int64 `json:"lost,omitzero"`
+	// When the oldest undelivered message was published. Absent if there is none.
+	Oldest time.Time `json:"oldest,omitzero"`
 }
 
 // SubscriptionConfig: Body of PUT /v1/topics/{topic}/subscriptions/{name}. An omitted setting keeps its value,
@@ -3922,6 +3922,9 @@ type SubscriptionConfig struct {
 	DeadLetter string `json:"dead_letter,omitzero"`
 	// If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns.
 	Filter string `json:"filter,omitzero"`
+	// The queue that gets each matching message exactly once and in order, with its key as the group. The
+	// subscription then has no receivers. An empty name stops the forwarding.
+	ForwardTo *string `json:"forward_to,omitzero"`
 	// Where a new subscription starts: new (the default), first, last, a sequence number or a timestamp. An existing
 	// subscription keeps its position.
 	From string `json:"from,omitzero"`
@@ -3932,9 +3935,6 @@ type SubscriptionConfig struct {
 	// How long a delivery may stay unacknowledged before it is redelivered: 1 second to 12 hours, default 30
 	// seconds.
 	Visibility *Duration `json:"visibility,omitzero"`
-	// The queue that gets each matching message exactly once and in order, with its key as the group. The
-	// subscription then has no receivers. An empty name stops the forwarding.
-	ForwardTo *string `json:"forward_to,omitzero"`
 }
 
 // SubscriptionPage: One page of a list, at one revision.
@@ -3975,6 +3975,8 @@ type Summary struct {
 	Voters int64 `json:"voters"`
 	// When the oldest of the counts was taken. Absent while a resource type is missing from counts.
 	CountedAt time.Time `json:"counted_at,omitzero"`
+	// The retained history on the responding node.
+	History *HistoryStatus `json:"history,omitzero"`
 	// The name of the Raft leader. If it is absent, there is none, and the figures may be out of date.
 	Leader string `json:"leader,omitzero"`
 	// The responding node's last hour, the oldest first, with one sample every 10 seconds. A frame of a stream omits
@@ -3982,8 +3984,6 @@ type Summary struct {
 	Samples []ActivitySample `json:"samples,omitzero"`
 	// The next access token to expire. Absent if there is none, or if the caller may not list tokens.
 	TokenExpiry *TokenExpiry `json:"token_expiry,omitzero"`
-	// The retained history on the responding node.
-	History *HistoryStatus `json:"history,omitzero"`
 }
 
 // Token: An access token.
@@ -4078,6 +4078,9 @@ type Topic struct {
 // returns it to its default, and 0 means no limit. A limit that you set removes even messages that a
 // subscription still needs. A default limit never does.
 type TopicConfig struct {
+	// Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
+	// default, it removes those messages to make room. It requires overflow=reject.
+	KeepHandled bool `json:"keep_handled,omitzero"`
 	// The maximum age of a message. The default is 24 hours, or no limit if max_per_key is set.
 	MaxAge Duration `json:"max_age,omitzero"`
 	// The maximum total size in bytes, default 64 MiB. A message counts as its body, key and headers plus 256 bytes.
@@ -4089,15 +4092,15 @@ type TopicConfig struct {
 	MaxPerKey int64 `json:"max_per_key,omitzero"`
 	// What happens when max_bytes or max_messages is reached. The default is drop_oldest.
 	Overflow Overflow `json:"overflow,omitzero"`
-	// Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
-	// default, it removes those messages to make room. It requires overflow=reject.
-	KeepHandled bool `json:"keep_handled,omitzero"`
 }
 
 // TopicConfigRequest: A topic's retention limits (PUT /v1/topics/{topic}). An omitted setting keeps its value,
 // null returns it to its default, and 0 means no limit. A limit that you set removes even messages that a
 // subscription still needs. A default limit never does.
 type TopicConfigRequest struct {
+	// Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
+	// default, it removes those messages to make room. It requires overflow=reject.
+	KeepHandled *bool `json:"keep_handled,omitzero"`
 	// The maximum age of a message. The default is 24 hours, or no limit if max_per_key is set.
 	MaxAge *Duration `json:"max_age,omitzero"`
 	// The maximum total size in bytes, default 64 MiB. A message counts as its body, key and headers plus 256 bytes.
@@ -4109,9 +4112,6 @@ type TopicConfigRequest struct {
 	MaxPerKey *int64 `json:"max_per_key,omitzero"`
 	// What happens when max_bytes or max_messages is reached. The default is drop_oldest.
 	Overflow Overflow `json:"overflow,omitzero"`
-	// Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
-	// default, it removes those messages to make room. It requires overflow=reject.
-	KeepHandled *bool `json:"keep_handled,omitzero"`
 }
 
 // TopicDeadLetter: The origin of a dead letter: the subscription that failed to process the message, and why.
@@ -4162,6 +4162,8 @@ type TopicDelivery struct {
 	Key string `json:"key,omitzero"`
 	// Identifies a subscription's delivery for ack, nack and renew.
 	Receipt string `json:"receipt,omitzero"`
+	// For a subscription's delivery, the W3C traceparent of the call that published the message, if it was traced.
+	Traceparent string `json:"traceparent,omitzero"`
 	// When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery ends only with its
 	// session. A receiver should use valid_for, which does not depend on its own clock.
 	Until time.Time `json:"until,omitzero"`
@@ -4170,8 +4172,6 @@ type TopicDelivery struct {
 	ValidFor Duration `json:"valid_for,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
-	// For a subscription's delivery, the W3C traceparent of the call that published the message, if it was traced.
-	Traceparent string `json:"traceparent,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -4221,6 +4221,8 @@ type TopicMessage struct {
 	Key string `json:"key,omitzero"`
 	// Identifies a subscription's delivery for ack, nack and renew.
 	Receipt string `json:"receipt,omitzero"`
+	// For a subscription's delivery, the W3C traceparent of the call that published the message, if it was traced.
+	Traceparent string `json:"traceparent,omitzero"`
 	// When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery ends only with its
 	// session. A receiver should use valid_for, which does not depend on its own clock.
 	Until time.Time `json:"until,omitzero"`
@@ -4229,8 +4231,6 @@ type TopicMessage struct {
 	ValidFor Duration `json:"valid_for,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
-	// For a subscription's delivery, the W3C traceparent of the call that published the message, if it was traced.
-	Traceparent string `json:"traceparent,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].

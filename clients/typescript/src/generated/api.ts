@@ -184,7 +184,7 @@ export class Api extends ApiBase {
   }
 
   /** Leave a double barrier and wait until all parties have left. */
-  barriersLeave(params: { name: string; id?: string; session?: string; wait?: Duration; generation?: number; claim?: string; strict?: boolean; failed?: boolean }, options?: WriteOptions): Promise<api.Leaving> {
+  barriersLeave(params: { name: string; id?: string; session?: string; wait?: Duration; generation?: number; strict?: boolean; failed?: boolean; claim?: string }, options?: WriteOptions): Promise<api.Leaving> {
     return this.call('POST /v1/barriers/{name}/leave', params, options);
   }
 
@@ -324,12 +324,12 @@ export class Api extends ApiBase {
   }
 
   /** List past events, newest first. */
-  history(params: { family?: string; prefix?: string; name?: string; item?: string; op?: string; principal?: string; limit?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; until?: string } = {}, options?: CallOptions): Promise<api.History> {
+  history(params: { family?: string; prefix?: string; name?: string; item?: string; op?: string; principal?: string; until?: string; limit?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number } = {}, options?: CallOptions): Promise<api.History> {
     return this.call('GET /v1/history', params, options);
   }
 
   /** Create a sequential key under a folder. */
-  kvAppend(params: { key: string; session?: string; ttl?: Duration; comment?: string; expires_in?: Duration; expires_at?: string; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
+  kvAppend(params: { key: string; comment?: string; expires_in?: Duration; expires_at?: string; session?: string; ttl?: Duration; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
     return this.call('POST /v1/kv', params, options, { body: 'value' });
   }
 
@@ -359,7 +359,7 @@ export class Api extends ApiBase {
   }
 
   /** Write a key. */
-  kvPut(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none'; keep_session?: boolean; session?: string; ttl?: Duration; keep_expiry?: boolean; keep_value?: boolean; comment?: string; expires_in?: Duration; expires_at?: string; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
+  kvPut(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none'; keep_session?: boolean; keep_expiry?: boolean; keep_value?: boolean; comment?: string; expires_in?: Duration; expires_at?: string; session?: string; ttl?: Duration; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
     return this.call('PUT /v1/kv', params, options, { body: 'value' });
   }
 
@@ -404,12 +404,12 @@ export class Api extends ApiBase {
   }
 
   /** Acquire a lock, or wait for it. */
-  locksAcquire(params: { name: string; mode?: 'exclusive' | 'shared'; reentrant?: boolean; convert?: boolean; wait?: Duration; keep?: boolean; owner?: string; note?: string; session?: string; ttl?: Duration; claim?: string; within?: string }, options?: WriteOptions): Promise<api.AcquiredOrWaiting> {
+  locksAcquire(params: { name: string; mode?: 'exclusive' | 'shared'; reentrant?: boolean; convert?: boolean; wait?: Duration; keep?: boolean; owner?: string; note?: string; within?: string; session?: string; ttl?: Duration; claim?: string }, options?: WriteOptions): Promise<api.AcquiredOrWaiting> {
     return this.call('POST /v1/locks/{name}/acquire', params, options);
   }
 
   /** Acquire several locks atomically. */
-  locksCreate(params: { wait?: Duration; keep?: boolean; owner?: string; session?: string; ttl?: Duration; claim?: string; within?: string; body: api.AcquireMany }, options?: WriteOptions): Promise<api.AcquiredManyOrWaiting> {
+  locksCreate(params: { wait?: Duration; keep?: boolean; owner?: string; within?: string; session?: string; ttl?: Duration; claim?: string; body: api.AcquireMany }, options?: WriteOptions): Promise<api.AcquiredManyOrWaiting> {
     return this.call('POST /v1/locks', params, options, { body: 'json' });
   }
 
@@ -549,12 +549,12 @@ export class Api extends ApiBase {
   }
 
   /** Get one message without receiving it. */
-  queuesMessagesGet(params: { name: string; id: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number; with_receipt?: boolean }, options?: CallOptions): Promise<api.QueueMessage | undefined> {
+  queuesMessagesGet(params: { name: string; id: string; with_receipt?: boolean; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.QueueMessage | undefined> {
     return this.call('GET /v1/queues/{name}/messages/{id}?format=json', params, options);
   }
 
   /** List messages without receiving them. */
-  queuesMessagesList(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; generation?: number; id?: string; group?: string; contains?: string; preview?: number; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number; dedup_id?: string }, options?: CallOptions): Promise<api.QueueMessagePage | undefined> {
+  queuesMessagesList(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; generation?: number; id?: string; group?: string; dedup_id?: string; contains?: string; preview?: number; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.QueueMessagePage | undefined> {
     return this.call('GET /v1/queues/{name}/messages?format=json', params, options);
   }
 
@@ -584,7 +584,7 @@ export class Api extends ApiBase {
   }
 
   /** Receive messages, or wait for them. */
-  queuesReceive(params: { name: string; max?: number; visibility?: Duration; ack?: boolean; after?: number; acks?: readonly string[]; owner?: string; wait?: Duration; session?: string; ttl?: Duration; keep?: boolean; detach?: boolean }, options?: WriteOptions): Promise<api.QueueReceived | undefined> {
+  queuesReceive(params: { name: string; max?: number; visibility?: Duration; ack?: boolean; after?: number; acks?: readonly string[]; owner?: string; wait?: Duration; keep?: boolean; detach?: boolean; session?: string; ttl?: Duration }, options?: WriteOptions): Promise<api.QueueReceived | undefined> {
     return this.call('POST /v1/queues/{name}/receive?format=json', params, options);
   }
 
@@ -759,7 +759,7 @@ export class Api extends ApiBase {
   }
 
   /** Renew an instance, and optionally update its status, weight or load. */
-  servicesInstancesRenew(params: { name: string; id: string; generation?: number; status?: 'starting' | 'passing' | 'warning' | 'critical' | 'draining' | 'maintenance'; weight?: number; load?: string; note?: string }, options?: CallOptions): Promise<api.InstanceRenewed> {
+  servicesInstancesRenew(params: { name: string; id: string; generation?: number; status?: 'starting' | 'passing' | 'warning' | 'critical' | 'draining' | 'maintenance'; note?: string; weight?: number; load?: string }, options?: CallOptions): Promise<api.InstanceRenewed> {
     return this.call('POST /v1/services/{name}/instances/{id}/renew', params, options, { kind: 'renewal' });
   }
 
@@ -789,7 +789,7 @@ export class Api extends ApiBase {
   }
 
   /** Configure a service. */
-  servicesPut(params: { name: string; merge?: boolean; reset?: readonly string[]; body?: api.ServiceConfigRequest }, options?: WriteOptions): Promise<api.Service> {
+  servicesPut(params: { name: string; reset?: readonly string[]; merge?: boolean; body?: api.ServiceConfigRequest }, options?: WriteOptions): Promise<api.Service> {
     return this.call('PUT /v1/services/{name}', params, options, { body: 'json' });
   }
 
@@ -869,7 +869,7 @@ export class Api extends ApiBase {
   }
 
   /** Change a topic's retention limits. */
-  topicsPut(params: { topic: string; merge?: boolean; reset?: readonly string[]; body?: api.TopicConfigRequest }, options?: WriteOptions): Promise<api.Topic> {
+  topicsPut(params: { topic: string; reset?: readonly string[]; merge?: boolean; body?: api.TopicConfigRequest }, options?: WriteOptions): Promise<api.Topic> {
     return this.call('PUT /v1/topics/{topic}', params, options, { body: 'json' });
   }
 
@@ -899,7 +899,7 @@ export class Api extends ApiBase {
   }
 
   /** Create a durable subscription, or change its settings. */
-  topicsSubscriptionsPut(params: { topic: string; name: string; merge?: boolean; reset?: readonly string[]; body?: api.SubscriptionConfig }, options?: WriteOptions): Promise<api.Subscription> {
+  topicsSubscriptionsPut(params: { topic: string; name: string; reset?: readonly string[]; merge?: boolean; body?: api.SubscriptionConfig }, options?: WriteOptions): Promise<api.Subscription> {
     return this.call('PUT /v1/topics/{topic}/subscriptions/{name}', params, options, { body: 'json' });
   }
 
@@ -909,7 +909,7 @@ export class Api extends ApiBase {
   }
 
   /** Receive messages to acknowledge by receipt. */
-  topicsSubscriptionsReceive(params: { topic: string; name: string; max?: number; wait?: Duration; visibility?: Duration; ack?: boolean; acks?: readonly string[]; session?: string; ttl?: Duration; detach?: boolean }, options?: WriteOptions): Promise<api.TopicReceived | undefined> {
+  topicsSubscriptionsReceive(params: { topic: string; name: string; max?: number; wait?: Duration; visibility?: Duration; ack?: boolean; acks?: readonly string[]; detach?: boolean; session?: string; ttl?: Duration }, options?: WriteOptions): Promise<api.TopicReceived | undefined> {
     return this.call('POST /v1/topics/{topic}/subscriptions/{name}/receive?format=json', params, options);
   }
 

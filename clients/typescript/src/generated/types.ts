@@ -132,14 +132,14 @@ export interface AttentionItem {
   message: string;
   /** How urgent it is. */
   severity: Open<Severity>;
-  /** The resource type, if it is about objects. */
-  family?: string;
-  /** The name of the object, member or token, if it is about exactly one. For a session, it is the ID. */
-  name?: string;
   /** True if `POST /v1/attention/dismiss` ends the problem. Otherwise absent. */
   dismissible?: boolean;
+  /** The resource type, if it is about objects. */
+  family?: string;
   /** The number of messages that were lost since the problem began. Absent if it is unknown. */
   lost?: number;
+  /** The name of the object, member or token, if it is about exactly one. For a session, it is the ID. */
+  name?: string;
   /** When the problem began, or the oldest affected work arrived. Absent if that is unknown. */
   since?: string;
   /** The name of the subscription, if it is about a subscription's lost messages. */
@@ -424,6 +424,8 @@ export interface Cluster {
   term: number;
   /** The software version of the responding node. */
   version: string;
+  /** The retained history, which starts after `compact_revision`, as stored on the responding node. */
+  history?: HistoryStatus;
   /** Whether the responding node was started with `--hold-level`. */
   hold_level?: boolean;
   /** The member ID of the Raft leader, or null if there is none. */
@@ -437,8 +439,6 @@ export interface Cluster {
   settings?: ClusterSettings;
   /** The hash of the state at `revision`. All nodes have the same hash at the same revision. */
   state_hash?: string;
-  /** The retained history, which starts after `compact_revision`, as stored on the responding node. */
-  history?: HistoryStatus;
   /** True if the responding node is an unoptimized build, which is several times slower. Otherwise absent. */
   unoptimized?: boolean;
 }
@@ -637,6 +637,8 @@ export interface Entry {
   mod_revision: number;
   /** The number of writes to the key since it was created, starting at 1. */
   version: number;
+  /** When the key expires, if it has a deadline. */
+  expires_at?: string;
   /** The key, if it is valid UTF-8. */
   key?: string;
   /** The key in base64, instead of `key`, if it is not valid UTF-8. */
@@ -647,8 +649,6 @@ export interface Entry {
   size?: number;
   /** The stored value and its content type. */
   value?: Value;
-  /** When the key expires, if it has a deadline. */
-  expires_at?: string;
 }
 
 /** One change to a key or to another object, such as a lock. */
@@ -665,6 +665,8 @@ export interface Event {
   cause?: string;
   /** True if the key did not exist before. */
   create?: boolean;
+  /** When the written key expires, if it has a deadline. */
+  expires_at?: string;
   /** The affected part of the object, such as a message, service instance or group member. */
   item?: string;
   /** The key, if the resource type is `kv` and the key is valid UTF-8. */
@@ -675,6 +677,8 @@ export interface Event {
   mode?: Open<Mode>;
   /** The object's name, for all resource types except `kv`. */
   name?: string;
+  /** Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven. */
+  origin?: MessageOrigin;
   /** Free-form text with which the client identified itself, if any. */
   owner?: string;
   /** The revision of the previous change. It is 0 or absent if the key did not exist. */
@@ -706,10 +710,6 @@ export interface Event {
   value?: Value;
   /** The number of changes to the key since it was created, including this one. It is 0 or absent for a delete. */
   version?: number;
-  /** When the written key expires, if it has a deadline. */
-  expires_at?: string;
-  /** Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven. */
-  origin?: MessageOrigin;
 }
 
 /** The number of objects of one resource type, including those that the caller may not read. */
@@ -867,6 +867,8 @@ export interface HistoryEvent {
   cause?: string;
   /** True if the key did not exist before. */
   create?: boolean;
+  /** When the written key expires, if it has a deadline. */
+  expires_at?: string;
   /** The affected part of the object, such as a message, service instance or group member. */
   item?: string;
   /** The key, if the resource type is `kv` and the key is valid UTF-8. */
@@ -877,6 +879,8 @@ export interface HistoryEvent {
   mode?: Open<Mode>;
   /** The object's name, for all resource types except `kv`. */
   name?: string;
+  /** Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven. */
+  origin?: MessageOrigin;
   /** Free-form text with which the client identified itself, if any. */
   owner?: string;
   /** The revision of the previous change. It is 0 or absent if the key did not exist. */
@@ -908,10 +912,6 @@ export interface HistoryEvent {
   value?: unknown;
   /** The number of changes to the key since it was created, including this one. It is 0 or absent for a delete. */
   version?: number;
-  /** When the written key expires, if it has a deadline. */
-  expires_at?: string;
-  /** Where a message that is `sent` or `removed` came from, if it was forwarded, dead-lettered or redriven. */
-  origin?: MessageOrigin;
 }
 
 /** The retained history on one node. */
@@ -980,6 +980,15 @@ export interface Instance {
   lost?: string;
   /** Application-defined metadata. */
   meta?: Record<string, string>;
+  /** The reason that the instance or an operator gave for its status. Absent after a drain or an expiry. */
+  note?: string;
+  /**
+   * The status that the instance will have when its maintenance ends. Only present while an operator has taken it
+   * out of rotation.
+   */
+  own_status?: Open<InstanceStatus>;
+  /** The weight that the instance has reported. Only present while an operator has overridden it. */
+  own_weight?: number;
   /** The main port. */
   port?: number;
   /** Additional ports, by name. */
@@ -992,6 +1001,11 @@ export interface Instance {
   tags?: string[];
   /** The instance's time to live, if it has one. */
   ttl?: string;
+  /**
+   * True if the instance registered as `unverified` and has not reported `passing` or `warning` yet. Otherwise
+   * absent.
+   */
+  unverified?: boolean;
   /** Since when the instance has been available for calls. */
   up_since?: string;
   /** Time until the instance expires, if that was requested. Count it from when the request was sent. */
@@ -1002,20 +1016,6 @@ export interface Instance {
   warning?: string;
   /** The instance's zone, which a pick can prefer. */
   zone?: string;
-  /** The reason that the instance or an operator gave for its status. Absent after a drain or an expiry. */
-  note?: string;
-  /**
-   * The status that the instance will have when its maintenance ends. Only present while an operator has taken it
-   * out of rotation.
-   */
-  own_status?: Open<InstanceStatus>;
-  /** The weight that the instance has reported. Only present while an operator has overridden it. */
-  own_weight?: number;
-  /**
-   * True if the instance registered as `unverified` and has not reported `passing` or `warning` yet. Otherwise
-   * absent.
-   */
-  unverified?: boolean;
 }
 
 /** One page of a list, at one revision. */
@@ -1358,8 +1358,22 @@ export interface Limits {
    * one.
    */
   body_items_max?: number;
+  /** Maximum size of a write's comment. */
+  comment_bytes_max?: number;
+  /** Maximum size of the `note` of a service instance. */
+  instance_note_bytes_max?: number;
+  /** Maximum time for which a deleted key keeps its versions. */
+  keep_deleted_max?: string;
   /** A page of a list ends with the item that takes it past this size, and has a `next_cursor` if there are more. */
   page_bytes_max?: number;
+  /** Maximum count and burst of a rate. */
+  rate_tokens_max?: number;
+  /** Maximum total size of the old values of the keys that have changed since a rollback's revision. */
+  rollback_bytes_max?: number;
+  /** Maximum number of keys with versions under the prefix of one rollback. */
+  rollback_keys_max?: number;
+  /** Maximum size of the message that a schedule sends. */
+  schedule_value_bytes_max?: number;
   /**
    * Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus 64
    * bytes for each key.
@@ -1370,20 +1384,6 @@ export interface Limits {
    * keys.
    */
   transaction_scan_keys_max?: number;
-  /** Maximum size of a write's comment. */
-  comment_bytes_max?: number;
-  /** Maximum size of the `note` of a service instance. */
-  instance_note_bytes_max?: number;
-  /** Maximum time for which a deleted key keeps its versions. */
-  keep_deleted_max?: string;
-  /** Maximum count and burst of a rate. */
-  rate_tokens_max?: number;
-  /** Maximum total size of the old values of the keys that have changed since a rollback's revision. */
-  rollback_bytes_max?: number;
-  /** Maximum number of keys with versions under the prefix of one rollback. */
-  rollback_keys_max?: number;
-  /** Maximum size of the message that a schedule sends. */
-  schedule_value_bytes_max?: number;
   /** Maximum number of versioned prefixes. */
   versioned_prefixes_max?: number;
   /** Maximum number of versions that a key keeps. */
@@ -1670,10 +1670,16 @@ export interface Operation {
   delta?: number | undefined;
   /** For `release`: the name of the election to resign from. */
   election?: string | undefined;
+  /** For `put`: delete the key at this time, which must be in the future. */
+  expires_at?: string | undefined;
+  /** For `put`: delete the key after this time, from a second to 100 years. */
+  expires_in?: Duration | undefined;
   /** For `send`: the message group. */
   group?: string | undefined;
   /** For `send` and `publish`: application-defined message headers. */
   headers?: Record<string, string> | undefined;
+  /** For `put`: keep the key's current deadline or session. If it has neither, `expires_in` or `expires_at` applies. */
+  keep_expiry?: boolean | undefined;
   /** For `put`: keep the key attached to its current session. */
   keep_session?: boolean | undefined;
   /** For `get`, `put` and `delete`: the key. */
@@ -1714,12 +1720,6 @@ export interface Operation {
   ttl?: Duration | undefined;
   /** The stored value and its content type. */
   value?: ValueInput | undefined;
-  /** For `put`: delete the key at this time, which must be in the future. */
-  expires_at?: string | undefined;
-  /** For `put`: delete the key after this time, from a second to 100 years. */
-  expires_in?: Duration | undefined;
-  /** For `put`: keep the key's current deadline or session. If it has neither, `expires_in` or `expires_at` applies. */
-  keep_expiry?: boolean | undefined;
 }
 
 /** Result of one operation. */
@@ -1907,6 +1907,8 @@ export interface Put {
   revision: number;
   /** The key's new version: 1 if the put created it, and 0 if the caller lacks permission to read the key. */
   version: number;
+  /** When the key expires, if it now has a deadline. */
+  expires_at?: string;
   /** The key, if it is valid UTF-8. */
   key?: string;
   /** The key in base64, instead of `key`, if it is not valid UTF-8. */
@@ -1917,8 +1919,6 @@ export interface Put {
   session?: string;
   /** Time until the private session expires. Absent if there is no private session. */
   valid_for?: string;
-  /** When the key expires, if it now has a deadline. */
-  expires_at?: string;
 }
 
 /** Response of `GET /v1/queues/{name}`: the current state of a queue. */
@@ -1947,12 +1947,16 @@ export interface Queue {
   ready: number;
   /** The number of waiting receivers. */
   waiting: number;
+  /** How many deliveries an idle queue can make at once. Only present with `rate`. */
+  burst?: number;
   /** The active consumer's session, if the queue is `single_active` and has one. */
   consumer?: string;
   /** The first 100 waiting receivers. Absent in a list of queues. */
   consumers?: QueueConsumer[];
   /** The name of the dead-letter queue, if any. */
   dead_letter?: string;
+  /** `while_waiting` if a `dedup_id` lasts only until its message is delivered. */
+  dedup?: Open<QueueDedup>;
   /** For a barrier queue: the released generation that is being delivered. */
   draining?: QueueDraining;
   /**
@@ -1964,22 +1968,16 @@ export interface Queue {
   filling?: QueueFilling;
   /** For a barrier queue: the number of released generations that are waiting to be delivered. */
   generations_waiting?: number;
-  /** When the oldest remaining message was sent. Absent if the queue is empty. */
-  oldest?: string;
-  /** The age of the oldest remaining message. Absent if the queue is empty. */
-  oldest_age?: string;
-  /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
-  totals?: QueueTotals;
-  /** How many deliveries an idle queue can make at once. Only present with `rate`. */
-  burst?: number;
-  /** `while_waiting` if a `dedup_id` lasts only until its message is delivered. */
-  dedup?: Open<QueueDedup>;
   /** How many messages of one group can be in flight, where 0 means any number. Absent if 1. */
   group_concurrency?: number;
   /** How many messages can be in flight. Absent if there is no limit. */
   max_in_flight?: number;
   /** When the rate allows the next delivery. Only present if `waiting_for` is `rate`. */
   next_delivery?: string;
+  /** When the oldest remaining message was sent. Absent if the queue is empty. */
+  oldest?: string;
+  /** The age of the oldest remaining message. Absent if the queue is empty. */
+  oldest_age?: string;
   /** `fair` if groups take turns. Absent for the default, as are the other settings of flow control. */
   order?: Open<QueueOrder>;
   /**
@@ -1989,6 +1987,8 @@ export interface Queue {
   overdue_since?: string;
   /** The rate of deliveries, such as `100/1m`. Absent if there is no limit. */
   rate?: string;
+  /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
+  totals?: QueueTotals;
   /** How long the queue is kept while it is unused. Absent if it is kept until it is deleted. */
   ttl?: string;
   /** Why the ready messages cannot be delivered: `paused`, `max_in_flight` or `rate`. Absent if they can. */
@@ -2092,14 +2092,31 @@ export interface QueueConfig {
   single_active: boolean;
   /** The release condition and delivery mode. Only for a queue of kind `barrier`. */
   barrier?: QueueBarrier;
+  /** How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count. */
+  burst?: number;
   /** The name of the dead-letter queue. The default is this queue's name followed by `.dead`. */
   dead_letter?: string;
+  /** How long a `dedup_id` lasts. The default is `window`. */
+  dedup?: Open<QueueDedup>;
   /** How long a `dedup_id` is remembered. The default is 5 minutes. */
   dedup_window?: string;
+  /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
+  group_concurrency?: number;
+  /**
+   * The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
+   * quota applies.
+   */
+  max_bytes?: number;
   /** The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5. */
   max_deliveries?: number;
+  /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
+  max_in_flight?: number;
   /** The maximum number of messages, including those in flight. If absent, only the storage quota applies. */
   max_length?: number;
+  /** The order among message groups. The default is `arrival`. */
+  order?: Open<QueueOrder>;
+  /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
+  rate?: string;
   /**
    * Messages older than this are removed and counted as `dropped`. By default, they are kept until they are
    * acknowledged. A message's `delay` must be shorter.
@@ -2108,32 +2125,15 @@ export interface QueueConfig {
   /** The backoff after a failed delivery. If absent, the message is ready again immediately. */
   retry?: QueueBackoff;
   /**
-   * The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
-   * days, default 30 seconds.
-   */
-  visibility?: string;
-  /** How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count. */
-  burst?: number;
-  /** How long a `dedup_id` lasts. The default is `window`. */
-  dedup?: Open<QueueDedup>;
-  /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
-  group_concurrency?: number;
-  /**
-   * The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
-   * quota applies.
-   */
-  max_bytes?: number;
-  /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
-  max_in_flight?: number;
-  /** The order among message groups. The default is `arrival`. */
-  order?: Open<QueueOrder>;
-  /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
-  rate?: string;
-  /**
    * A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
    * waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
    */
   ttl?: string;
+  /**
+   * The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
+   * days, default 30 seconds.
+   */
+  visibility?: string;
 }
 
 /**
@@ -2143,20 +2143,37 @@ export interface QueueConfig {
 export interface QueueConfigRequest {
   /** The release condition and delivery mode. Only for a queue of kind `barrier`. */
   barrier?: QueueBarrierRequest | undefined;
+  /** How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count. */
+  burst?: number | undefined;
   /** The name of the dead-letter queue. The default is this queue's name followed by `.dead`. */
   dead_letter?: string | undefined;
+  /** How long a `dedup_id` lasts. The default is `window`. */
+  dedup?: QueueDedup | undefined;
   /** How long a `dedup_id` is remembered. The default is 5 minutes. */
   dedup_window?: Duration | undefined;
+  /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
+  group_concurrency?: number | undefined;
   /** The delivery order. The default is `fifo`. */
   kind?: QueueKind | undefined;
+  /**
+   * The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
+   * quota applies.
+   */
+  max_bytes?: number | undefined;
   /** The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5. */
   max_deliveries?: number | undefined;
+  /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
+  max_in_flight?: number | undefined;
   /** The maximum number of messages, including those in flight. If absent, only the storage quota applies. */
   max_length?: number | undefined;
+  /** The order among message groups. The default is `arrival`. */
+  order?: QueueOrder | undefined;
   /** What happens to a new message when `max_length` or `max_bytes` is reached. The default is `reject`. */
   overflow?: Overflow | undefined;
   /** Whether delivery is paused. `reset=all` does not resume a queue. */
   paused?: boolean | undefined;
+  /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
+  rate?: string | undefined;
   /**
    * Messages older than this are removed and counted as `dropped`. By default, they are kept until they are
    * acknowledged. A message's `delay` must be shorter.
@@ -2167,32 +2184,15 @@ export interface QueueConfigRequest {
   /** Whether only one consumer session may receive at a time. */
   single_active?: boolean | undefined;
   /**
-   * The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
-   * days, default 30 seconds.
-   */
-  visibility?: Duration | undefined;
-  /** How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count. */
-  burst?: number | undefined;
-  /** How long a `dedup_id` lasts. The default is `window`. */
-  dedup?: QueueDedup | undefined;
-  /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
-  group_concurrency?: number | undefined;
-  /**
-   * The maximum total size of the message values in bytes, including those in flight. If absent, only the storage
-   * quota applies.
-   */
-  max_bytes?: number | undefined;
-  /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
-  max_in_flight?: number | undefined;
-  /** The order among message groups. The default is `arrival`. */
-  order?: QueueOrder | undefined;
-  /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
-  rate?: string | undefined;
-  /**
    * A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
    * waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
    */
   ttl?: Duration | undefined;
+  /**
+   * The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
+   * days, default 30 seconds.
+   */
+  visibility?: Duration | undefined;
 }
 
 /** A receiver that is waiting for messages. */
@@ -2345,6 +2345,8 @@ export interface QueueMessage {
   sent: string;
   /** The message's origin. Only present for a dead letter. */
   dead?: QueueDeadLetter;
+  /** The deduplication ID with which the message was sent. Only present when a message is read. */
+  dedup_id?: string;
   /** When the message expires and is no longer delivered. */
   expires?: string;
   /** The generation of a released barrier queue item, or of a batch or finalizer message. */
@@ -2369,6 +2371,8 @@ export interface QueueMessage {
   receipt?: string;
   /** The type of a barrier queue message. Absent for an ordinary item. */
   role?: Open<QueueMessageRole>;
+  /** The message's sequence number in that topic. */
+  seq?: number;
   /** The session that the delivery is attached to, if any. */
   session?: string;
   /** When the current delivery began. Only present for a message in flight. */
@@ -2377,6 +2381,12 @@ export interface QueueMessage {
   size?: number;
   /** The message's state. Only present when messages are read without being received. */
   state?: Open<QueueMessageState>;
+  /** The topic to which the message was published, if a subscription has forwarded it. */
+  topic?: string;
+  /** The origin of that topic's message. Only present if it is a dead letter from a subscription. */
+  topic_dead?: TopicDeadLetter;
+  /** The W3C `traceparent` of the call that sent or published the message, if it was traced. */
+  traceparent?: string;
   /** True if `preview` cut the value. `value_base64` then has its first bytes, which may end within a character. */
   truncated?: boolean;
   /**
@@ -2393,16 +2403,6 @@ export interface QueueMessage {
   value?: Value;
   /** The size of the whole value in bytes. Only present with `preview`. */
   value_size?: number;
-  /** The deduplication ID with which the message was sent. Only present when a message is read. */
-  dedup_id?: string;
-  /** The message's sequence number in that topic. */
-  seq?: number;
-  /** The topic to which the message was published, if a subscription has forwarded it. */
-  topic?: string;
-  /** The origin of that topic's message. Only present if it is a dead letter from a subscription. */
-  topic_dead?: TopicDeadLetter;
-  /** The W3C `traceparent` of the call that sent or published the message, if it was traced. */
-  traceparent?: string;
   /** Why the message has not been delivered. Only present when a waiting message is read. */
   waiting_for?: Open<QueueWaitingFor>;
 }
@@ -2641,6 +2641,8 @@ export interface Registration {
   address?: string | undefined;
   /** Application-defined metadata. */
   meta?: Record<string, string> | undefined;
+  /** The reason for `status`, such as `connection refused`: at most 256 bytes, without control characters. */
+  note?: string | undefined;
   /** The main port. */
   port?: number | undefined;
   /** Additional ports, by name. */
@@ -2651,19 +2653,17 @@ export interface Registration {
   status?: InstanceStatus | undefined;
   /** Application-defined tags. */
   tags?: readonly string[] | undefined;
+  /**
+   * If true, the instance is never picked, not even under `protect`, until it first reports `passing` or `warning`.
+   * `status` then defaults to `starting`.
+   */
+  unverified?: boolean | undefined;
   /** The instance's application-defined version. */
   version?: string | undefined;
   /** The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic. */
   weight?: number | undefined;
   /** The instance's zone, which a pick can prefer. */
   zone?: string | undefined;
-  /** The reason for `status`, such as `connection refused`: at most 256 bytes, without control characters. */
-  note?: string | undefined;
-  /**
-   * If true, the instance is never picked, not even under `protect`, until it first reports `passing` or `warning`.
-   * `status` then defaults to `starting`.
-   */
-  unverified?: boolean | undefined;
 }
 
 /** A lock request that was rejected with `would_deadlock` because it would have completed a cycle of waiters. */
@@ -2811,28 +2811,28 @@ export interface ScheduleConfig {
    * default 0.
    */
   jitter?: string;
-  /** The message to send, of at most 64 KiB. It is empty by default. */
-  message?: ScheduleMessage;
-  /** What happens while the previous run is still active. The default is `skip`. A topic supports only `allow`. */
-  on_overlap?: Open<ScheduleOverlap>;
-  /** The queue that gets the messages. Without `queue` and `topic`, it is the schedule's name followed by `.runs`. */
-  queue?: string;
-  /** The topic that gets the messages, instead of a queue. */
-  topic?: string;
-  /** The IANA time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`. */
-  zone?: string;
   /**
    * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the queue's
    * `max_deliveries`.
    */
   max_attempts?: number;
+  /** The message to send, of at most 64 KiB. It is empty by default. */
+  message?: ScheduleMessage;
+  /** What happens while the previous run is still active. The default is `skip`. A topic supports only `allow`. */
+  on_overlap?: Open<ScheduleOverlap>;
   /** The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue. */
   priority?: number;
+  /** The queue that gets the messages. Without `queue` and `topic`, it is the schedule's name followed by `.runs`. */
+  queue?: string;
   /**
    * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
    * a queue. By default, a run waits for as long as the queue retains it.
    */
   starting_deadline?: string;
+  /** The topic that gets the messages, instead of a queue. */
+  topic?: string;
+  /** The IANA time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`. */
+  zone?: string;
 }
 
 /**
@@ -2857,28 +2857,28 @@ export interface ScheduleConfigRequest {
    * default 0.
    */
   jitter?: Duration | undefined;
-  /** The message to send, of at most 64 KiB. It is empty by default. */
-  message?: ScheduleMessageRequest | undefined;
-  /** What happens while the previous run is still active. The default is `skip`. A topic supports only `allow`. */
-  on_overlap?: ScheduleOverlap | undefined;
-  /** The queue that gets the messages. Without `queue` and `topic`, it is the schedule's name followed by `.runs`. */
-  queue?: string | undefined;
-  /** The topic that gets the messages, instead of a queue. */
-  topic?: string | undefined;
-  /** The IANA time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`. */
-  zone?: string | undefined;
   /**
    * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the queue's
    * `max_deliveries`.
    */
   max_attempts?: number | undefined;
+  /** The message to send, of at most 64 KiB. It is empty by default. */
+  message?: ScheduleMessageRequest | undefined;
+  /** What happens while the previous run is still active. The default is `skip`. A topic supports only `allow`. */
+  on_overlap?: ScheduleOverlap | undefined;
   /** The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue. */
   priority?: number | undefined;
+  /** The queue that gets the messages. Without `queue` and `topic`, it is the schedule's name followed by `.runs`. */
+  queue?: string | undefined;
   /**
    * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
    * a queue. By default, a run waits for as long as the queue retains it.
    */
   starting_deadline?: Duration | undefined;
+  /** The topic that gets the messages, instead of a queue. */
+  topic?: string | undefined;
+  /** The IANA time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`. */
+  zone?: string | undefined;
 }
 
 /** The message that a schedule sends. */
@@ -2920,12 +2920,12 @@ export interface ScheduleRun {
   state: Open<ScheduleRunState>;
   /** The due time, or the time of the trigger. Of several times, the last. */
   time: string;
+  /** The number of attempts that count towards `max_attempts`, including a running one. */
+  attempts?: number;
   /** When the message left the queue. */
   ended?: string;
   /** The ID of the message in the queue. */
   message_id?: string;
-  /** The number of attempts that count towards `max_attempts`, including a running one. */
-  attempts?: number;
   /** Why the run or its latest failed attempt did not succeed, such as `exit code 1`. At most 200 bytes are kept. */
   reason?: string;
   /** When the latest attempt started. */
@@ -3099,8 +3099,6 @@ export interface ServiceInstances {
   revision: number;
   /** The service's configuration, if one was set. */
   config?: ServiceConfig;
-  /** A human-readable warning, present if some instances are permanent, or if the filters match none. */
-  warning?: string;
   /**
    * The service's name in DNS, such as `web.service.coracle`. Absent if the responding node does not serve DNS, or
    * if DNS cannot serve the name.
@@ -3113,6 +3111,8 @@ export interface ServiceInstances {
   kept_overrides?: Instance[];
   /** The strategy of picks that name none, if one was set. */
   strategy?: Open<DefaultStrategy>;
+  /** A human-readable warning, present if some instances are permanent, or if the filters match none. */
+  warning?: string;
 }
 
 /** One page of a list, at one revision. */
@@ -3366,10 +3366,10 @@ export interface SettingsChange {
   history_bytes?: number | undefined;
   /** The maximum number of changes retained in history. 9007199254740991 means unlimited. */
   history_count?: number | undefined;
-  /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
-  quota_bytes?: number | undefined;
   /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
   history_memory_bytes?: number | undefined;
+  /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
+  quota_bytes?: number | undefined;
 }
 
 /** The result of `ack`, `nack` or `renew` for one receipt. */
@@ -3454,24 +3454,24 @@ export interface Subscription {
   topic: string;
   /** How long a delivery may stay unacknowledged before it is redelivered. */
   visibility: string;
+  /** The session names of the consumers that have the 50 oldest messages in flight, the oldest first. */
+  busy_consumers?: string[];
   /** The session that currently receives from an exclusive subscription, if any. */
   consumer?: string;
   /** If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns. */
   filter?: string;
-  /** True if the actual lag may be greater than `lag`. */
-  lag_is_more?: boolean;
-  /** When a client last received from the subscription, to the minute. Absent if none has. */
-  last_read?: string;
-  /** When the oldest undelivered message was published. Absent if there is none. */
-  oldest?: string;
-  /** The session names of the consumers that have the 50 oldest messages in flight, the oldest first. */
-  busy_consumers?: string[];
   /** The queue into which the subscription forwards its messages, if any. They count as delivered and acknowledged. */
   forward_to?: string;
   /** Why that queue does not take the next message. Absent while forwarding works. */
   held_back?: Open<SubscriptionHeldBack>;
+  /** True if the actual lag may be greater than `lag`. */
+  lag_is_more?: boolean;
+  /** When a client last received from the subscription, to the minute. Absent if none has. */
+  last_read?: string;
   /** The number of messages that expired unconsumed since that problem was last dismissed. Absent if 0. */
   lost?: number;
+  /** When the oldest undelivered message was published. Absent if there is none. */
+  oldest?: string;
 }
 
 /**
@@ -3484,6 +3484,11 @@ export interface SubscriptionConfig {
   /** If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns. */
   filter?: string | undefined;
   /**
+   * The queue that gets each matching message exactly once and in order, with its key as the group. The
+   * subscription then has no receivers. An empty name stops the forwarding.
+   */
+  forward_to?: string | undefined;
+  /**
    * Where a new subscription starts: `new` (the default), `first`, `last`, a sequence number or a timestamp. An
    * existing subscription keeps its position.
    */
@@ -3494,11 +3499,6 @@ export interface SubscriptionConfig {
   mode?: SubscriptionMode | undefined;
   /** How long a delivery may stay unacknowledged before it is redelivered: 1 second to 12 hours, default 30 seconds. */
   visibility?: Duration | undefined;
-  /**
-   * The queue that gets each matching message exactly once and in order, with its key as the group. The
-   * subscription then has no receivers. An empty name stops the forwarding.
-   */
-  forward_to?: string | undefined;
 }
 
 /** One page of a list, at one revision. */
@@ -3539,6 +3539,8 @@ export interface Summary {
   voters: number;
   /** When the oldest of the counts was taken. Absent while a resource type is missing from `counts`. */
   counted_at?: string;
+  /** The retained history on the responding node. */
+  history?: HistoryStatus;
   /** The name of the Raft leader. If it is absent, there is none, and the figures may be out of date. */
   leader?: string;
   /**
@@ -3548,8 +3550,6 @@ export interface Summary {
   samples?: ActivitySample[];
   /** The next access token to expire. Absent if there is none, or if the caller may not list tokens. */
   token_expiry?: TokenExpiry;
-  /** The retained history on the responding node. */
-  history?: HistoryStatus;
 }
 
 /** An access token. */
@@ -3650,6 +3650,11 @@ export interface Topic {
  * default limit never does.
  */
 export interface TopicConfig {
+  /**
+   * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
+   * default, it removes those messages to make room. It requires `overflow=reject`.
+   */
+  keep_handled?: boolean;
   /** The maximum age of a message. The default is 24 hours, or no limit if `max_per_key` is set. */
   max_age?: string;
   /** The maximum total size in bytes, default 64 MiB. A message counts as its body, key and headers plus 256 bytes. */
@@ -3663,11 +3668,6 @@ export interface TopicConfig {
   max_per_key?: number;
   /** What happens when `max_bytes` or `max_messages` is reached. The default is `drop_oldest`. */
   overflow?: Open<Overflow>;
-  /**
-   * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
-   * default, it removes those messages to make room. It requires `overflow=reject`.
-   */
-  keep_handled?: boolean;
 }
 
 /**
@@ -3676,6 +3676,11 @@ export interface TopicConfig {
  * default limit never does.
  */
 export interface TopicConfigRequest {
+  /**
+   * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
+   * default, it removes those messages to make room. It requires `overflow=reject`.
+   */
+  keep_handled?: boolean | undefined;
   /** The maximum age of a message. The default is 24 hours, or no limit if `max_per_key` is set. */
   max_age?: Duration | undefined;
   /** The maximum total size in bytes, default 64 MiB. A message counts as its body, key and headers plus 256 bytes. */
@@ -3689,11 +3694,6 @@ export interface TopicConfigRequest {
   max_per_key?: number | undefined;
   /** What happens when `max_bytes` or `max_messages` is reached. The default is `drop_oldest`. */
   overflow?: Overflow | undefined;
-  /**
-   * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages. By
-   * default, it removes those messages to make room. It requires `overflow=reject`.
-   */
-  keep_handled?: boolean | undefined;
 }
 
 /** The origin of a dead letter: the subscription that failed to process the message, and why. */
@@ -3744,6 +3744,8 @@ export interface TopicDelivery {
   key?: string;
   /** Identifies a subscription's delivery for `ack`, `nack` and `renew`. */
   receipt?: string;
+  /** For a subscription's delivery, the W3C `traceparent` of the call that published the message, if it was traced. */
+  traceparent?: string;
   /**
    * When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery ends only with its
    * session. A receiver should use `valid_for`, which does not depend on its own clock.
@@ -3756,8 +3758,6 @@ export interface TopicDelivery {
   valid_for?: string;
   /** The stored value and its content type. */
   value?: Value;
-  /** For a subscription's delivery, the W3C `traceparent` of the call that published the message, if it was traced. */
-  traceparent?: string;
 }
 
 /** A message of a topic. */
@@ -3782,6 +3782,8 @@ export interface TopicMessage {
   key?: string;
   /** Identifies a subscription's delivery for `ack`, `nack` and `renew`. */
   receipt?: string;
+  /** For a subscription's delivery, the W3C `traceparent` of the call that published the message, if it was traced. */
+  traceparent?: string;
   /**
    * When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery ends only with its
    * session. A receiver should use `valid_for`, which does not depend on its own clock.
@@ -3794,8 +3796,6 @@ export interface TopicMessage {
   valid_for?: string;
   /** The stored value and its content type. */
   value?: Value;
-  /** For a subscription's delivery, the W3C `traceparent` of the call that published the message, if it was traced. */
-  traceparent?: string;
 }
 
 /** A page of `GET /v1/topics/{topic}/messages`. */

@@ -100,8 +100,11 @@ class Operation(TypedDict, total=False):
     delay: Duration
     delta: int
     election: str
+    expires_at: datetime | str
+    expires_in: Duration
     group: str
     headers: Mapping[str, str]
+    keep_expiry: bool
     keep_session: bool
     key: str
     key_base64: str
@@ -122,9 +125,6 @@ class Operation(TypedDict, total=False):
     topic: str
     ttl: Duration
     value: ValueLike
-    expires_at: datetime | str
-    expires_in: Duration
-    keep_expiry: bool
 
 
 class OwnTokenConfig(TypedDict, total=False):
@@ -185,25 +185,25 @@ class QueueBarrierRequest(TypedDict, total=False):
 class QueueConfigRequest(TypedDict, total=False):
     """A queue's configuration, and the body of `PUT /v1/queues/{name}`."""
     barrier: QueueBarrierRequest
+    burst: int
     dead_letter: str
+    dedup: str
     dedup_window: Duration
+    group_concurrency: int
     kind: str
+    max_bytes: int
     max_deliveries: int
+    max_in_flight: int
     max_length: int
+    order: str
     overflow: str
     paused: bool
+    rate: str
     retention: Duration
     retry: QueueBackoffRequest
     single_active: bool
-    visibility: Duration
-    burst: int
-    dedup: str
-    group_concurrency: int
-    max_bytes: int
-    max_in_flight: int
-    order: str
-    rate: str
     ttl: Duration
+    visibility: Duration
 
 
 class QueueFinalizerRequest(TypedDict, total=False):
@@ -247,16 +247,16 @@ class Registration(TypedDict, total=False):
     """Body of `PUT /v1/services/{service}/instances/{id}`, which registers an instance."""
     address: str
     meta: Mapping[str, str]
+    note: str
     port: int
     ports: Mapping[str, int]
     scheme: str
     status: str
     tags: Sequence[str]
+    unverified: bool
     version: str
     weight: int
     zone: str
-    note: str
-    unverified: bool
 
 
 class RoleConfig(TypedDict, total=False):
@@ -284,14 +284,14 @@ class ScheduleConfigRequest(TypedDict, total=False):
     every: Duration
     grace: Duration
     jitter: Duration
+    max_attempts: int
     message: ScheduleMessageRequest
     on_overlap: str
+    priority: int
     queue: str
+    starting_deadline: Duration
     topic: str
     zone: str
-    max_attempts: int
-    priority: int
-    starting_deadline: Duration
 
 
 class ScheduleMessageRequest(TypedDict, total=False):
@@ -335,18 +335,18 @@ class SettingsChange(TypedDict, total=False):
     history_age: Duration
     history_bytes: int
     history_count: int
-    quota_bytes: int
     history_memory_bytes: int
+    quota_bytes: int
 
 
 SubscriptionConfig = TypedDict("SubscriptionConfig", {
     "dead_letter": 'str',
     "filter": 'str',
+    "forward_to": 'str',
     "from": 'str',
     "max_deliveries": 'int',
     "mode": 'str',
     "visibility": 'Duration',
-    "forward_to": 'str',
 }, total=False)
 
 
@@ -367,12 +367,12 @@ class TokenRotation(TypedDict, total=False):
 
 class TopicConfigRequest(TypedDict, total=False):
     """A topic's retention limits (`PUT /v1/topics/{topic}`)."""
+    keep_handled: bool
     max_age: Duration
     max_bytes: int
     max_messages: int
     max_per_key: int
     overflow: str
-    keep_handled: bool
 
 
 Txn = TypedDict("Txn", {

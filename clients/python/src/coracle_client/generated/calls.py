@@ -341,14 +341,14 @@ class AsyncApi(PlainCalls):
 
     async def barriers_leave(
         self, name: str, *, id: str | None = None, session: str | None = None, wait: Duration | None = None,
-        generation: int | None = None, claim: str | None = None, if_held: Sequence[str] | None = None,
-        strict: bool | None = None, failed: bool | None = None,
+        generation: int | None = None, strict: bool | None = None, failed: bool | None = None, claim: str | None = None,
+        if_held: Sequence[str] | None = None,
     ) -> models.Leaving:
         """Leave a double barrier and wait until all parties have left."""
         return await self._call(
             "POST", f"/v1/barriers/{segment(name, 'name')}/leave", models.Leaving, {"id": id, "session": session,
-            "wait": wait, "generation": generation, "claim": claim, "if_held": if_held, "strict": strict,
-            "failed": failed}, needs_key=True,
+            "wait": wait, "generation": generation, "strict": strict, "failed": failed, "claim": claim,
+            "if_held": if_held}, needs_key=True,
         )
 
     async def barriers_list(
@@ -642,47 +642,48 @@ class AsyncApi(PlainCalls):
 
     async def history(
         self, *, family: str | None = None, prefix: str | None = None, name: str | None = None, item: str | None = None,
-        op: str | None = None, principal: str | None = None, limit: int | None = None, cursor: str | None = None,
-        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
-        until: str | None = None,
+        op: str | None = None, principal: str | None = None, until: str | None = None, limit: int | None = None,
+        cursor: str | None = None, consistency: str | None = None, max_stale: Duration | None = None,
+        min_revision: int | None = None,
     ) -> models.History:
         """List past events, newest first."""
         return await self._call(
             "GET", "/v1/history", models.History, {"family": family, "prefix": prefix, "name": name, "item": item,
-            "op": op, "principal": principal, "limit": limit, "cursor": cursor, "consistency": consistency,
-            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "until": until},
+            "op": op, "principal": principal, "until": until, "limit": limit, "cursor": cursor,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
+            "min_revision": min_revision},
         )
 
     async def kv_append(
-        self, body: ValueLike | None = None, *, key: str, session: str | None = None, ttl: Duration | None = None,
-        if_held: Sequence[str] | None = None, comment: str | None = None, expires_in: Duration | None = None,
-        expires_at: str | None = None,
+        self, body: ValueLike | None = None, *, key: str, comment: str | None = None,
+        expires_in: Duration | None = None, expires_at: str | None = None, session: str | None = None,
+        ttl: Duration | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Put:
         """Create a sequential key under a folder."""
         return await self._call(
-            "POST", "/v1/kv", models.Put, {"key": key, "session": session, "ttl": milliseconds(ttl, "ttl"),
-            "if_held": if_held, "comment": comment, "expires_in": milliseconds(expires_in, "expires_in"),
-            "expires_at": expires_at}, value=body, needs_key=True,
+            "POST", "/v1/kv", models.Put, {"key": key, "comment": comment,
+            "expires_in": milliseconds(expires_in, "expires_in"), "expires_at": expires_at, "session": session,
+            "ttl": milliseconds(ttl, "ttl"), "if_held": if_held}, value=body, needs_key=True,
         )
 
     async def kv_delete(
         self, *, key: str, if_match: str | None = None, if_none_match: str | None = None, return_: str | None = None,
-        if_held: Sequence[str] | None = None, comment: str | None = None,
+        comment: str | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
         """Delete a key."""
         return await self._call(
             "DELETE", "/v1/kv", models.Deleted, {"key": key, "if_match": if_match, "if_none_match": if_none_match,
-            "return": return_, "if_held": if_held, "comment": comment}, needs_key=True,
+            "return": return_, "comment": comment, "if_held": if_held}, needs_key=True,
         )
 
     async def kv_delete_range(
         self, *, prefix: str | None = None, start: str | None = None, end: str | None = None, all: bool | None = None,
-        if_held: Sequence[str] | None = None, comment: str | None = None,
+        comment: str | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
         """Delete a range of keys."""
         return await self._call(
             "DELETE", "/v1/kv", models.Deleted, {"prefix": prefix, "start": start, "end": end, "all": all,
-            "if_held": if_held, "comment": comment}, needs_key=True,
+            "comment": comment, "if_held": if_held}, needs_key=True,
         )
 
     async def kv_get(
@@ -729,17 +730,17 @@ class AsyncApi(PlainCalls):
 
     async def kv_put(
         self, body: ValueLike | None = None, *, key: str, if_match: str | None = None, if_none_match: str | None = None,
-        return_: str | None = None, keep_session: bool | None = None, session: str | None = None,
-        ttl: Duration | None = None, if_held: Sequence[str] | None = None, keep_expiry: bool | None = None,
+        return_: str | None = None, keep_session: bool | None = None, keep_expiry: bool | None = None,
         keep_value: bool | None = None, comment: str | None = None, expires_in: Duration | None = None,
-        expires_at: str | None = None,
+        expires_at: str | None = None, session: str | None = None, ttl: Duration | None = None,
+        if_held: Sequence[str] | None = None,
     ) -> models.Put:
         """Write a key."""
         return await self._call(
             "PUT", "/v1/kv", models.Put, {"key": key, "if_match": if_match, "if_none_match": if_none_match,
-            "return": return_, "keep_session": keep_session, "session": session, "ttl": milliseconds(ttl, "ttl"),
-            "if_held": if_held, "keep_expiry": keep_expiry, "keep_value": keep_value, "comment": comment,
-            "expires_in": milliseconds(expires_in, "expires_in"), "expires_at": expires_at}, value=body, needs_key=True,
+            "return": return_, "keep_session": keep_session, "keep_expiry": keep_expiry, "keep_value": keep_value,
+            "comment": comment, "expires_in": milliseconds(expires_in, "expires_in"), "expires_at": expires_at,
+            "session": session, "ttl": milliseconds(ttl, "ttl"), "if_held": if_held}, value=body, needs_key=True,
         )
 
     async def latches_await(
@@ -820,26 +821,26 @@ class AsyncApi(PlainCalls):
     async def locks_acquire(
         self, name: str, *, mode: str | None = None, reentrant: bool | None = None, convert: bool | None = None,
         wait: Duration | None = None, keep: bool | None = None, owner: str | None = None, note: str | None = None,
-        session: str | None = None, ttl: Duration | None = None, claim: str | None = None,
-        if_held: Sequence[str] | None = None, within: str | None = None,
+        within: str | None = None, session: str | None = None, ttl: Duration | None = None, claim: str | None = None,
+        if_held: Sequence[str] | None = None,
     ) -> models.AcquiredOrWaiting:
         """Acquire a lock, or wait for it."""
         return await self._call(
             "POST", f"/v1/locks/{segment(name, 'name')}/acquire", models.AcquiredOrWaiting, {"mode": mode,
             "reentrant": reentrant, "convert": convert, "wait": wait, "keep": keep, "owner": owner, "note": note,
-            "session": session, "ttl": milliseconds(ttl, "ttl"), "claim": claim, "if_held": if_held, "within": within},
+            "within": within, "session": session, "ttl": milliseconds(ttl, "ttl"), "claim": claim, "if_held": if_held},
             needs_key=True,
         )
 
     async def locks_create(
         self, body: bodies.AcquireMany, *, wait: Duration | None = None, keep: bool | None = None,
-        owner: str | None = None, session: str | None = None, ttl: Duration | None = None, claim: str | None = None,
-        if_held: Sequence[str] | None = None, within: str | None = None,
+        owner: str | None = None, within: str | None = None, session: str | None = None, ttl: Duration | None = None,
+        claim: str | None = None, if_held: Sequence[str] | None = None,
     ) -> models.AcquiredManyOrWaiting:
         """Acquire several locks atomically."""
         return await self._call(
             "POST", "/v1/locks", models.AcquiredManyOrWaiting, {"wait": wait, "keep": keep, "owner": owner,
-            "session": session, "ttl": milliseconds(ttl, "ttl"), "claim": claim, "if_held": if_held, "within": within},
+            "within": within, "session": session, "ttl": milliseconds(ttl, "ttl"), "claim": claim, "if_held": if_held},
             json=body, needs_key=True,
         )
 
@@ -879,13 +880,13 @@ class AsyncApi(PlainCalls):
         )
 
     async def locks_put(
-        self, name: str, body: bodies.LockConfigRequest | None = None, *, if_held: Sequence[str] | None = None,
-        reset: Sequence[str] | None = None, merge: bool | None = None,
+        self, name: str, body: bodies.LockConfigRequest | None = None, *, reset: Sequence[str] | None = None,
+        merge: bool | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Lock:
         """Change a lock's `lock_delay`, `min_hold` or `max_hold`."""
         return await self._call(
-            "PUT", f"/v1/locks/{segment(name, 'name')}", models.Lock, {"if_held": if_held, "reset": reset,
-            "merge": merge}, json=body, needs_key=True,
+            "PUT", f"/v1/locks/{segment(name, 'name')}", models.Lock, {"reset": reset, "merge": merge,
+            "if_held": if_held}, json=body, needs_key=True,
         )
 
     async def locks_release(
@@ -1073,29 +1074,29 @@ class AsyncApi(PlainCalls):
     async def queues_messages_create(
         self, name: str, body: ValueLike | None = None, *, priority: int | None = None, group: str | None = None,
         delay: Duration | None = None, ttl: Duration | None = None, dedup_id: str | None = None, id: str | None = None,
-        session: str | None = None, wait: Duration | None = None, if_held: Sequence[str] | None = None,
-        generation: int | None = None, replace: bool | None = None,
+        session: str | None = None, wait: Duration | None = None, generation: int | None = None,
+        replace: bool | None = None, if_held: Sequence[str] | None = None,
     ) -> models.QueueSent:
         """Send the body as a message."""
         return await self._call(
             "POST", f"/v1/queues/{segment(name, 'name')}/messages", models.QueueSent, {"priority": priority,
             "group": group, "delay": milliseconds(delay, "delay"), "ttl": milliseconds(ttl, "ttl"),
-            "dedup_id": dedup_id, "id": id, "session": session, "wait": wait, "if_held": if_held,
-            "generation": generation, "replace": replace}, value=body, needs_key=True,
+            "dedup_id": dedup_id, "id": id, "session": session, "wait": wait, "generation": generation,
+            "replace": replace, "if_held": if_held}, value=body, needs_key=True,
         )
 
     async def queues_messages_create_batch(
         self, name: str, body: bodies.QueueSendMany, *, priority: int | None = None, group: str | None = None,
         delay: Duration | None = None, ttl: Duration | None = None, dedup_id: str | None = None, id: str | None = None,
-        session: str | None = None, wait: Duration | None = None, if_held: Sequence[str] | None = None,
-        generation: int | None = None, replace: bool | None = None,
+        session: str | None = None, wait: Duration | None = None, generation: int | None = None,
+        replace: bool | None = None, if_held: Sequence[str] | None = None,
     ) -> models.QueueSentMany:
         """Send several messages at once."""
         return await self._call(
             "POST", f"/v1/queues/{segment(name, 'name')}/messages", models.QueueSentMany, {"priority": priority,
             "group": group, "delay": milliseconds(delay, "delay"), "ttl": milliseconds(ttl, "ttl"),
-            "dedup_id": dedup_id, "id": id, "session": session, "wait": wait, "if_held": if_held,
-            "generation": generation, "replace": replace, "batch": "true"}, json=body, needs_key=True,
+            "dedup_id": dedup_id, "id": id, "session": session, "wait": wait, "generation": generation,
+            "replace": replace, "if_held": if_held, "batch": "true"}, json=body, needs_key=True,
         )
 
     async def queues_messages_delete(
@@ -1108,31 +1109,32 @@ class AsyncApi(PlainCalls):
         )
 
     async def queues_messages_get(
-        self, name: str, id: str, *, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
-        with_receipt: bool | None = None,
+        self, name: str, id: str, *, with_receipt: bool | None = None, consistency: str | None = None,
+        max_stale: Duration | None = None, min_revision: int | None = None, wait: Duration | None = None,
+        after: int | None = None,
     ) -> models.QueueMessage | None:
         """Get one message without receiving it."""
         return await self._call_optional(
             "GET", f"/v1/queues/{segment(name, 'name')}/messages/{segment(id, 'id')}", models.QueueMessage,
-            {"consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "with_receipt": with_receipt, "format": "json"},
+            {"with_receipt": with_receipt, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
         )
 
     async def queues_messages_list(
         self, name: str, *, state: str | None = None, generation: int | None = None, id: str | None = None,
-        group: str | None = None, contains: str | None = None, preview: int | None = None, limit: int | None = None,
-        cursor: str | None = None, revision: int | None = None, consistency: str | None = None,
-        max_stale: Duration | None = None, min_revision: int | None = None, wait: Duration | None = None,
-        after: int | None = None, dedup_id: str | None = None,
+        group: str | None = None, dedup_id: str | None = None, contains: str | None = None, preview: int | None = None,
+        limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.QueueMessagePage | None:
         """List messages without receiving them."""
         return await self._call_optional(
             "GET", f"/v1/queues/{segment(name, 'name')}/messages", models.QueueMessagePage, {"state": state,
-            "generation": generation, "id": id, "group": group, "contains": contains, "preview": preview,
-            "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
+            "generation": generation, "id": id, "group": group, "dedup_id": dedup_id, "contains": contains,
+            "preview": preview, "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
             "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
-            "after": after, "dedup_id": dedup_id, "format": "json"},
+            "after": after, "format": "json"},
         )
 
     async def queues_nack(
@@ -1167,13 +1169,13 @@ class AsyncApi(PlainCalls):
         )
 
     async def queues_put(
-        self, name: str, body: bodies.QueueConfigRequest | None = None, *, if_held: Sequence[str] | None = None,
-        reset: Sequence[str] | None = None, merge: bool | None = None,
+        self, name: str, body: bodies.QueueConfigRequest | None = None, *, reset: Sequence[str] | None = None,
+        merge: bool | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Queue:
         """Create a queue, or change its settings."""
         return await self._call(
-            "PUT", f"/v1/queues/{segment(name, 'name')}", models.Queue, {"if_held": if_held, "reset": reset,
-            "merge": merge}, json=body, needs_key=True,
+            "PUT", f"/v1/queues/{segment(name, 'name')}", models.Queue, {"reset": reset, "merge": merge,
+            "if_held": if_held}, json=body, needs_key=True,
         )
 
     async def queues_receipts(
@@ -1190,15 +1192,15 @@ class AsyncApi(PlainCalls):
     async def queues_receive(
         self, name: str, *, max: int | None = None, visibility: Duration | None = None, ack: bool | None = None,
         after: int | None = None, acks: Sequence[str] | None = None, owner: str | None = None,
-        wait: Duration | None = None, session: str | None = None, ttl: Duration | None = None,
-        if_held: Sequence[str] | None = None, keep: bool | None = None, detach: bool | None = None,
+        wait: Duration | None = None, keep: bool | None = None, detach: bool | None = None, session: str | None = None,
+        ttl: Duration | None = None, if_held: Sequence[str] | None = None,
     ) -> models.QueueReceived | None:
         """Receive messages, or wait for them."""
         return await self._call_optional(
             "POST", f"/v1/queues/{segment(name, 'name')}/receive", models.QueueReceived, {"max": max,
             "visibility": milliseconds(visibility, "visibility"), "ack": ack, "after": after, "acks": acks,
-            "owner": owner, "wait": wait, "session": session, "ttl": milliseconds(ttl, "ttl"), "if_held": if_held,
-            "keep": keep, "detach": detach, "format": "json"}, needs_key=True,
+            "owner": owner, "wait": wait, "keep": keep, "detach": detach, "session": session,
+            "ttl": milliseconds(ttl, "ttl"), "if_held": if_held, "format": "json"}, needs_key=True,
         )
 
     async def queues_redrive(
@@ -1479,12 +1481,12 @@ class AsyncApi(PlainCalls):
 
     async def services_instances_delete(
         self, name: str, id: str, *, generation: int | None = None, session: str | None = None,
-        claim: str | None = None, if_held: Sequence[str] | None = None, failed: bool | None = None,
+        claim: str | None = None, failed: bool | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
         """Deregister an instance."""
         return await self._call(
             "DELETE", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}", models.Deleted,
-            {"generation": generation, "session": session, "claim": claim, "if_held": if_held, "failed": failed},
+            {"generation": generation, "session": session, "claim": claim, "failed": failed, "if_held": if_held},
             needs_key=True,
         )
 
@@ -1554,15 +1556,14 @@ class AsyncApi(PlainCalls):
         )
 
     async def services_instances_renew(
-        self, name: str, id: str, *, generation: int | None = None, status: str | None = None,
+        self, name: str, id: str, *, generation: int | None = None, status: str | None = None, note: str | None = None,
         weight: int | None = None, load: str | None = None, if_held: Sequence[str] | None = None,
-        note: str | None = None,
     ) -> models.InstanceRenewed:
         """Renew an instance, and optionally update its status, weight or load."""
         return await self._call(
             "POST", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}/renew", models.InstanceRenewed,
-            {"generation": generation, "status": status, "weight": weight, "load": load, "if_held": if_held,
-            "note": note},
+            {"generation": generation, "status": status, "note": note, "weight": weight, "load": load,
+            "if_held": if_held},
         )
 
     async def services_instances_report(
@@ -1622,13 +1623,13 @@ class AsyncApi(PlainCalls):
         )
 
     async def services_put(
-        self, name: str, body: bodies.ServiceConfigRequest | None = None, *, merge: bool | None = None,
-        if_held: Sequence[str] | None = None, reset: Sequence[str] | None = None,
+        self, name: str, body: bodies.ServiceConfigRequest | None = None, *, reset: Sequence[str] | None = None,
+        merge: bool | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Service:
         """Configure a service."""
         return await self._call(
-            "PUT", f"/v1/services/{segment(name, 'name')}", models.Service, {"merge": merge, "if_held": if_held,
-            "reset": reset}, json=body, needs_key=True,
+            "PUT", f"/v1/services/{segment(name, 'name')}", models.Service, {"reset": reset, "merge": merge,
+            "if_held": if_held}, json=body, needs_key=True,
         )
 
     async def sessions_create(
@@ -1795,13 +1796,13 @@ class AsyncApi(PlainCalls):
         )
 
     async def topics_put(
-        self, topic: str, body: bodies.TopicConfigRequest | None = None, *, merge: bool | None = None,
-        if_held: Sequence[str] | None = None, reset: Sequence[str] | None = None,
+        self, topic: str, body: bodies.TopicConfigRequest | None = None, *, reset: Sequence[str] | None = None,
+        merge: bool | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Topic:
         """Change a topic's retention limits."""
         return await self._call(
-            "PUT", f"/v1/topics/{segment(topic, 'topic')}", models.Topic, {"merge": merge, "if_held": if_held,
-            "reset": reset}, json=body, needs_key=True,
+            "PUT", f"/v1/topics/{segment(topic, 'topic')}", models.Topic, {"reset": reset, "merge": merge,
+            "if_held": if_held}, json=body, needs_key=True,
         )
 
     async def topics_subscriptions_ack(
@@ -1860,13 +1861,13 @@ class AsyncApi(PlainCalls):
         )
 
     async def topics_subscriptions_put(
-        self, topic: str, name: str, body: bodies.SubscriptionConfig | None = None, *, merge: bool | None = None,
-        if_held: Sequence[str] | None = None, reset: Sequence[str] | None = None,
+        self, topic: str, name: str, body: bodies.SubscriptionConfig | None = None, *,
+        reset: Sequence[str] | None = None, merge: bool | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Subscription:
         """Create a durable subscription, or change its settings."""
         return await self._call(
             "PUT", f"/v1/topics/{segment(topic, 'topic')}/subscriptions/{segment(name, 'name')}", models.Subscription,
-            {"merge": merge, "if_held": if_held, "reset": reset}, json=body, needs_key=True,
+            {"reset": reset, "merge": merge, "if_held": if_held}, json=body, needs_key=True,
         )
 
     async def topics_subscriptions_receipts(
@@ -1883,15 +1884,15 @@ class AsyncApi(PlainCalls):
     async def topics_subscriptions_receive(
         self, topic: str, name: str, *, max: int | None = None, wait: Duration | None = None,
         visibility: Duration | None = None, ack: bool | None = None, acks: Sequence[str] | None = None,
-        session: str | None = None, ttl: Duration | None = None, if_held: Sequence[str] | None = None,
-        detach: bool | None = None,
+        detach: bool | None = None, session: str | None = None, ttl: Duration | None = None,
+        if_held: Sequence[str] | None = None,
     ) -> models.TopicReceived | None:
         """Receive messages to acknowledge by receipt."""
         return await self._call_optional(
             "POST", f"/v1/topics/{segment(topic, 'topic')}/subscriptions/{segment(name, 'name')}/receive",
             models.TopicReceived, {"max": max, "wait": wait, "visibility": milliseconds(visibility, "visibility"),
-            "ack": ack, "acks": acks, "session": session, "ttl": milliseconds(ttl, "ttl"), "if_held": if_held,
-            "detach": detach, "format": "json"}, needs_key=True,
+            "ack": ack, "acks": acks, "detach": detach, "session": session, "ttl": milliseconds(ttl, "ttl"),
+            "if_held": if_held, "format": "json"}, needs_key=True,
         )
 
     async def topics_subscriptions_renew(
@@ -1915,11 +1916,11 @@ class AsyncApi(PlainCalls):
         )
 
     async def txn(
-        self, body: bodies.Txn, *, if_held: Sequence[str] | None = None, comment: str | None = None,
+        self, body: bodies.Txn, *, comment: str | None = None, if_held: Sequence[str] | None = None,
     ) -> models.TxnResult:
         """Change several keys atomically if all comparisons succeed."""
         return await self._call(
-            "POST", "/v1/txn", models.TxnResult, {"if_held": if_held, "comment": comment}, json=body, needs_key=True,
+            "POST", "/v1/txn", models.TxnResult, {"comment": comment, "if_held": if_held}, json=body, needs_key=True,
         )
 
     async def version(
@@ -1991,13 +1992,13 @@ class AsyncApi(PlainCalls):
         )
 
     async def versions_set_policy(
-        self, *, prefix: str, keep: int | None = None, keep_deleted: Duration | None = None,
-        if_held: Sequence[str] | None = None, merge: bool | None = None,
+        self, *, prefix: str, keep: int | None = None, keep_deleted: Duration | None = None, merge: bool | None = None,
+        if_held: Sequence[str] | None = None,
     ) -> models.VersionPolicy:
         """Keep the last versions of each key under a prefix."""
         return await self._call(
             "PUT", "/v1/versions/policies", models.VersionPolicy, {"prefix": prefix, "keep": keep,
-            "keep_deleted": milliseconds(keep_deleted, "keep_deleted"), "if_held": if_held, "merge": merge},
+            "keep_deleted": milliseconds(keep_deleted, "keep_deleted"), "merge": merge, "if_held": if_held},
             needs_key=True,
         )
 

@@ -62,10 +62,10 @@ class AttentionItem(Model):
     kind: str
     message: str
     severity: str
-    family: str | None
-    name: str | None
     dismissible: bool | None
+    family: str | None
     lost: int | None
+    name: str | None
     since: datetime | None
     subscription: str | None
 
@@ -220,12 +220,12 @@ class Cluster(Model):
     role: str
     term: int
     version: str
+    history: HistoryStatus | None
     hold_level: bool | None
     leader: str | None
     newest_level: int | None
     settings: ClusterSettings | None
     state_hash: str | None
-    history: HistoryStatus | None
     unoptimized: bool | None
 
 
@@ -323,11 +323,11 @@ class Entry(Model):
     create_revision: int
     mod_revision: int
     version: int
+    expires_at: datetime | None
     key: str
     session: str | None
     size: int | None
     value: Value
-    expires_at: datetime | None
 
 
 class Event(Model):
@@ -336,10 +336,12 @@ class Event(Model):
     op: str
     cause: str | None
     create: bool | None
+    expires_at: datetime | None
     item: str | None
     key: str | None
     mode: str | None
     name: str | None
+    origin: MessageOrigin | None
     owner: str | None
     previous_revision: int | None
     principal: str | None
@@ -354,8 +356,6 @@ class Event(Model):
     traceparent: str | None
     value: Value | None
     version: int | None
-    expires_at: datetime | None
-    origin: MessageOrigin | None
 
 
 class FamilyCount(Model):
@@ -451,10 +451,12 @@ class HistoryEvent(Model):
     time: datetime
     cause: str | None
     create: bool | None
+    expires_at: datetime | None
     item: str | None
     key: str | None
     mode: str | None
     name: str | None
+    origin: MessageOrigin | None
     owner: str | None
     previous_revision: int | None
     principal: str | None
@@ -469,8 +471,6 @@ class HistoryEvent(Model):
     traceparent: str | None
     value: Any
     version: int | None
-    expires_at: datetime | None
-    origin: MessageOrigin | None
 
 
 class HistoryStatus(Model):
@@ -511,21 +511,21 @@ class Instance(Model):
     load: float | None
     lost: datetime | None
     meta: dict[str, str] | None
+    note: str | None
+    own_status: str | None
+    own_weight: int | None
     port: int | None
     ports: dict[str, int] | None
     scheme: str | None
     session: str | None
     tags: list[str] | None
     ttl: timedelta | None
+    unverified: bool | None
     up_since: datetime | None
     valid_for: timedelta | None
     version: str | None
     warning: str | None
     zone: str | None
-    note: str | None
-    own_status: str | None
-    own_weight: int | None
-    unverified: bool | None
 
 
 class InstancePage(Model):
@@ -704,16 +704,16 @@ class Limits(Model):
     waiters_per_object_max: int
     waiting_requests_max: int
     body_items_max: int | None
-    page_bytes_max: int | None
-    transaction_response_bytes_max: int | None
-    transaction_scan_keys_max: int | None
     comment_bytes_max: int | None
     instance_note_bytes_max: int | None
     keep_deleted_max: timedelta | None
+    page_bytes_max: int | None
     rate_tokens_max: int | None
     rollback_bytes_max: int | None
     rollback_keys_max: int | None
     schedule_value_bytes_max: int | None
+    transaction_response_bytes_max: int | None
+    transaction_scan_keys_max: int | None
     versioned_prefixes_max: int | None
     versions_per_key_max: int | None
 
@@ -935,11 +935,11 @@ class Put(Model):
     """Response to a put."""
     revision: int
     version: int
+    expires_at: datetime | None
     key: str
     previous: Entry | None
     session: str | None
     valid_for: timedelta | None
-    expires_at: datetime | None
 
 
 class Queue(Model):
@@ -957,24 +957,24 @@ class Queue(Model):
     name: str
     ready: int
     waiting: int
+    burst: int | None
     consumer: str | None
     consumers: list[QueueConsumer] | None
     dead_letter: str | None
+    dedup: str | None
     draining: QueueDraining | None
     dropped: int | None
     filling: QueueFilling | None
     generations_waiting: int | None
-    oldest: datetime | None
-    oldest_age: timedelta | None
-    totals: QueueTotals | None
-    burst: int | None
-    dedup: str | None
     group_concurrency: int | None
     max_in_flight: int | None
     next_delivery: datetime | None
+    oldest: datetime | None
+    oldest_age: timedelta | None
     order: str | None
     overdue_since: datetime | None
     rate: str | None
+    totals: QueueTotals | None
     ttl: timedelta | None
     waiting_for: str | None
 
@@ -1009,21 +1009,21 @@ class QueueConfig(Model):
     paused: bool
     single_active: bool
     barrier: QueueBarrier | None
-    dead_letter: str | None
-    dedup_window: timedelta | None
-    max_deliveries: int | None
-    max_length: int | None
-    retention: timedelta | None
-    retry: QueueBackoff | None
-    visibility: timedelta | None
     burst: int | None
+    dead_letter: str | None
     dedup: str | None
+    dedup_window: timedelta | None
     group_concurrency: int | None
     max_bytes: int | None
+    max_deliveries: int | None
     max_in_flight: int | None
+    max_length: int | None
     order: str | None
     rate: str | None
+    retention: timedelta | None
+    retry: QueueBackoff | None
     ttl: timedelta | None
+    visibility: timedelta | None
 
 
 class QueueConsumer(Model):
@@ -1107,6 +1107,7 @@ class QueueMessage(Model):
     id: str
     sent: datetime
     dead: QueueDeadLetter | None
+    dedup_id: str | None
     expires: datetime | None
     generation: int | None
     group: str | None
@@ -1119,20 +1120,19 @@ class QueueMessage(Model):
     reason: str | None
     receipt: str | None
     role: str | None
+    seq: int | None
     session: str | None
     since: datetime | None
     size: int | None
     state: str | None
+    topic: str | None
+    topic_dead: TopicDeadLetter | None
+    traceparent: str | None
     truncated: bool | None
     until: datetime | None
     valid_for: timedelta | None
     value: Value
     value_size: int | None
-    dedup_id: str | None
-    seq: int | None
-    topic: str | None
-    topic_dead: TopicDeadLetter | None
-    traceparent: str | None
     waiting_for: str | None
 
 
@@ -1320,14 +1320,14 @@ class ScheduleConfig(Model):
     every: timedelta | None
     grace: timedelta | None
     jitter: timedelta | None
+    max_attempts: int | None
     message: ScheduleMessage | None
     on_overlap: str | None
+    priority: int | None
     queue: str | None
+    starting_deadline: timedelta | None
     topic: str | None
     zone: str | None
-    max_attempts: int | None
-    priority: int | None
-    starting_deadline: timedelta | None
 
 
 class ScheduleMessage(Model):
@@ -1350,9 +1350,9 @@ class ScheduleRun(Model):
     id: str
     state: str
     time: datetime
+    attempts: int | None
     ended: datetime | None
     message_id: str | None
-    attempts: int | None
     reason: str | None
     started: datetime | None
     worker: str | None
@@ -1433,10 +1433,10 @@ class ServiceInstances(Model):
     name: str
     revision: int
     config: ServiceConfig | None
-    warning: str | None
     dns_name: str | None
     kept_overrides: list[Instance] | None
     strategy: str | None
+    warning: str | None
 
 
 class ServicePage(Model):
@@ -1607,15 +1607,15 @@ class Subscription(Model):
     returned: int
     topic: str
     visibility: timedelta
+    busy_consumers: list[str] | None
     consumer: str | None
     filter: str | None
-    lag_is_more: bool | None
-    last_read: datetime | None
-    oldest: datetime | None
-    busy_consumers: list[str] | None
     forward_to: str | None
     held_back: str | None
+    lag_is_more: bool | None
+    last_read: datetime | None
     lost: int | None
+    oldest: datetime | None
 
 
 class SubscriptionPage(Model):
@@ -1640,10 +1640,10 @@ class Summary(Model):
     time: datetime
     voters: int
     counted_at: datetime | None
+    history: HistoryStatus | None
     leader: str | None
     samples: list[ActivitySample] | None
     token_expiry: TokenExpiry | None
-    history: HistoryStatus | None
 
 
 class Token(Model):
@@ -1689,12 +1689,12 @@ class Topic(Model):
 
 class TopicConfig(Model):
     """A topic's retention limits (`PUT /v1/topics/{topic}`)."""
+    keep_handled: bool | None
     max_age: timedelta | None
     max_bytes: int | None
     max_messages: int | None
     max_per_key: int | None
     overflow: str | None
-    keep_handled: bool | None
 
 
 class TopicDeadLetter(Model):
@@ -1726,10 +1726,10 @@ class TopicDelivery(Model):
     headers: dict[str, str] | None
     key: str | None
     receipt: str | None
+    traceparent: str | None
     until: datetime | None
     valid_for: timedelta | None
     value: Value
-    traceparent: str | None
 
 
 class TopicMessage(Model):
@@ -1744,10 +1744,10 @@ class TopicMessage(Model):
     headers: dict[str, str] | None
     key: str | None
     receipt: str | None
+    traceparent: str | None
     until: datetime | None
     valid_for: timedelta | None
     value: Value
-    traceparent: str | None
 
 
 class TopicMessages(Model):

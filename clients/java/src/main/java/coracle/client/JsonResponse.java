@@ -6,7 +6,7 @@ import coracle.client.internal.json.Json;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/** An object in a response. These methods cover all its fields, also those that are not components of its record. */
+/** An object in a response. */
 public interface JsonResponse {
     /**
      * Returns the fields under their names in the API, as maps, lists, strings, numbers and booleans. The type's
@@ -19,7 +19,7 @@ public interface JsonResponse {
         return new String(Json.write(toJson()), UTF_8);
     }
 
-    /** Returns whether the other object has the same type, and all fields are equal at any depth. */
+    /** Returns whether the other object has the same type and equal fields, as {@code equals} does. */
     default boolean contentEquals(@Nullable Object other) {
         return other instanceof JsonResponse response
                 && getClass() == other.getClass()

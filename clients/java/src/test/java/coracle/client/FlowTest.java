@@ -6,6 +6,7 @@ import static coracle.client.Conditions.result;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -52,15 +53,15 @@ class FlowTest {
     }
 
     @Test
-    void addedFieldsArePrintedComparedAndSerialized(Coracle coracle) {
+    void responsesArePrintedComparedAndSerialized(Coracle coracle) {
         var fast = coracle.queue("printed").configure(new Requests.QueueConfig().rate("100/1m"));
         var slow = coracle.queue("printed").configure(new Requests.QueueConfig().rate("1/1h"));
         assertTrue(fast.toString().contains("rate=100/1m"));
-        assertFalse(fast.contentEquals(slow));
+        assertNotEquals(fast, slow);
         var parsed = Model.Queue.fromJson(
                 Json.parseObject(fast.toJsonString().getBytes(UTF_8)).orElseThrow());
         assertEquals(fast.toString(), parsed.toString());
-        assertTrue(fast.contentEquals(parsed));
+        assertEquals(fast, parsed);
     }
 
     @Test

@@ -85,7 +85,7 @@ class InputTest {
                 new Config().tokenFile(Path.of(SECRET)),
                 new Config().clientCertificate(Path.of("ann.pem"), Path.of("-----BEGIN " + SECRET)),
                 new Requests.Login().password(SECRET),
-                new Model.LoggedIn(SECRET, Duration.ZERO),
+                Model.LoggedIn.fromJson(Map.of("token", SECRET, "valid_for", "0s")),
                 Value.of(SECRET))) {
             assertFalse(
                     described.toString().contains(SECRET), described.getClass().getName());

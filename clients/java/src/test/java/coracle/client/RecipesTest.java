@@ -245,7 +245,7 @@ class RecipesTest {
                         .receive(1, LONG)
                         .get(0)
                         .text());
-        assertEquals(new Model.Gap(0, 1), result(gap));
+        assertEquals(Model.Gap.fromJson(Map.of("from", 0L, "to", 1L)), result(gap));
         assertProblem(
                 ErrorCode.SUBSCRIPTION_NOT_FOUND, topic.subscription("missing").work(1, job -> {})::join);
     }

@@ -269,7 +269,7 @@ public final class Api {
      * /v1/barriers/{name}/leave</code>.
      */
     public Model.Leaving barriersLeave(String name) { return barriersLeave(name, new Query()); }
-    /** Accepts id, session, wait, generation, claim, if_held, strict, failed. */
+    /** Accepts id, session, wait, generation, strict, failed, claim, if_held. */
     public Model.Leaving barriersLeave(String name, Query query) {
         return Blocking.await(() -> async.barriersLeave(name, query));
     }
@@ -485,8 +485,8 @@ public final class Api {
     /** List past events, newest first. <code>GET /v1/history</code>. */
     public Model.History history() { return history(new Query()); }
     /**
-     * Accepts family, prefix, name, item, op, principal, limit, cursor, consistency, max_stale, min_revision,
-     * until.
+     * Accepts family, prefix, name, item, op, principal, until, limit, cursor, consistency, max_stale,
+     * min_revision.
      */
     public Model.History history(Query query) {
         return Blocking.await(() -> async.history(query));
@@ -494,21 +494,21 @@ public final class Api {
 
     /** Create a sequential key under a folder. <code>POST /v1/kv</code>. */
     public Model.Put kvAppend(String key, Value body) { return kvAppend(key, body, new Query()); }
-    /** Accepts session, ttl, if_held, comment, expires_in, expires_at. */
+    /** Accepts comment, expires_in, expires_at, session, ttl, if_held. */
     public Model.Put kvAppend(String key, Value body, Query query) {
         return Blocking.await(() -> async.kvAppend(key, body, query));
     }
 
     /** Delete a key. <code>DELETE /v1/kv</code>. */
     public Model.Deleted kvDelete(String key) { return kvDelete(key, new Query()); }
-    /** Accepts if_match, if_none_match, return, if_held, comment. */
+    /** Accepts if_match, if_none_match, return, comment, if_held. */
     public Model.Deleted kvDelete(String key, Query query) {
         return Blocking.await(() -> async.kvDelete(key, query));
     }
 
     /** Delete a range of keys. <code>DELETE /v1/kv</code>. */
     public Model.Deleted kvDeleteRange() { return kvDeleteRange(new Query()); }
-    /** Accepts prefix, start, end, all, if_held, comment. */
+    /** Accepts prefix, start, end, all, comment, if_held. */
     public Model.Deleted kvDeleteRange(Query query) {
         return Blocking.await(() -> async.kvDeleteRange(query));
     }
@@ -543,8 +543,8 @@ public final class Api {
     /** Write a key. <code>PUT /v1/kv</code>. */
     public Model.Put kvPut(String key, Value body) { return kvPut(key, body, new Query()); }
     /**
-     * Accepts if_match, if_none_match, return, keep_session, session, ttl, if_held, keep_expiry, keep_value,
-     * comment, expires_in, expires_at.
+     * Accepts if_match, if_none_match, return, keep_session, keep_expiry, keep_value, comment, expires_in,
+     * expires_at, session, ttl, if_held.
      */
     public Model.Put kvPut(String key, Value body, Query query) {
         return Blocking.await(() -> async.kvPut(key, body, query));
@@ -612,14 +612,14 @@ public final class Api {
 
     /** Acquire a lock, or wait for it. <code>POST /v1/locks/{name}/acquire</code>. */
     public Model.AcquiredOrWaiting locksAcquire(String name) { return locksAcquire(name, new Query()); }
-    /** Accepts mode, reentrant, convert, wait, keep, owner, note, session, ttl, claim, if_held, within. */
+    /** Accepts mode, reentrant, convert, wait, keep, owner, note, within, session, ttl, claim, if_held. */
     public Model.AcquiredOrWaiting locksAcquire(String name, Query query) {
         return Blocking.await(() -> async.locksAcquire(name, query));
     }
 
     /** Acquire several locks atomically. <code>POST /v1/locks</code>. */
     public Model.AcquiredManyOrWaiting locksCreate(Requests.AcquireMany body) { return locksCreate(body, new Query()); }
-    /** Accepts wait, keep, owner, session, ttl, claim, if_held, within. */
+    /** Accepts wait, keep, owner, within, session, ttl, claim, if_held. */
     public Model.AcquiredManyOrWaiting locksCreate(Requests.AcquireMany body, Query query) {
         return Blocking.await(() -> async.locksCreate(body, query));
     }
@@ -656,7 +656,7 @@ public final class Api {
      * /v1/locks/{name}</code>.
      */
     public Model.Lock locksPut(String name, Requests.LockConfig body) { return locksPut(name, body, new Query()); }
-    /** Accepts if_held, reset, merge. */
+    /** Accepts reset, merge, if_held. */
     public Model.Lock locksPut(String name, Requests.LockConfig body, Query query) {
         return Blocking.await(() -> async.locksPut(name, body, query));
     }
@@ -803,14 +803,14 @@ public final class Api {
 
     /** Send the body as a message. <code>POST /v1/queues/{name}/messages</code>. */
     public Model.QueueSent queuesMessagesCreate(String name, Value body) { return queuesMessagesCreate(name, body, new Query()); }
-    /** Accepts priority, group, delay, ttl, dedup_id, id, session, wait, if_held, generation, replace. */
+    /** Accepts priority, group, delay, ttl, dedup_id, id, session, wait, generation, replace, if_held. */
     public Model.QueueSent queuesMessagesCreate(String name, Value body, Query query) {
         return Blocking.await(() -> async.queuesMessagesCreate(name, body, query));
     }
 
     /** Send several messages at once. <code>POST /v1/queues/{name}/messages</code>. */
     public Model.QueueSentMany queuesMessagesCreateBatch(String name, Requests.QueueSendMany body) { return queuesMessagesCreateBatch(name, body, new Query()); }
-    /** Accepts priority, group, delay, ttl, dedup_id, id, session, wait, if_held, generation, replace. */
+    /** Accepts priority, group, delay, ttl, dedup_id, id, session, wait, generation, replace, if_held. */
     public Model.QueueSentMany queuesMessagesCreateBatch(String name, Requests.QueueSendMany body,
             Query query) {
         return Blocking.await(() -> async.queuesMessagesCreateBatch(name, body, query));
@@ -825,7 +825,7 @@ public final class Api {
 
     /** Get one message without receiving it. <code>GET /v1/queues/{name}/messages/{id}</code>. */
     public Optional<Model.QueueMessage> queuesMessagesGet(String name, String id) { return queuesMessagesGet(name, id, new Query()); }
-    /** Accepts consistency, max_stale, min_revision, wait, after, with_receipt. */
+    /** Accepts with_receipt, consistency, max_stale, min_revision, wait, after. */
     public Optional<Model.QueueMessage> queuesMessagesGet(String name, String id, Query query) {
         return Blocking.await(() -> async.queuesMessagesGet(name, id, query));
     }
@@ -833,8 +833,8 @@ public final class Api {
     /** List messages without receiving them. <code>GET /v1/queues/{name}/messages</code>. */
     public Optional<Model.QueueMessagePage> queuesMessagesList(String name) { return queuesMessagesList(name, new Query()); }
     /**
-     * Accepts state, generation, id, group, contains, preview, limit, cursor, revision, consistency,
-     * max_stale, min_revision, wait, after, dedup_id.
+     * Accepts state, generation, id, group, dedup_id, contains, preview, limit, cursor, revision, consistency,
+     * max_stale, min_revision, wait, after.
      */
     public Optional<Model.QueueMessagePage> queuesMessagesList(String name, Query query) {
         return Blocking.await(() -> async.queuesMessagesList(name, query));
@@ -872,7 +872,7 @@ public final class Api {
 
     /** Create a queue, or change its settings. <code>PUT /v1/queues/{name}</code>. */
     public Model.Queue queuesPut(String name, Requests.QueueConfig body) { return queuesPut(name, body, new Query()); }
-    /** Accepts if_held, reset, merge. */
+    /** Accepts reset, merge, if_held. */
     public Model.Queue queuesPut(String name, Requests.QueueConfig body, Query query) {
         return Blocking.await(() -> async.queuesPut(name, body, query));
     }
@@ -889,7 +889,7 @@ public final class Api {
 
     /** Receive messages, or wait for them. <code>POST /v1/queues/{name}/receive</code>. */
     public Optional<Model.QueueReceived> queuesReceive(String name) { return queuesReceive(name, new Query()); }
-    /** Accepts max, visibility, ack, after, acks, owner, wait, session, ttl, if_held, keep, detach. */
+    /** Accepts max, visibility, ack, after, acks, owner, wait, keep, detach, session, ttl, if_held. */
     public Optional<Model.QueueReceived> queuesReceive(String name, Query query) {
         return Blocking.await(() -> async.queuesReceive(name, query));
     }
@@ -1100,7 +1100,7 @@ public final class Api {
 
     /** Deregister an instance. <code>DELETE /v1/services/{name}/instances/{id}</code>. */
     public Model.Deleted servicesInstancesDelete(String name, String id) { return servicesInstancesDelete(name, id, new Query()); }
-    /** Accepts generation, session, claim, if_held, failed. */
+    /** Accepts generation, session, claim, failed, if_held. */
     public Model.Deleted servicesInstancesDelete(String name, String id, Query query) {
         return Blocking.await(() -> async.servicesInstancesDelete(name, id, query));
     }
@@ -1156,7 +1156,7 @@ public final class Api {
      * /v1/services/{name}/instances/{id}/renew</code>.
      */
     public Model.InstanceRenewed servicesInstancesRenew(String name, String id) { return servicesInstancesRenew(name, id, new Query()); }
-    /** Accepts generation, status, weight, load, if_held, note. */
+    /** Accepts generation, status, note, weight, load, if_held. */
     public Model.InstanceRenewed servicesInstancesRenew(String name, String id, Query query) {
         return Blocking.await(() -> async.servicesInstancesRenew(name, id, query));
     }
@@ -1213,7 +1213,7 @@ public final class Api {
 
     /** Configure a service. <code>PUT /v1/services/{name}</code>. */
     public Model.Service servicesPut(String name, Requests.ServiceConfig body) { return servicesPut(name, body, new Query()); }
-    /** Accepts merge, if_held, reset. */
+    /** Accepts reset, merge, if_held. */
     public Model.Service servicesPut(String name, Requests.ServiceConfig body, Query query) {
         return Blocking.await(() -> async.servicesPut(name, body, query));
     }
@@ -1338,7 +1338,7 @@ public final class Api {
 
     /** Change a topic's retention limits. <code>PUT /v1/topics/{topic}</code>. */
     public Model.Topic topicsPut(String topic, Requests.TopicConfig body) { return topicsPut(topic, body, new Query()); }
-    /** Accepts merge, if_held, reset. */
+    /** Accepts reset, merge, if_held. */
     public Model.Topic topicsPut(String topic, Requests.TopicConfig body, Query query) {
         return Blocking.await(() -> async.topicsPut(topic, body, query));
     }
@@ -1386,7 +1386,7 @@ public final class Api {
      */
     public Model.Subscription topicsSubscriptionsPut(String topic, String name,
             Requests.SubscriptionConfig body) { return topicsSubscriptionsPut(topic, name, body, new Query()); }
-    /** Accepts merge, if_held, reset. */
+    /** Accepts reset, merge, if_held. */
     public Model.Subscription topicsSubscriptionsPut(String topic, String name,
             Requests.SubscriptionConfig body, Query query) {
         return Blocking.await(() -> async.topicsSubscriptionsPut(topic, name, body, query));
@@ -1408,7 +1408,7 @@ public final class Api {
      * /v1/topics/{topic}/subscriptions/{name}/receive</code>.
      */
     public Optional<Model.TopicReceived> topicsSubscriptionsReceive(String topic, String name) { return topicsSubscriptionsReceive(topic, name, new Query()); }
-    /** Accepts max, wait, visibility, ack, acks, session, ttl, if_held, detach. */
+    /** Accepts max, wait, visibility, ack, acks, detach, session, ttl, if_held. */
     public Optional<Model.TopicReceived> topicsSubscriptionsReceive(String topic, String name,
             Query query) {
         return Blocking.await(() -> async.topicsSubscriptionsReceive(topic, name, query));
@@ -1437,7 +1437,7 @@ public final class Api {
 
     /** Change several keys atomically if all comparisons succeed. <code>POST /v1/txn</code>. */
     public Model.TxnResult txn(Requests.Txn body) { return txn(body, new Query()); }
-    /** Accepts if_held, comment. */
+    /** Accepts comment, if_held. */
     public Model.TxnResult txn(Requests.Txn body, Query query) {
         return Blocking.await(() -> async.txn(body, query));
     }
@@ -1494,7 +1494,7 @@ public final class Api {
 
     /** Keep the last versions of each key under a prefix. <code>PUT /v1/versions/policies</code>. */
     public Model.VersionPolicy versionsSetPolicy(String prefix) { return versionsSetPolicy(prefix, new Query()); }
-    /** Accepts keep, keep_deleted, if_held, merge. */
+    /** Accepts keep, keep_deleted, merge, if_held. */
     public Model.VersionPolicy versionsSetPolicy(String prefix, Query query) {
         return Blocking.await(() -> async.versionsSetPolicy(prefix, query));
     }

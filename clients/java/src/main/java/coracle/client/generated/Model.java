@@ -4,7 +4,6 @@ package coracle.client.generated;
 
 import coracle.client.JsonResponse;
 import coracle.client.Value;
-import coracle.client.internal.json.AddedField;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.Trees;
 import java.time.Duration;
@@ -13,334 +12,655 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/**
- * The API's responses. An absent list or map is empty, and an absent boolean is false. A field that is
- * newer than its record has an accessor, but is not a component, so {@code equals} ignores it. The methods
- * of {@link JsonResponse} include it.
- */
+/** The API's responses. An absent list or map is empty, and an absent boolean is false. */
 public final class Model {
     private Model() {}
 
-    /**
-     * The fields of either AcquiredMany or Waiting.
-     * @param session The session that holds the lock.
-     * @param validFor Time until the session expires unless it is renewed, counted from when the request was
-     * sent.
-     * @param blockers The holders and earlier waiters that block this claim.
-     * @param closedUntil If present, the lock is not granted to any client before this time.
-     * @param items The granted locks, sorted by name.
-     * @param position The position in the wait queue. Position 1 is next.
-     */
-    public record AcquiredManyOrWaiting(String session, Duration validFor, List<Blocker> blockers,
-            @Nullable Instant closedUntil, List<AcquiredOne> items, @Nullable Long position) implements JsonResponse {
+    /** The fields of either AcquiredMany or Waiting. */
+    public static final class AcquiredManyOrWaiting implements JsonResponse {
+        private final String session;
+        private final Duration validFor;
+        private final List<Blocker> blockers;
+        private final @Nullable Instant closedUntil;
+        private final List<AcquiredOne> items;
+        private final @Nullable Long position;
+
+        private AcquiredManyOrWaiting(Fields in) {
+            this.session = in.required("session", Fields.STRING);
+            this.validFor = in.required("valid_for", Fields.DURATION);
+            this.blockers = in.list("blockers", Fields.struct(Blocker::fromJson));
+            this.closedUntil = in.optional("closed_until", Fields.INSTANT);
+            this.items = in.list("items", Fields.struct(AcquiredOne::fromJson));
+            this.position = in.optional("position", Fields.LONG);
+        }
+
         public static AcquiredManyOrWaiting fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AcquiredManyOrWaiting(in.required("session", Fields.STRING),
-                    in.required("valid_for", Fields.DURATION),
-                    in.list("blockers", Fields.struct(Blocker::fromJson)),
-                    in.optional("closed_until", Fields.INSTANT),
-                    in.list("items", Fields.struct(AcquiredOne::fromJson)), in.optional("position", Fields.LONG));
+            return new AcquiredManyOrWaiting(in);
         }
+
+        /** The session that holds the lock. */
+        public String session() { return session; }
+
+        /** Time until the session expires unless it is renewed, counted from when the request was sent. */
+        public Duration validFor() { return validFor; }
+
+        /** The holders and earlier waiters that block this claim. */
+        public List<Blocker> blockers() { return blockers; }
+
+        /** If present, the lock is not granted to any client before this time. */
+        public @Nullable Instant closedUntil() { return closedUntil; }
+
+        /** The granted locks, sorted by name. */
+        public List<AcquiredOne> items() { return items; }
+
+        /** The position in the wait queue. Position 1 is next. */
+        public @Nullable Long position() { return position; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("session", session(), "valid_for", validFor(),
                     "blockers", Trees.unlessEmpty(blockers()), "closed_until", closedUntil(),
                     "items", Trees.unlessEmpty(items()), "position", position());
         }
+
+        @Override public String toString() {
+            return "AcquiredManyOrWaiting[" + String.join(", ", "session=" + session(), "validFor=" + validFor(),
+                    "blockers=" + blockers(), "closedUntil=" + closedUntil(), "items=" + items(),
+                    "position=" + position()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One of several locks that were acquired together.
-     * @param mode The lock mode: exclusive or shared. Known values: <code>exclusive</code>,
-     * <code>shared</code>.
-     * @param name The lock's name.
-     * @param token The fencing token. It is greater than those of all earlier grants.
-     */
-    public record AcquiredOne(String mode, String name, long token) implements JsonResponse {
+    /** One of several locks that were acquired together. */
+    public static final class AcquiredOne implements JsonResponse {
+        private final String mode;
+        private final String name;
+        private final long token;
+
+        private AcquiredOne(Fields in) {
+            this.mode = in.required("mode", Fields.STRING);
+            this.name = in.required("name", Fields.STRING);
+            this.token = in.required("token", Fields.LONG);
+        }
+
         public static AcquiredOne fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AcquiredOne(in.required("mode", Fields.STRING), in.required("name", Fields.STRING),
-                    in.required("token", Fields.LONG));
+            return new AcquiredOne(in);
         }
+
+        /** The lock mode: exclusive or shared. Known values: <code>exclusive</code>, <code>shared</code>. */
+        public String mode() { return mode; }
+
+        /** The lock's name. */
+        public String name() { return name; }
+
+        /** The fencing token. It is greater than those of all earlier grants. */
+        public long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("mode", mode(), "name", name(), "token", token());
         }
+
+        @Override public String toString() {
+            return "AcquiredOne[" + String.join(", ", "mode=" + mode(), "name=" + name(), "token=" + token()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The fields of either Acquired or Waiting.
-     * @param session The session that holds the lock.
-     * @param validFor Time until the session expires unless it is renewed, counted from when the request was
-     * sent.
-     * @param blockers The holders and earlier waiters that block this claim.
-     * @param closedUntil If present, the lock is not granted to any client before this time.
-     * @param count The number of releases needed to end the hold. Only present if it is more than one.
-     * @param mode The lock mode: exclusive or shared. Known values: <code>exclusive</code>,
-     * <code>shared</code>.
-     * @param ordinal The number of earlier grants since the lock was last idle.
-     * @param position The position in the wait queue. Position 1 is next.
-     * @param token The fencing token. It is greater than those of all earlier grants.
-     */
-    public record AcquiredOrWaiting(String session, Duration validFor, List<Blocker> blockers,
-            @Nullable Instant closedUntil, @Nullable Long count, @Nullable String mode,
-            @Nullable Long ordinal, @Nullable Long position, @Nullable Long token) implements JsonResponse {
+    /** The fields of either Acquired or Waiting. */
+    public static final class AcquiredOrWaiting implements JsonResponse {
+        private final String session;
+        private final Duration validFor;
+        private final List<Blocker> blockers;
+        private final @Nullable Instant closedUntil;
+        private final @Nullable Long count;
+        private final @Nullable String mode;
+        private final @Nullable Long ordinal;
+        private final @Nullable Long position;
+        private final @Nullable Long token;
+
+        private AcquiredOrWaiting(Fields in) {
+            this.session = in.required("session", Fields.STRING);
+            this.validFor = in.required("valid_for", Fields.DURATION);
+            this.blockers = in.list("blockers", Fields.struct(Blocker::fromJson));
+            this.closedUntil = in.optional("closed_until", Fields.INSTANT);
+            this.count = in.optional("count", Fields.LONG);
+            this.mode = in.optional("mode", Fields.STRING);
+            this.ordinal = in.optional("ordinal", Fields.LONG);
+            this.position = in.optional("position", Fields.LONG);
+            this.token = in.optional("token", Fields.LONG);
+        }
+
         public static AcquiredOrWaiting fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AcquiredOrWaiting(in.required("session", Fields.STRING),
-                    in.required("valid_for", Fields.DURATION),
-                    in.list("blockers", Fields.struct(Blocker::fromJson)),
-                    in.optional("closed_until", Fields.INSTANT), in.optional("count", Fields.LONG),
-                    in.optional("mode", Fields.STRING), in.optional("ordinal", Fields.LONG),
-                    in.optional("position", Fields.LONG), in.optional("token", Fields.LONG));
+            return new AcquiredOrWaiting(in);
         }
+
+        /** The session that holds the lock. */
+        public String session() { return session; }
+
+        /** Time until the session expires unless it is renewed, counted from when the request was sent. */
+        public Duration validFor() { return validFor; }
+
+        /** The holders and earlier waiters that block this claim. */
+        public List<Blocker> blockers() { return blockers; }
+
+        /** If present, the lock is not granted to any client before this time. */
+        public @Nullable Instant closedUntil() { return closedUntil; }
+
+        /** The number of releases needed to end the hold. Only present if it is more than one. */
+        public @Nullable Long count() { return count; }
+
+        /** The lock mode: exclusive or shared. Known values: <code>exclusive</code>, <code>shared</code>. */
+        public @Nullable String mode() { return mode; }
+
+        /** The number of earlier grants since the lock was last idle. */
+        public @Nullable Long ordinal() { return ordinal; }
+
+        /** The position in the wait queue. Position 1 is next. */
+        public @Nullable Long position() { return position; }
+
+        /** The fencing token. It is greater than those of all earlier grants. */
+        public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("session", session(), "valid_for", validFor(),
                     "blockers", Trees.unlessEmpty(blockers()), "closed_until", closedUntil(), "count", count(),
                     "mode", mode(), "ordinal", ordinal(), "position", position(), "token", token());
         }
+
+        @Override public String toString() {
+            return "AcquiredOrWaiting[" + String.join(", ", "session=" + session(), "validFor=" + validFor(),
+                    "blockers=" + blockers(), "closedUntil=" + closedUntil(), "count=" + count(),
+                    "mode=" + mode(), "ordinal=" + ordinal(), "position=" + position(), "token=" + token()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One node's activity since the previous sample, and the size of its state.
-     * @param errors Responses of this node with a 5xx status per second.
-     * @param keys The number of keys in the key-value store.
-     * @param requests Responses of this node per second.
-     * @param sessions The number of sessions.
-     * @param time When the sample was taken.
-     * @param usedBytes The bytes of live data.
-     * @param writes Log entries per second. This includes the writes through all nodes.
-     */
-    public record ActivitySample(double errors, long keys, double requests, long sessions, Instant time,
-            long usedBytes, double writes) implements JsonResponse {
+    /** One node's activity since the previous sample, and the size of its state. */
+    public static final class ActivitySample implements JsonResponse {
+        private final double errors;
+        private final long keys;
+        private final double requests;
+        private final long sessions;
+        private final Instant time;
+        private final long usedBytes;
+        private final double writes;
+
+        private ActivitySample(Fields in) {
+            this.errors = in.required("errors", Fields.DOUBLE);
+            this.keys = in.required("keys", Fields.LONG);
+            this.requests = in.required("requests", Fields.DOUBLE);
+            this.sessions = in.required("sessions", Fields.LONG);
+            this.time = in.required("time", Fields.INSTANT);
+            this.usedBytes = in.required("used_bytes", Fields.LONG);
+            this.writes = in.required("writes", Fields.DOUBLE);
+        }
+
         public static ActivitySample fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ActivitySample(in.required("errors", Fields.DOUBLE), in.required("keys", Fields.LONG),
-                    in.required("requests", Fields.DOUBLE), in.required("sessions", Fields.LONG),
-                    in.required("time", Fields.INSTANT), in.required("used_bytes", Fields.LONG),
-                    in.required("writes", Fields.DOUBLE));
+            return new ActivitySample(in);
         }
+
+        /** Responses of this node with a 5xx status per second. */
+        public double errors() { return errors; }
+
+        /** The number of keys in the key-value store. */
+        public long keys() { return keys; }
+
+        /** Responses of this node per second. */
+        public double requests() { return requests; }
+
+        /** The number of sessions. */
+        public long sessions() { return sessions; }
+
+        /** When the sample was taken. */
+        public Instant time() { return time; }
+
+        /** The bytes of live data. */
+        public long usedBytes() { return usedBytes; }
+
+        /** Log entries per second. This includes the writes through all nodes. */
+        public double writes() { return writes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("errors", errors(), "keys", keys(), "requests", requests(),
                     "sessions", sessions(), "time", time(), "used_bytes", usedBytes(), "writes", writes());
+        }
+
+        @Override public String toString() {
+            return "ActivitySample[" + String.join(", ", "errors=" + errors(), "keys=" + keys(),
+                    "requests=" + requests(), "sessions=" + sessions(), "time=" + time(),
+                    "usedBytes=" + usedBytes(), "writes=" + writes()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * An item attached to a session other than a key or claim: a service instance, group membership or
      * delivery.
-     * @param family The resource type, such as <code>locks</code> or <code>kv</code>.
-     * @param name The object's name.
-     * @param state The item's state, which depends on the resource type: <code>attached</code>,
-     * <code>joined</code> or <code>delivered</code>.
-     * @param item The part of the object, if any: the ID of a service instance, group member or message.
      */
-    public record Attached(String family, String name, String state, @Nullable String item) implements JsonResponse {
+    public static final class Attached implements JsonResponse {
+        private final String family;
+        private final String name;
+        private final String state;
+        private final @Nullable String item;
+
+        private Attached(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.name = in.required("name", Fields.STRING);
+            this.state = in.required("state", Fields.STRING);
+            this.item = in.optional("item", Fields.STRING);
+        }
+
         public static Attached fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Attached(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
-                    in.required("state", Fields.STRING), in.optional("item", Fields.STRING));
+            return new Attached(in);
         }
+
+        /** The resource type, such as <code>locks</code> or <code>kv</code>. */
+        public String family() { return family; }
+
+        /** The object's name. */
+        public String name() { return name; }
+
+        /**
+         * The item's state, which depends on the resource type: <code>attached</code>, <code>joined</code> or
+         * <code>delivered</code>.
+         */
+        public String state() { return state; }
+
+        /** The part of the object, if any: the ID of a service instance, group member or message. */
+        public @Nullable String item() { return item; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "state", state(), "item", item());
         }
-    }
 
-    /**
-     * Something that needs an operator's attention.
-     * @param kind What it is about, such as <code>no_leader</code>, <code>member_down</code>,
-     * <code>quota</code>, <code>rejected_requests</code>, <code>no_healthy_instance</code>,
-     * <code>no_consumer</code>, <code>waiters</code> or <code>dead_letters</code>. The manual's page
-     * <code>reference/attention</code> lists all kinds. Newer servers may add some.
-     * @param message Full sentences that state what is wrong and what to do. Names and commands are in
-     * backticks.
-     * @param severity How urgent it is. Known values: <code>critical</code>, <code>warning</code>.
-     * @param family The resource type, if it is about objects.
-     * @param name The name of the object, member or token, if it is about exactly one. For a session, it is
-     * the ID.
-     */
-    public record AttentionItem(String kind, String message, String severity, @Nullable String family,
-            @Nullable String name) implements JsonResponse {
-        public static AttentionItem fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new AttentionItem(in.required("kind", Fields.STRING),
-                    in.required("message", Fields.STRING), in.required("severity", Fields.STRING),
-                    in.optional("family", Fields.STRING), in.optional("name", Fields.STRING));
-            DISMISSIBLE.set(decoded, in.flag("dismissible"));
-            LOST.set(decoded, in.optional("lost", Fields.LONG));
-            SINCE.set(decoded, in.optional("since", Fields.INSTANT));
-            SUBSCRIPTION.set(decoded, in.optional("subscription", Fields.STRING));
-            return decoded;
+        @Override public String toString() {
+            return "Attached[" + String.join(", ", "family=" + family(), "name=" + name(), "state=" + state(),
+                    "item=" + item()) + "]";
         }
 
-        private static final AddedField<Boolean> DISMISSIBLE = new AddedField<>(false);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** Something that needs an operator's attention. */
+    public static final class AttentionItem implements JsonResponse {
+        private final String kind;
+        private final String message;
+        private final String severity;
+        private final boolean dismissible;
+        private final @Nullable String family;
+        private final @Nullable Long lost;
+        private final @Nullable String name;
+        private final @Nullable Instant since;
+        private final @Nullable String subscription;
+
+        private AttentionItem(Fields in) {
+            this.kind = in.required("kind", Fields.STRING);
+            this.message = in.required("message", Fields.STRING);
+            this.severity = in.required("severity", Fields.STRING);
+            this.dismissible = in.flag("dismissible");
+            this.family = in.optional("family", Fields.STRING);
+            this.lost = in.optional("lost", Fields.LONG);
+            this.name = in.optional("name", Fields.STRING);
+            this.since = in.optional("since", Fields.INSTANT);
+            this.subscription = in.optional("subscription", Fields.STRING);
+        }
+
+        public static AttentionItem fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new AttentionItem(in);
+        }
 
         /**
-         * True if <code>POST /v1/attention/dismiss</code> ends the problem. Otherwise absent.
-         * It is not a component of this record.
+         * What it is about, such as <code>no_leader</code>, <code>member_down</code>, <code>quota</code>,
+         * <code>rejected_requests</code>, <code>no_healthy_instance</code>, <code>no_consumer</code>,
+         * <code>waiters</code> or <code>dead_letters</code>. The manual's page <code>reference/attention</code>
+         * lists all kinds. Newer servers may add some.
          */
-        public boolean dismissible() { return DISMISSIBLE.get(this); }
+        public String kind() { return kind; }
 
-        private static final AddedField<@Nullable Long> LOST = new AddedField<>(null);
+        /** Full sentences that state what is wrong and what to do. Names and commands are in backticks. */
+        public String message() { return message; }
 
-        /**
-         * The number of messages that were lost since the problem began. Absent if it is unknown.
-         * It is not a component of this record.
-         */
-        public @Nullable Long lost() { return LOST.get(this); }
+        /** How urgent it is. Known values: <code>critical</code>, <code>warning</code>. */
+        public String severity() { return severity; }
 
-        private static final AddedField<@Nullable Instant> SINCE = new AddedField<>(null);
+        /** True if <code>POST /v1/attention/dismiss</code> ends the problem. Otherwise absent. */
+        public boolean dismissible() { return dismissible; }
 
-        /**
-         * When the problem began, or the oldest affected work arrived. Absent if that is unknown.
-         * It is not a component of this record.
-         */
-        public @Nullable Instant since() { return SINCE.get(this); }
+        /** The resource type, if it is about objects. */
+        public @Nullable String family() { return family; }
 
-        private static final AddedField<@Nullable String> SUBSCRIPTION = new AddedField<>(null);
+        /** The number of messages that were lost since the problem began. Absent if it is unknown. */
+        public @Nullable Long lost() { return lost; }
 
-        /**
-         * The name of the subscription, if it is about a subscription's lost messages.
-         * It is not a component of this record.
-         */
-        public @Nullable String subscription() { return SUBSCRIPTION.get(this); }
+        /** The name of the object, member or token, if it is about exactly one. For a session, it is the ID. */
+        public @Nullable String name() { return name; }
+
+        /** When the problem began, or the oldest affected work arrived. Absent if that is unknown. */
+        public @Nullable Instant since() { return since; }
+
+        /** The name of the subscription, if it is about a subscription's lost messages. */
+        public @Nullable String subscription() { return subscription; }
 
         @Override public Map<String, Object> toJson() {
-            return Trees.object("kind", kind(), "message", message(), "severity", severity(), "family", family(),
-                    "name", name(), "dismissible", dismissible(), "lost", lost(), "since", since(),
-                    "subscription", subscription());
+            return Trees.object("kind", kind(), "message", message(), "severity", severity(),
+                    "dismissible", dismissible(), "family", family(), "lost", lost(), "name", name(),
+                    "since", since(), "subscription", subscription());
         }
 
         @Override public String toString() {
             return "AttentionItem[" + String.join(", ", "kind=" + kind(), "message=" + message(),
-                    "severity=" + severity(), "family=" + family(), "name=" + name(),
-                    "dismissible=" + dismissible(), "lost=" + lost(), "since=" + since(),
-                    "subscription=" + subscription()) + "]";
+                    "severity=" + severity(), "dismissible=" + dismissible(), "family=" + family(),
+                    "lost=" + lost(), "name=" + name(), "since=" + since(), "subscription=" + subscription()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * Response of <code>GET /v1/attention</code>: the problems of one object, or of the objects under a
      * prefix.
-     * @param complete Whether all objects were examined. If not, use a longer prefix, or the summary, which
-     * examines all.
-     * @param items The 100 worst problems, ranked by harm and then by age.
-     * @param revision The revision at which the objects were read.
-     * @param scanned The number of objects that were examined.
-     * @param total The number of all problems that were found.
      */
-    public record AttentionList(boolean complete, List<AttentionItem> items, long revision, long scanned,
-            long total) implements JsonResponse {
+    public static final class AttentionList implements JsonResponse {
+        private final boolean complete;
+        private final List<AttentionItem> items;
+        private final long revision;
+        private final long scanned;
+        private final long total;
+
+        private AttentionList(Fields in) {
+            this.complete = in.required("complete", Fields.BOOLEAN);
+            this.items = in.list("items", Fields.struct(AttentionItem::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.scanned = in.required("scanned", Fields.LONG);
+            this.total = in.required("total", Fields.LONG);
+        }
+
         public static AttentionList fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AttentionList(in.required("complete", Fields.BOOLEAN),
-                    in.list("items", Fields.struct(AttentionItem::fromJson)),
-                    in.required("revision", Fields.LONG), in.required("scanned", Fields.LONG),
-                    in.required("total", Fields.LONG));
+            return new AttentionList(in);
         }
+
+        /** Whether all objects were examined. If not, use a longer prefix, or the summary, which examines all. */
+        public boolean complete() { return complete; }
+
+        /** The 100 worst problems, ranked by harm and then by age. */
+        public List<AttentionItem> items() { return items; }
+
+        /** The revision at which the objects were read. */
+        public long revision() { return revision; }
+
+        /** The number of objects that were examined. */
+        public long scanned() { return scanned; }
+
+        /** The number of all problems that were found. */
+        public long total() { return total; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("complete", complete(), "items", items(), "revision", revision(),
                     "scanned", scanned(), "total", total());
         }
+
+        @Override public String toString() {
+            return "AttentionList[" + String.join(", ", "complete=" + complete(), "items=" + items(),
+                    "revision=" + revision(), "scanned=" + scanned(), "total=" + total()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /v1/auth/check</code>.
-     * @param allowed Whether the principal has all the permissions that were checked.
-     * @param expired Whether the token has expired, so that it is allowed nothing.
-     * @param missing The rules to add.
-     */
-    public record AuthCheck(boolean allowed, boolean expired, List<String> missing) implements JsonResponse {
+    /** Response of <code>GET /v1/auth/check</code>. */
+    public static final class AuthCheck implements JsonResponse {
+        private final boolean allowed;
+        private final boolean expired;
+        private final List<String> missing;
+
+        private AuthCheck(Fields in) {
+            this.allowed = in.required("allowed", Fields.BOOLEAN);
+            this.expired = in.required("expired", Fields.BOOLEAN);
+            this.missing = in.list("missing", Fields.STRING);
+        }
+
         public static AuthCheck fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AuthCheck(in.required("allowed", Fields.BOOLEAN), in.required("expired", Fields.BOOLEAN),
-                    in.list("missing", Fields.STRING));
+            return new AuthCheck(in);
         }
+
+        /** Whether the principal has all the permissions that were checked. */
+        public boolean allowed() { return allowed; }
+
+        /** Whether the token has expired, so that it is allowed nothing. */
+        public boolean expired() { return expired; }
+
+        /** The rules to add. */
+        public List<String> missing() { return missing; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("allowed", allowed(), "expired", expired(), "missing", missing());
         }
+
+        @Override public String toString() {
+            return "AuthCheck[" + String.join(", ", "allowed=" + allowed(), "expired=" + expired(),
+                    "missing=" + missing()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The requests to one node that would have been rejected if authentication were enabled.
-     * @param active Whether requests are being checked: authentication is disabled and at least one role
-     * exists.
-     * @param dropped The number of older entries that the node dropped to limit its memory.
-     * @param rejections The most recent first. A client is left out once its roles have the permissions that
-     * it lacked.
-     */
-    public record AuthDryRun(boolean active, long dropped, List<AuthRejection> rejections) implements JsonResponse {
+    /** The requests to one node that would have been rejected if authentication were enabled. */
+    public static final class AuthDryRun implements JsonResponse {
+        private final boolean active;
+        private final long dropped;
+        private final List<AuthRejection> rejections;
+
+        private AuthDryRun(Fields in) {
+            this.active = in.required("active", Fields.BOOLEAN);
+            this.dropped = in.required("dropped", Fields.LONG);
+            this.rejections = in.list("rejections", Fields.struct(AuthRejection::fromJson));
+        }
+
         public static AuthDryRun fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AuthDryRun(in.required("active", Fields.BOOLEAN), in.required("dropped", Fields.LONG),
-                    in.list("rejections", Fields.struct(AuthRejection::fromJson)));
+            return new AuthDryRun(in);
         }
+
+        /** Whether requests are being checked: authentication is disabled and at least one role exists. */
+        public boolean active() { return active; }
+
+        /** The number of older entries that the node dropped to limit its memory. */
+        public long dropped() { return dropped; }
+
+        /** The most recent first. A client is left out once its roles have the permissions that it lacked. */
+        public List<AuthRejection> rejections() { return rejections; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("active", active(), "dropped", dropped(), "rejections", rejections());
         }
+
+        @Override public String toString() {
+            return "AuthDryRun[" + String.join(", ", "active=" + active(), "dropped=" + dropped(),
+                    "rejections=" + rejections()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Requests of one principal from one address that would have been rejected for one reason.
-     * @param count The number of such requests.
-     * @param lastSeen The time of the last request.
-     * @param missing Up to 8 of the rules that the principal lacks.
-     * @param principal The principal that sent the requests.
-     * @param reason Why the requests would have been rejected.
-     * @param request The route or etcd method of the last request.
-     * @param from The client's IP address.
-     */
-    public record AuthRejection(long count, Instant lastSeen, List<String> missing, String principal,
-            String reason, String request, @Nullable String from) implements JsonResponse {
+    /** Requests of one principal from one address that would have been rejected for one reason. */
+    public static final class AuthRejection implements JsonResponse {
+        private final long count;
+        private final Instant lastSeen;
+        private final List<String> missing;
+        private final String principal;
+        private final String reason;
+        private final String request;
+        private final @Nullable String from;
+
+        private AuthRejection(Fields in) {
+            this.count = in.required("count", Fields.LONG);
+            this.lastSeen = in.required("last_seen", Fields.INSTANT);
+            this.missing = in.list("missing", Fields.STRING);
+            this.principal = in.required("principal", Fields.STRING);
+            this.reason = in.required("reason", Fields.STRING);
+            this.request = in.required("request", Fields.STRING);
+            this.from = in.optional("from", Fields.STRING);
+        }
+
         public static AuthRejection fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AuthRejection(in.required("count", Fields.LONG), in.required("last_seen", Fields.INSTANT),
-                    in.list("missing", Fields.STRING), in.required("principal", Fields.STRING),
-                    in.required("reason", Fields.STRING), in.required("request", Fields.STRING),
-                    in.optional("from", Fields.STRING));
+            return new AuthRejection(in);
         }
+
+        /** The number of such requests. */
+        public long count() { return count; }
+
+        /** The time of the last request. */
+        public Instant lastSeen() { return lastSeen; }
+
+        /** Up to 8 of the rules that the principal lacks. */
+        public List<String> missing() { return missing; }
+
+        /** The principal that sent the requests. */
+        public String principal() { return principal; }
+
+        /** Why the requests would have been rejected. */
+        public String reason() { return reason; }
+
+        /** The route or etcd method of the last request. */
+        public String request() { return request; }
+
+        /** The client's IP address. */
+        public @Nullable String from() { return from; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "last_seen", lastSeen(), "missing", missing(),
                     "principal", principal(), "reason", reason(), "request", request(), "from", from());
         }
-    }
 
-    /**
-     * A role: a named set of permission rules and limits.
-     * @param allow Permission rules, such as <code>write locks/team-a.*</code>.
-     * @param limits Resource limits for the principals that have this role.
-     * @param name The role's name.
-     * @param revision The revision at which the role was last changed.
-     * @param bytes The current usage that counts toward <code>limits.bytes</code>.
-     * @param warnings Explanations of rules that are valid, but probably mistyped.
-     */
-    public record AuthRole(List<String> allow, RoleLimits limits, String name, long revision,
-            @Nullable Long bytes, List<String> warnings) implements JsonResponse {
-        public static AuthRole fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new AuthRole(in.list("allow", Fields.STRING),
-                    in.required("limits", Fields.struct(RoleLimits::fromJson)),
-                    in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.optional("bytes", Fields.LONG), in.list("warnings", Fields.STRING));
-            WRITE_RATE.set(decoded, in.optional("write_rate", Fields.LONG));
-            return decoded;
+        @Override public String toString() {
+            return "AuthRejection[" + String.join(", ", "count=" + count(), "lastSeen=" + lastSeen(),
+                    "missing=" + missing(), "principal=" + principal(), "reason=" + reason(),
+                    "request=" + request(), "from=" + from()) + "]";
         }
 
-        private static final AddedField<@Nullable Long> WRITE_RATE = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** A role: a named set of permission rules and limits. */
+    public static final class AuthRole implements JsonResponse {
+        private final List<String> allow;
+        private final RoleLimits limits;
+        private final String name;
+        private final long revision;
+        private final @Nullable Long bytes;
+        private final List<String> warnings;
+        private final @Nullable Long writeRate;
+
+        private AuthRole(Fields in) {
+            this.allow = in.list("allow", Fields.STRING);
+            this.limits = in.required("limits", Fields.struct(RoleLimits::fromJson));
+            this.name = in.required("name", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.bytes = in.optional("bytes", Fields.LONG);
+            this.warnings = in.list("warnings", Fields.STRING);
+            this.writeRate = in.optional("write_rate", Fields.LONG);
+        }
+
+        public static AuthRole fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new AuthRole(in);
+        }
+
+        /** Permission rules, such as <code>write locks/team-a.*</code>. */
+        public List<String> allow() { return allow; }
+
+        /** Resource limits for the principals that have this role. */
+        public RoleLimits limits() { return limits; }
+
+        /** The role's name. */
+        public String name() { return name; }
+
+        /** The revision at which the role was last changed. */
+        public long revision() { return revision; }
+
+        /** The current usage that counts toward <code>limits.bytes</code>. */
+        public @Nullable Long bytes() { return bytes; }
+
+        /** Explanations of rules that are valid, but probably mistyped. */
+        public List<String> warnings() { return warnings; }
 
         /**
          * Maximum bytes per second that all principals of this role together may write. Absent if there is no
          * limit.
-         * It is not a component of this record.
          */
-        public @Nullable Long writeRate() { return WRITE_RATE.get(this); }
+        public @Nullable Long writeRate() { return writeRate; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("allow", allow(), "limits", limits(), "name", name(), "revision", revision(),
@@ -352,67 +672,160 @@ public final class Model {
                     "revision=" + revision(), "bytes=" + bytes(), "warnings=" + warnings(),
                     "writeRate=" + writeRate()) + "]";
         }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page.
-     * @param revision The revision at which all pages of this list are read.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     */
-    public record AuthRolePage(List<AuthRole> items, long revision, @Nullable String nextCursor) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class AuthRolePage implements JsonResponse {
+        private final List<AuthRole> items;
+        private final long revision;
+        private final @Nullable String nextCursor;
+
+        private AuthRolePage(Fields in) {
+            this.items = in.list("items", Fields.struct(AuthRole::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static AuthRolePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AuthRolePage(in.list("items", Fields.struct(AuthRole::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+            return new AuthRolePage(in);
         }
+
+        /** The items of this page. */
+        public List<AuthRole> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
+        }
+
+        @Override public String toString() {
+            return "AuthRolePage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "nextCursor=" + nextCursor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * A permission rule. It has exactly one of <code>name</code>, <code>prefix</code> and <code>start</code>,
      * none of which is percent-encoded.
-     * @param family The resource type, such as <code>locks</code> or <code>cluster</code>, or
-     * <code>auth</code> for a rule such as <code>read backup</code>. <code>*</code> stands for all types
-     * except <code>auth</code>, but includes <code>sessions</code> and <code>cluster</code> only if
-     * <code>prefix</code> is empty.
-     * @param verbs Every verb that the rule grants. A rule with <code>admin</code> also lists all other verbs.
-     * @param end The end of that range, which is not included. Absent if the range has no end.
-     * @param name The only name that the rule matches.
-     * @param prefix The prefix of the names that the rule matches. It is empty if the rule matches all names.
-     * @param start The first key of the range that the rule matches.
      */
-    public record AuthRule(String family, List<String> verbs, @Nullable String end,
-            @Nullable String name, @Nullable String prefix, @Nullable String start) implements JsonResponse {
+    public static final class AuthRule implements JsonResponse {
+        private final String family;
+        private final List<String> verbs;
+        private final @Nullable String end;
+        private final @Nullable String name;
+        private final @Nullable String prefix;
+        private final @Nullable String start;
+
+        private AuthRule(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.verbs = in.list("verbs", Fields.STRING);
+            this.end = in.optional("end", Fields.STRING);
+            this.name = in.optional("name", Fields.STRING);
+            this.prefix = in.optional("prefix", Fields.STRING);
+            this.start = in.optional("start", Fields.STRING);
+        }
+
         public static AuthRule fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AuthRule(in.required("family", Fields.STRING), in.list("verbs", Fields.STRING),
-                    in.optional("end", Fields.STRING), in.optional("name", Fields.STRING),
-                    in.optional("prefix", Fields.STRING), in.optional("start", Fields.STRING));
+            return new AuthRule(in);
         }
+
+        /**
+         * The resource type, such as <code>locks</code> or <code>cluster</code>, or <code>auth</code> for a rule
+         * such as <code>read backup</code>. <code>*</code> stands for all types except <code>auth</code>, but
+         * includes <code>sessions</code> and <code>cluster</code> only if <code>prefix</code> is empty.
+         */
+        public String family() { return family; }
+
+        /** Every verb that the rule grants. A rule with <code>admin</code> also lists all other verbs. */
+        public List<String> verbs() { return verbs; }
+
+        /** The end of that range, which is not included. Absent if the range has no end. */
+        public @Nullable String end() { return end; }
+
+        /** The only name that the rule matches. */
+        public @Nullable String name() { return name; }
+
+        /** The prefix of the names that the rule matches. It is empty if the rule matches all names. */
+        public @Nullable String prefix() { return prefix; }
+
+        /** The first key of the range that the rule matches. */
+        public @Nullable String start() { return start; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "verbs", verbs(), "end", end(), "name", name(),
                     "prefix", prefix(), "start", start());
         }
+
+        @Override public String toString() {
+            return "AuthRule[" + String.join(", ", "family=" + family(), "verbs=" + verbs(), "end=" + end(),
+                    "name=" + name(), "prefix=" + prefix(), "start=" + start()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The cluster's authentication status.
-     * @param closed Whether authentication is enabled.
-     */
-    public record AuthStatus(boolean closed) implements JsonResponse {
+    /** The cluster's authentication status. */
+    public static final class AuthStatus implements JsonResponse {
+        private final boolean closed;
+
+        private AuthStatus(Fields in) {
+            this.closed = in.required("closed", Fields.BOOLEAN);
+        }
+
         public static AuthStatus fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AuthStatus(in.required("closed", Fields.BOOLEAN));
+            return new AuthStatus(in);
         }
+
+        /** Whether authentication is enabled. */
+        public boolean closed() { return closed; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("closed", closed());
+        }
+
+        @Override public String toString() {
+            return "AuthStatus[" + String.join(", ", "closed=" + closed()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
@@ -465,40 +878,92 @@ public final class Model {
         }
     }
 
-    /**
-     * The current state of a barrier.
-     * @param generation The generation that is gathering or has entered. Generations count up from the
-     * revision at which the barrier was created.
-     * @param inside The number of participants inside the barrier.
-     * @param kind The type of barrier. Known values: <code>gate</code>, <code>cyclic</code>,
-     * <code>double</code>.
-     * @param leaving The number of participants that have left while others are still inside.
-     * @param name The barrier's name.
-     * @param waiting The number of waiting participants.
-     * @param breaks When the generation breaks for the waiting participants. Absent if no timeout is running.
-     * @param exact For a double barrier: whether a participant that arrives after all have entered waits for
-     * the next generation.
-     * @param missing The first 100 declared members that have not arrived.
-     * @param open Whether the gate is open. Only present for a gate.
-     * @param parties The number of participants that must arrive. Absent for a gate.
-     * @param present The first 100 participants: those inside, and those waiting in order of arrival.
-     * @param timeout For a cyclic barrier: the time after the first arrival at which the generation breaks.
-     * @param ttl The barrier is deleted this long after its last use. Absent if it has no TTL.
-     */
-    public record Barrier(long generation, long inside, String kind, long leaving, String name,
-            long waiting, @Nullable Instant breaks, boolean exact, List<String> missing, boolean open,
-            @Nullable Long parties, List<Party> present, @Nullable Duration timeout,
-            @Nullable Duration ttl) implements JsonResponse {
+    /** The current state of a barrier. */
+    public static final class Barrier implements JsonResponse {
+        private final long generation;
+        private final long inside;
+        private final String kind;
+        private final long leaving;
+        private final String name;
+        private final long waiting;
+        private final @Nullable Instant breaks;
+        private final boolean exact;
+        private final List<String> missing;
+        private final boolean open;
+        private final @Nullable Long parties;
+        private final List<Party> present;
+        private final @Nullable Duration timeout;
+        private final @Nullable Duration ttl;
+
+        private Barrier(Fields in) {
+            this.generation = in.required("generation", Fields.LONG);
+            this.inside = in.required("inside", Fields.LONG);
+            this.kind = in.required("kind", Fields.STRING);
+            this.leaving = in.required("leaving", Fields.LONG);
+            this.name = in.required("name", Fields.STRING);
+            this.waiting = in.required("waiting", Fields.LONG);
+            this.breaks = in.optional("breaks", Fields.INSTANT);
+            this.exact = in.flag("exact");
+            this.missing = in.list("missing", Fields.STRING);
+            this.open = in.flag("open");
+            this.parties = in.optional("parties", Fields.LONG);
+            this.present = in.list("present", Fields.struct(Party::fromJson));
+            this.timeout = in.optional("timeout", Fields.DURATION);
+            this.ttl = in.optional("ttl", Fields.DURATION);
+        }
+
         public static Barrier fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Barrier(in.required("generation", Fields.LONG), in.required("inside", Fields.LONG),
-                    in.required("kind", Fields.STRING), in.required("leaving", Fields.LONG),
-                    in.required("name", Fields.STRING), in.required("waiting", Fields.LONG),
-                    in.optional("breaks", Fields.INSTANT), in.flag("exact"), in.list("missing", Fields.STRING),
-                    in.flag("open"), in.optional("parties", Fields.LONG),
-                    in.list("present", Fields.struct(Party::fromJson)), in.optional("timeout", Fields.DURATION),
-                    in.optional("ttl", Fields.DURATION));
+            return new Barrier(in);
         }
+
+        /**
+         * The generation that is gathering or has entered. Generations count up from the revision at which the
+         * barrier was created.
+         */
+        public long generation() { return generation; }
+
+        /** The number of participants inside the barrier. */
+        public long inside() { return inside; }
+
+        /** The type of barrier. Known values: <code>gate</code>, <code>cyclic</code>, <code>double</code>. */
+        public String kind() { return kind; }
+
+        /** The number of participants that have left while others are still inside. */
+        public long leaving() { return leaving; }
+
+        /** The barrier's name. */
+        public String name() { return name; }
+
+        /** The number of waiting participants. */
+        public long waiting() { return waiting; }
+
+        /** When the generation breaks for the waiting participants. Absent if no timeout is running. */
+        public @Nullable Instant breaks() { return breaks; }
+
+        /**
+         * For a double barrier: whether a participant that arrives after all have entered waits for the next
+         * generation.
+         */
+        public boolean exact() { return exact; }
+
+        /** The first 100 declared members that have not arrived. */
+        public List<String> missing() { return missing; }
+
+        /** Whether the gate is open. Only present for a gate. */
+        public boolean open() { return open; }
+
+        /** The number of participants that must arrive. Absent for a gate. */
+        public @Nullable Long parties() { return parties; }
+
+        /** The first 100 participants: those inside, and those waiting in order of arrival. */
+        public List<Party> present() { return present; }
+
+        /** For a cyclic barrier: the time after the first arrival at which the generation breaks. */
+        public @Nullable Duration timeout() { return timeout; }
+
+        /** The barrier is deleted this long after its last use. Absent if it has no TTL. */
+        public @Nullable Duration ttl() { return ttl; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("generation", generation(), "inside", inside(), "kind", kind(),
@@ -507,194 +972,429 @@ public final class Model {
                     "parties", parties(), "present", Trees.unlessEmpty(present()), "timeout", timeout(),
                     "ttl", ttl());
         }
+
+        @Override public String toString() {
+            return "Barrier[" + String.join(", ", "generation=" + generation(), "inside=" + inside(),
+                    "kind=" + kind(), "leaving=" + leaving(), "name=" + name(), "waiting=" + waiting(),
+                    "breaks=" + breaks(), "exact=" + exact(), "missing=" + missing(), "open=" + open(),
+                    "parties=" + parties(), "present=" + present(), "timeout=" + timeout(), "ttl=" + ttl()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record BarrierPage(List<Barrier> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class BarrierPage implements JsonResponse {
+        private final List<Barrier> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private BarrierPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Barrier::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static BarrierPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new BarrierPage(in.list("items", Fields.struct(Barrier::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new BarrierPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Barrier> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
+        }
+
+        @Override public String toString() {
+            return "BarrierPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * A holder or earlier waiter that blocks an acquire. Listed in 202 responses and in the error
      * <code>lock_held</code>.
-     * @param session The blocking session.
-     * @param since When the blocker was granted its claim or started waiting.
-     * @param mode The blocker's mode. Only present for a lock. Known values: <code>exclusive</code>,
-     * <code>shared</code>.
-     * @param owner Free-form text with which the client identified itself, if any.
-     * @param permits The blocker's number of permits. Only present for a semaphore.
-     * @param token The fencing token, if the blocker is a holder. Absent if it is a waiter further ahead in
-     * the wait queue.
-     * @param validFor Time until the session expires. Absent if unknown.
      */
-    public record Blocker(String session, Instant since, @Nullable String mode, @Nullable String owner,
-            @Nullable Long permits, @Nullable Long token, @Nullable Duration validFor) implements JsonResponse {
+    public static final class Blocker implements JsonResponse {
+        private final String session;
+        private final Instant since;
+        private final @Nullable String mode;
+        private final @Nullable String owner;
+        private final @Nullable Long permits;
+        private final @Nullable Long token;
+        private final @Nullable Duration validFor;
+
+        private Blocker(Fields in) {
+            this.session = in.required("session", Fields.STRING);
+            this.since = in.required("since", Fields.INSTANT);
+            this.mode = in.optional("mode", Fields.STRING);
+            this.owner = in.optional("owner", Fields.STRING);
+            this.permits = in.optional("permits", Fields.LONG);
+            this.token = in.optional("token", Fields.LONG);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static Blocker fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Blocker(in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
-                    in.optional("mode", Fields.STRING), in.optional("owner", Fields.STRING),
-                    in.optional("permits", Fields.LONG), in.optional("token", Fields.LONG),
-                    in.optional("valid_for", Fields.DURATION));
+            return new Blocker(in);
         }
+
+        /** The blocking session. */
+        public String session() { return session; }
+
+        /** When the blocker was granted its claim or started waiting. */
+        public Instant since() { return since; }
+
+        /** The blocker's mode. Only present for a lock. Known values: <code>exclusive</code>, <code>shared</code>. */
+        public @Nullable String mode() { return mode; }
+
+        /** Free-form text with which the client identified itself, if any. */
+        public @Nullable String owner() { return owner; }
+
+        /** The blocker's number of permits. Only present for a semaphore. */
+        public @Nullable Long permits() { return permits; }
+
+        /** The fencing token, if the blocker is a holder. Absent if it is a waiter further ahead in the wait queue. */
+        public @Nullable Long token() { return token; }
+
+        /** Time until the session expires. Absent if unknown. */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("session", session(), "since", since(), "mode", mode(), "owner", owner(),
                     "permits", permits(), "token", token(), "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "Blocker[" + String.join(", ", "session=" + session(), "since=" + since(), "mode=" + mode(),
+                    "owner=" + owner(), "permits=" + permits(), "token=" + token(), "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>DELETE /v1/locks/{name}</code>, which breaks a lock.
-     * @param broken The previous holders, at most 500. Their fencing tokens are no longer valid.
-     * @param revision The revision at which the request was applied or read.
-     * @param more True if <code>broken</code> is truncated.
-     */
-    public record Broken(List<Holder> broken, long revision, boolean more) implements JsonResponse {
+    /** Response of <code>DELETE /v1/locks/{name}</code>, which breaks a lock. */
+    public static final class Broken implements JsonResponse {
+        private final List<Holder> broken;
+        private final long revision;
+        private final boolean more;
+
+        private Broken(Fields in) {
+            this.broken = in.list("broken", Fields.struct(Holder::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.more = in.flag("more");
+        }
+
         public static Broken fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Broken(in.list("broken", Fields.struct(Holder::fromJson)),
-                    in.required("revision", Fields.LONG), in.flag("more"));
+            return new Broken(in);
         }
+
+        /** The previous holders, at most 500. Their fencing tokens are no longer valid. */
+        public List<Holder> broken() { return broken; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** True if <code>broken</code> is truncated. */
+        public boolean more() { return more; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("broken", broken(), "revision", revision(), "more", more());
         }
+
+        @Override public String toString() {
+            return "Broken[" + String.join(", ", "broken=" + broken(), "revision=" + revision(),
+                    "more=" + more()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A candidate that is waiting to become the leader.
-     * @param position The position in the wait queue. Position 1 is next.
-     * @param priority The campaign's priority, 0 to 255. Candidates with a higher priority are elected first.
-     * @param session The candidate's session.
-     * @param since When the candidate started waiting.
-     * @param owner Free-form text with which the client identified itself, if any.
-     */
-    public record Candidate(long position, long priority, String session, Instant since,
-            @Nullable String owner) implements JsonResponse {
+    /** A candidate that is waiting to become the leader. */
+    public static final class Candidate implements JsonResponse {
+        private final long position;
+        private final long priority;
+        private final String session;
+        private final Instant since;
+        private final @Nullable String owner;
+
+        private Candidate(Fields in) {
+            this.position = in.required("position", Fields.LONG);
+            this.priority = in.required("priority", Fields.LONG);
+            this.session = in.required("session", Fields.STRING);
+            this.since = in.required("since", Fields.INSTANT);
+            this.owner = in.optional("owner", Fields.STRING);
+        }
+
         public static Candidate fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Candidate(in.required("position", Fields.LONG), in.required("priority", Fields.LONG),
-                    in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
-                    in.optional("owner", Fields.STRING));
+            return new Candidate(in);
         }
+
+        /** The position in the wait queue. Position 1 is next. */
+        public long position() { return position; }
+
+        /** The campaign's priority, 0 to 255. Candidates with a higher priority are elected first. */
+        public long priority() { return priority; }
+
+        /** The candidate's session. */
+        public String session() { return session; }
+
+        /** When the candidate started waiting. */
+        public Instant since() { return since; }
+
+        /** Free-form text with which the client identified itself, if any. */
+        public @Nullable String owner() { return owner; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("position", position(), "priority", priority(), "session", session(),
                     "since", since(), "owner", owner());
         }
+
+        @Override public String toString() {
+            return "Candidate[" + String.join(", ", "position=" + position(), "priority=" + priority(),
+                    "session=" + session(), "since=" + since(), "owner=" + owner()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The objects of one resource type that have changed.
-     * @param family The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>.
-     * @param many True if more than 100 objects have changed, or a key that is not valid UTF-8 or is longer
-     * than 1,024 bytes.
-     * @param names Up to 100 names in byte order: keys for <code>kv</code>, and IDs for <code>sessions</code>.
-     * Absent if <code>many</code> is set.
-     */
-    public record ChangedNames(String family, boolean many, List<String> names) implements JsonResponse {
+    /** The objects of one resource type that have changed. */
+    public static final class ChangedNames implements JsonResponse {
+        private final String family;
+        private final boolean many;
+        private final List<String> names;
+
+        private ChangedNames(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.many = in.flag("many");
+            this.names = in.list("names", Fields.STRING);
+        }
+
         public static ChangedNames fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ChangedNames(in.required("family", Fields.STRING), in.flag("many"),
-                    in.list("names", Fields.STRING));
+            return new ChangedNames(in);
         }
+
+        /** The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>. */
+        public String family() { return family; }
+
+        /**
+         * True if more than 100 objects have changed, or a key that is not valid UTF-8 or is longer than 1,024
+         * bytes.
+         */
+        public boolean many() { return many; }
+
+        /**
+         * Up to 100 names in byte order: keys for <code>kv</code>, and IDs for <code>sessions</code>. Absent if
+         * <code>many</code> is set.
+         */
+        public List<String> names() { return names; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "many", many(), "names", Trees.unlessEmpty(names()));
         }
-    }
 
-    /**
-     * Response of <code>GET /v1/cluster</code>: the cluster's status as seen by the responding node.
-     * @param appliedIndex The last Raft log index that the responding node has applied.
-     * @param clusterId The cluster's ID.
-     * @param committedIndex The last Raft log index that the responding node knows to be committed.
-     * @param compactRevision History up to and including this revision has been compacted.
-     * @param epoch When the cluster was last restored, in seconds since 1970, or 0 if never. Fencing tokens
-     * from before the restore are rejected.
-     * @param featureLevel The active feature level: the version of the rules by which log entries are applied.
-     * @param memberId The member ID of the responding node.
-     * @param name The name of the responding node.
-     * @param revision The revision that the responding node has applied.
-     * @param role The Raft role of the responding node. Known values: <code>voter</code>,
-     * <code>learner</code>, <code>unknown</code>.
-     * @param term The current Raft term.
-     * @param version The software version of the responding node.
-     * @param holdLevel Whether the responding node was started with <code>--hold-level</code>.
-     * @param leader The member ID of the Raft leader, or null if there is none.
-     * @param newestLevel The highest feature level that the responding node supports. It becomes active once
-     * all members support it and none is started with <code>--hold-level</code>.
-     * @param settings The active cluster settings, as known to the responding node.
-     * @param stateHash The hash of the state at <code>revision</code>. All nodes have the same hash at the
-     * same revision.
-     */
-    public record Cluster(long appliedIndex, String clusterId, long committedIndex, long compactRevision,
-            long epoch, long featureLevel, String memberId, String name, long revision, String role,
-            long term, String version, boolean holdLevel, @Nullable String leader,
-            @Nullable Long newestLevel, @Nullable ClusterSettings settings, @Nullable String stateHash) implements JsonResponse {
-        public static Cluster fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Cluster(in.required("applied_index", Fields.LONG),
-                    in.required("cluster_id", Fields.STRING), in.required("committed_index", Fields.LONG),
-                    in.required("compact_revision", Fields.LONG), in.required("epoch", Fields.LONG),
-                    in.required("feature_level", Fields.LONG), in.required("member_id", Fields.STRING),
-                    in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.required("role", Fields.STRING), in.required("term", Fields.LONG),
-                    in.required("version", Fields.STRING), in.flag("hold_level"),
-                    in.optional("leader", Fields.STRING), in.optional("newest_level", Fields.LONG),
-                    in.optional("settings", Fields.struct(ClusterSettings::fromJson)),
-                    in.optional("state_hash", Fields.STRING));
-            HISTORY.set(decoded, in.optional("history", Fields.struct(HistoryStatus::fromJson)));
-            UNOPTIMIZED.set(decoded, in.flag("unoptimized"));
-            return decoded;
+        @Override public String toString() {
+            return "ChangedNames[" + String.join(", ", "family=" + family(), "many=" + many(),
+                    "names=" + names()) + "]";
         }
 
-        private static final AddedField<@Nullable HistoryStatus> HISTORY = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** Response of <code>GET /v1/cluster</code>: the cluster's status as seen by the responding node. */
+    public static final class Cluster implements JsonResponse {
+        private final long appliedIndex;
+        private final String clusterId;
+        private final long committedIndex;
+        private final long compactRevision;
+        private final long epoch;
+        private final long featureLevel;
+        private final String memberId;
+        private final String name;
+        private final long revision;
+        private final String role;
+        private final long term;
+        private final String version;
+        private final @Nullable HistoryStatus history;
+        private final boolean holdLevel;
+        private final @Nullable String leader;
+        private final @Nullable Long newestLevel;
+        private final @Nullable ClusterSettings settings;
+        private final @Nullable String stateHash;
+        private final boolean unoptimized;
+
+        private Cluster(Fields in) {
+            this.appliedIndex = in.required("applied_index", Fields.LONG);
+            this.clusterId = in.required("cluster_id", Fields.STRING);
+            this.committedIndex = in.required("committed_index", Fields.LONG);
+            this.compactRevision = in.required("compact_revision", Fields.LONG);
+            this.epoch = in.required("epoch", Fields.LONG);
+            this.featureLevel = in.required("feature_level", Fields.LONG);
+            this.memberId = in.required("member_id", Fields.STRING);
+            this.name = in.required("name", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.role = in.required("role", Fields.STRING);
+            this.term = in.required("term", Fields.LONG);
+            this.version = in.required("version", Fields.STRING);
+            this.history = in.optional("history", Fields.struct(HistoryStatus::fromJson));
+            this.holdLevel = in.flag("hold_level");
+            this.leader = in.optional("leader", Fields.STRING);
+            this.newestLevel = in.optional("newest_level", Fields.LONG);
+            this.settings = in.optional("settings", Fields.struct(ClusterSettings::fromJson));
+            this.stateHash = in.optional("state_hash", Fields.STRING);
+            this.unoptimized = in.flag("unoptimized");
+        }
+
+        public static Cluster fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Cluster(in);
+        }
+
+        /** The last Raft log index that the responding node has applied. */
+        public long appliedIndex() { return appliedIndex; }
+
+        /** The cluster's ID. */
+        public String clusterId() { return clusterId; }
+
+        /** The last Raft log index that the responding node knows to be committed. */
+        public long committedIndex() { return committedIndex; }
+
+        /** History up to and including this revision has been compacted. */
+        public long compactRevision() { return compactRevision; }
+
+        /**
+         * When the cluster was last restored, in seconds since 1970, or 0 if never. Fencing tokens from before the
+         * restore are rejected.
+         */
+        public long epoch() { return epoch; }
+
+        /** The active feature level: the version of the rules by which log entries are applied. */
+        public long featureLevel() { return featureLevel; }
+
+        /** The member ID of the responding node. */
+        public String memberId() { return memberId; }
+
+        /** The name of the responding node. */
+        public String name() { return name; }
+
+        /** The revision that the responding node has applied. */
+        public long revision() { return revision; }
+
+        /**
+         * The Raft role of the responding node. Known values: <code>voter</code>, <code>learner</code>,
+         * <code>unknown</code>.
+         */
+        public String role() { return role; }
+
+        /** The current Raft term. */
+        public long term() { return term; }
+
+        /** The software version of the responding node. */
+        public String version() { return version; }
 
         /**
          * The retained history, which starts after <code>compact_revision</code>, as stored on the responding
          * node.
-         * It is not a component of this record.
          */
-        public @Nullable HistoryStatus history() { return HISTORY.get(this); }
+        public @Nullable HistoryStatus history() { return history; }
 
-        private static final AddedField<Boolean> UNOPTIMIZED = new AddedField<>(false);
+        /** Whether the responding node was started with <code>--hold-level</code>. */
+        public boolean holdLevel() { return holdLevel; }
+
+        /** The member ID of the Raft leader, or null if there is none. */
+        public @Nullable String leader() { return leader; }
 
         /**
-         * True if the responding node is an unoptimized build, which is several times slower. Otherwise absent.
-         * It is not a component of this record.
+         * The highest feature level that the responding node supports. It becomes active once all members support
+         * it and none is started with <code>--hold-level</code>.
          */
-        public boolean unoptimized() { return UNOPTIMIZED.get(this); }
+        public @Nullable Long newestLevel() { return newestLevel; }
+
+        /** The active cluster settings, as known to the responding node. */
+        public @Nullable ClusterSettings settings() { return settings; }
+
+        /** The hash of the state at <code>revision</code>. All nodes have the same hash at the same revision. */
+        public @Nullable String stateHash() { return stateHash; }
+
+        /** True if the responding node is an unoptimized build, which is several times slower. Otherwise absent. */
+        public boolean unoptimized() { return unoptimized; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("applied_index", appliedIndex(), "cluster_id", clusterId(),
                     "committed_index", committedIndex(), "compact_revision", compactRevision(), "epoch", epoch(),
                     "feature_level", featureLevel(), "member_id", memberId(), "name", name(),
                     "revision", revision(), "role", role(), "term", term(), "version", version(),
-                    "hold_level", holdLevel(), "leader", leader(), "newest_level", newestLevel(),
-                    "settings", settings(), "state_hash", stateHash(), "history", history(),
+                    "history", history(), "hold_level", holdLevel(), "leader", leader(),
+                    "newest_level", newestLevel(), "settings", settings(), "state_hash", stateHash(),
                     "unoptimized", unoptimized());
         }
 
@@ -703,40 +1403,61 @@ public final class Model {
                     "committedIndex=" + committedIndex(), "compactRevision=" + compactRevision(),
                     "epoch=" + epoch(), "featureLevel=" + featureLevel(), "memberId=" + memberId(),
                     "name=" + name(), "revision=" + revision(), "role=" + role(), "term=" + term(),
-                    "version=" + version(), "holdLevel=" + holdLevel(), "leader=" + leader(),
-                    "newestLevel=" + newestLevel(), "settings=" + settings(), "stateHash=" + stateHash(),
-                    "history=" + history(), "unoptimized=" + unoptimized()) + "]";
+                    "version=" + version(), "history=" + history(), "holdLevel=" + holdLevel(),
+                    "leader=" + leader(), "newestLevel=" + newestLevel(), "settings=" + settings(),
+                    "stateHash=" + stateHash(), "unoptimized=" + unoptimized()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * Settings that apply to the whole cluster.
-     * @param historyAge The minimum time for which history is retained, unless <code>history_count</code> or
-     * <code>history_bytes</code> is exceeded. <code>876000h</code> means unlimited.
-     * @param historyBytes The maximum size of the retained history, in bytes. 9007199254740991 means
-     * unlimited.
-     * @param historyCount The maximum number of changes retained in history. 9007199254740991 means unlimited.
-     * @param quotaBytes The storage quota, in bytes of live data. Above it, writes that add data are rejected.
-     */
-    public record ClusterSettings(Duration historyAge, long historyBytes, long historyCount,
-            long quotaBytes) implements JsonResponse {
-        public static ClusterSettings fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new ClusterSettings(in.required("history_age", Fields.DURATION),
-                    in.required("history_bytes", Fields.LONG), in.required("history_count", Fields.LONG),
-                    in.required("quota_bytes", Fields.LONG));
-            HISTORY_MEMORY_BYTES.set(decoded, in.optional("history_memory_bytes", Fields.LONG));
-            return decoded;
+    /** Settings that apply to the whole cluster. */
+    public static final class ClusterSettings implements JsonResponse {
+        private final Duration historyAge;
+        private final long historyBytes;
+        private final long historyCount;
+        private final long quotaBytes;
+        private final @Nullable Long historyMemoryBytes;
+
+        private ClusterSettings(Fields in) {
+            this.historyAge = in.required("history_age", Fields.DURATION);
+            this.historyBytes = in.required("history_bytes", Fields.LONG);
+            this.historyCount = in.required("history_count", Fields.LONG);
+            this.quotaBytes = in.required("quota_bytes", Fields.LONG);
+            this.historyMemoryBytes = in.optional("history_memory_bytes", Fields.LONG);
         }
 
-        private static final AddedField<@Nullable Long> HISTORY_MEMORY_BYTES = new AddedField<>(null);
+        public static ClusterSettings fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ClusterSettings(in);
+        }
+
+        /**
+         * The minimum time for which history is retained, unless <code>history_count</code> or
+         * <code>history_bytes</code> is exceeded. <code>876000h</code> means unlimited.
+         */
+        public Duration historyAge() { return historyAge; }
+
+        /** The maximum size of the retained history, in bytes. 9007199254740991 means unlimited. */
+        public long historyBytes() { return historyBytes; }
+
+        /** The maximum number of changes retained in history. 9007199254740991 means unlimited. */
+        public long historyCount() { return historyCount; }
+
+        /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
+        public long quotaBytes() { return quotaBytes; }
 
         /**
          * The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
          * Absent below feature level 8, where all history is in memory.
-         * It is not a component of this record.
          */
-        public @Nullable Long historyMemoryBytes() { return HISTORY_MEMORY_BYTES.get(this); }
+        public @Nullable Long historyMemoryBytes() { return historyMemoryBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("history_age", historyAge(), "history_bytes", historyBytes(),
@@ -749,118 +1470,257 @@ public final class Model {
                     "historyBytes=" + historyBytes(), "historyCount=" + historyCount(),
                     "quotaBytes=" + quotaBytes(), "historyMemoryBytes=" + historyMemoryBytes()) + "]";
         }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to adding to, setting or deleting a counter.
-     * @param previous The value before the request. After <code>add?delta=100</code>, the numbers from
-     * <code>previous + 1</code> to <code>value</code> are reserved for the caller.
-     * @param revision The revision at which the request was applied or read.
-     * @param value The value after the request.
-     */
-    public record Counted(long previous, long revision, long value) implements JsonResponse {
+    /** Response to adding to, setting or deleting a counter. */
+    public static final class Counted implements JsonResponse {
+        private final long previous;
+        private final long revision;
+        private final long value;
+
+        private Counted(Fields in) {
+            this.previous = in.required("previous", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+            this.value = in.required("value", Fields.LONG);
+        }
+
         public static Counted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Counted(in.required("previous", Fields.LONG), in.required("revision", Fields.LONG),
-                    in.required("value", Fields.LONG));
+            return new Counted(in);
         }
+
+        /**
+         * The value before the request. After <code>add?delta=100</code>, the numbers from <code>previous +
+         * 1</code> to <code>value</code> are reserved for the caller.
+         */
+        public long previous() { return previous; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The value after the request. */
+        public long value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("previous", previous(), "revision", revision(), "value", value());
         }
+
+        @Override public String toString() {
+            return "Counted[" + String.join(", ", "previous=" + previous(), "revision=" + revision(),
+                    "value=" + value()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>count_down</code>.
-     * @param count The initial count.
-     * @param counted False if this ID had already counted down, or the latch was already open.
-     * @param left The number of count-downs remaining.
-     * @param revision The revision at which the request was applied or read.
-     */
-    public record CountedDown(long count, boolean counted, long left, long revision) implements JsonResponse {
+    /** Response of <code>count_down</code>. */
+    public static final class CountedDown implements JsonResponse {
+        private final long count;
+        private final boolean counted;
+        private final long left;
+        private final long revision;
+
+        private CountedDown(Fields in) {
+            this.count = in.required("count", Fields.LONG);
+            this.counted = in.required("counted", Fields.BOOLEAN);
+            this.left = in.required("left", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+        }
+
         public static CountedDown fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new CountedDown(in.required("count", Fields.LONG), in.required("counted", Fields.BOOLEAN),
-                    in.required("left", Fields.LONG), in.required("revision", Fields.LONG));
+            return new CountedDown(in);
         }
+
+        /** The initial count. */
+        public long count() { return count; }
+
+        /** False if this ID had already counted down, or the latch was already open. */
+        public boolean counted() { return counted; }
+
+        /** The number of count-downs remaining. */
+        public long left() { return left; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "counted", counted(), "left", left(), "revision", revision());
         }
+
+        @Override public String toString() {
+            return "CountedDown[" + String.join(", ", "count=" + count(), "counted=" + counted(),
+                    "left=" + left(), "revision=" + revision()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /v1/counters/{name}</code>. A counter that was never written has the value 0.
-     * @param modRevision The revision of the last change, for use with <code>if_match</code>. It is 0 if the
-     * counter was never written.
-     * @param name The counter's name.
-     * @param value The current value, within ±(2^53 - 1).
-     */
-    public record Counter(long modRevision, String name, long value) implements JsonResponse {
+    /** Response of <code>GET /v1/counters/{name}</code>. A counter that was never written has the value 0. */
+    public static final class Counter implements JsonResponse {
+        private final long modRevision;
+        private final String name;
+        private final long value;
+
+        private Counter(Fields in) {
+            this.modRevision = in.required("mod_revision", Fields.LONG);
+            this.name = in.required("name", Fields.STRING);
+            this.value = in.required("value", Fields.LONG);
+        }
+
         public static Counter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Counter(in.required("mod_revision", Fields.LONG), in.required("name", Fields.STRING),
-                    in.required("value", Fields.LONG));
+            return new Counter(in);
         }
+
+        /**
+         * The revision of the last change, for use with <code>if_match</code>. It is 0 if the counter was never
+         * written.
+         */
+        public long modRevision() { return modRevision; }
+
+        /** The counter's name. */
+        public String name() { return name; }
+
+        /** The current value, within ±(2^53 - 1). */
+        public long value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("mod_revision", modRevision(), "name", name(), "value", value());
         }
+
+        @Override public String toString() {
+            return "Counter[" + String.join(", ", "modRevision=" + modRevision(), "name=" + name(),
+                    "value=" + value()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record CounterPage(List<Counter> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class CounterPage implements JsonResponse {
+        private final List<Counter> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private CounterPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Counter::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static CounterPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new CounterPage(in.list("items", Fields.struct(Counter::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new CounterPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Counter> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
-    }
 
-    /**
-     * Response to deleting a key or a range of keys.
-     * @param deleted The number of keys deleted. It is always 1 if the caller lacks permission to read the
-     * key.
-     * @param revision The revision at which the request was applied or read.
-     * @param previous The deleted entry. Only present when a single key is deleted with
-     * <code>return=previous</code>.
-     */
-    public record Deleted(long deleted, long revision, @Nullable Entry previous) implements JsonResponse {
-        public static Deleted fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Deleted(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
-                    in.optional("previous", Fields.struct(Entry::fromJson)));
-            REMAINING.set(decoded, in.optional("remaining", Fields.LONG));
-            return decoded;
+        @Override public String toString() {
+            return "CounterPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
         }
 
-        private static final AddedField<@Nullable Long> REMAINING = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** Response to deleting a key or a range of keys. */
+    public static final class Deleted implements JsonResponse {
+        private final long deleted;
+        private final long revision;
+        private final @Nullable Entry previous;
+        private final @Nullable Long remaining;
+
+        private Deleted(Fields in) {
+            this.deleted = in.required("deleted", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+            this.previous = in.optional("previous", Fields.struct(Entry::fromJson));
+            this.remaining = in.optional("remaining", Fields.LONG);
+        }
+
+        public static Deleted fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Deleted(in);
+        }
+
+        /** The number of keys deleted. It is always 1 if the caller lacks permission to read the key. */
+        public long deleted() { return deleted; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The deleted entry. Only present when a single key is deleted with <code>return=previous</code>. */
+        public @Nullable Entry previous() { return previous; }
 
         /**
          * After a cancellation, the number of messages with the <code>dedup_id</code> that are left and may still
          * run. They are in flight, or beyond the 1,000 that one request removes. Absent below feature level 11,
          * and for other requests.
-         * It is not a component of this record.
          */
-        public @Nullable Long remaining() { return REMAINING.get(this); }
+        public @Nullable Long remaining() { return remaining; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deleted", deleted(), "revision", revision(), "previous", previous(),
@@ -871,1342 +1731,2814 @@ public final class Model {
             return "Deleted[" + String.join(", ", "deleted=" + deleted(), "revision=" + revision(),
                     "previous=" + previous(), "remaining=" + remaining()) + "]";
         }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The fields of either Elected or Waiting.
-     * @param validFor Time until the session expires unless it is renewed, counted from when the request was
-     * sent.
-     * @param blockers The holders and earlier waiters that block this claim.
-     * @param closedUntil If present, the lock is not granted to any client before this time.
-     * @param leader The leader's session, which is the caller's.
-     * @param position The position in the wait queue. Position 1 is next.
-     * @param session The same as <code>leader</code>, under the field name that other claims use. Older
-     * servers omit it.
-     * @param token The fencing token of this term. It is greater than those of all earlier terms.
-     */
-    public record ElectedOrWaiting(Duration validFor, List<Blocker> blockers,
-            @Nullable Instant closedUntil, @Nullable String leader, @Nullable Long position,
-            @Nullable String session, @Nullable Long token) implements JsonResponse {
+    /** The fields of either Elected or Waiting. */
+    public static final class ElectedOrWaiting implements JsonResponse {
+        private final Duration validFor;
+        private final List<Blocker> blockers;
+        private final @Nullable Instant closedUntil;
+        private final @Nullable String leader;
+        private final @Nullable Long position;
+        private final @Nullable String session;
+        private final @Nullable Long token;
+
+        private ElectedOrWaiting(Fields in) {
+            this.validFor = in.required("valid_for", Fields.DURATION);
+            this.blockers = in.list("blockers", Fields.struct(Blocker::fromJson));
+            this.closedUntil = in.optional("closed_until", Fields.INSTANT);
+            this.leader = in.optional("leader", Fields.STRING);
+            this.position = in.optional("position", Fields.LONG);
+            this.session = in.optional("session", Fields.STRING);
+            this.token = in.optional("token", Fields.LONG);
+        }
+
         public static ElectedOrWaiting fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ElectedOrWaiting(in.required("valid_for", Fields.DURATION),
-                    in.list("blockers", Fields.struct(Blocker::fromJson)),
-                    in.optional("closed_until", Fields.INSTANT), in.optional("leader", Fields.STRING),
-                    in.optional("position", Fields.LONG), in.optional("session", Fields.STRING),
-                    in.optional("token", Fields.LONG));
+            return new ElectedOrWaiting(in);
         }
+
+        /** Time until the session expires unless it is renewed, counted from when the request was sent. */
+        public Duration validFor() { return validFor; }
+
+        /** The holders and earlier waiters that block this claim. */
+        public List<Blocker> blockers() { return blockers; }
+
+        /** If present, the lock is not granted to any client before this time. */
+        public @Nullable Instant closedUntil() { return closedUntil; }
+
+        /** The leader's session, which is the caller's. */
+        public @Nullable String leader() { return leader; }
+
+        /** The position in the wait queue. Position 1 is next. */
+        public @Nullable Long position() { return position; }
+
+        /** The same as <code>leader</code>, under the field name that other claims use. Older servers omit it. */
+        public @Nullable String session() { return session; }
+
+        /** The fencing token of this term. It is greater than those of all earlier terms. */
+        public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("valid_for", validFor(), "blockers", Trees.unlessEmpty(blockers()),
                     "closed_until", closedUntil(), "leader", leader(), "position", position(),
                     "session", session(), "token", token());
         }
+
+        @Override public String toString() {
+            return "ElectedOrWaiting[" + String.join(", ", "validFor=" + validFor(), "blockers=" + blockers(),
+                    "closedUntil=" + closedUntil(), "leader=" + leader(), "position=" + position(),
+                    "session=" + session(), "token=" + token()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /v1/elections/{name}</code>: the current state of an election.
-     * @param candidates The waiting candidates, in order of succession.
-     * @param name The election's name.
-     * @param leader The current leader, or null if there is none.
-     * @param waiting The total number of candidates. Only present if <code>candidates</code> is truncated.
-     */
-    public record Election(List<Candidate> candidates, String name, @Nullable Leader leader,
-            @Nullable Long waiting) implements JsonResponse {
+    /** Response of <code>GET /v1/elections/{name}</code>: the current state of an election. */
+    public static final class Election implements JsonResponse {
+        private final List<Candidate> candidates;
+        private final String name;
+        private final @Nullable Leader leader;
+        private final @Nullable Long waiting;
+
+        private Election(Fields in) {
+            this.candidates = in.list("candidates", Fields.struct(Candidate::fromJson));
+            this.name = in.required("name", Fields.STRING);
+            this.leader = in.optional("leader", Fields.struct(Leader::fromJson));
+            this.waiting = in.optional("waiting", Fields.LONG);
+        }
+
         public static Election fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Election(in.list("candidates", Fields.struct(Candidate::fromJson)),
-                    in.required("name", Fields.STRING), in.optional("leader", Fields.struct(Leader::fromJson)),
-                    in.optional("waiting", Fields.LONG));
+            return new Election(in);
         }
+
+        /** The waiting candidates, in order of succession. */
+        public List<Candidate> candidates() { return candidates; }
+
+        /** The election's name. */
+        public String name() { return name; }
+
+        /** The current leader, or null if there is none. */
+        public @Nullable Leader leader() { return leader; }
+
+        /** The total number of candidates. Only present if <code>candidates</code> is truncated. */
+        public @Nullable Long waiting() { return waiting; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("candidates", candidates(), "name", name(), "leader", leader(),
                     "waiting", waiting());
         }
+
+        @Override public String toString() {
+            return "Election[" + String.join(", ", "candidates=" + candidates(), "name=" + name(),
+                    "leader=" + leader(), "waiting=" + waiting()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record ElectionPage(List<Election> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class ElectionPage implements JsonResponse {
+        private final List<Election> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private ElectionPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Election::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static ElectionPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ElectionPage(in.list("items", Fields.struct(Election::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new ElectionPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Election> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "ElectionPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The fields of either Entered or Entering.
-     * @param id The participant's ID.
-     * @param generation The generation. It is greater than all earlier ones, so it can be used as a fencing
-     * token.
-     * @param index The participant's arrival order, starting at 0. Absent if it was requested too late to be
-     * known.
-     * @param missing Declared members that have not arrived.
-     * @param parties The number of participants that must arrive.
-     * @param position The participant's position in order of arrival, starting at 1.
-     * @param session The session that is inside the barrier. Absent for a cyclic barrier, which holds nothing
-     * after the release.
-     * @param validFor Time until <code>session</code> expires unless it is renewed. Absent if there is no
-     * session.
-     * @param waiting The number of waiting participants.
-     */
-    public record EnteredOrEntering(String id, @Nullable Long generation, @Nullable Long index,
-            List<String> missing, @Nullable Long parties, @Nullable Long position,
-            @Nullable String session, @Nullable Duration validFor, @Nullable Long waiting) implements JsonResponse {
+    /** The fields of either Entered or Entering. */
+    public static final class EnteredOrEntering implements JsonResponse {
+        private final String id;
+        private final @Nullable Long generation;
+        private final @Nullable Long index;
+        private final List<String> missing;
+        private final @Nullable Long parties;
+        private final @Nullable Long position;
+        private final @Nullable String session;
+        private final @Nullable Duration validFor;
+        private final @Nullable Long waiting;
+
+        private EnteredOrEntering(Fields in) {
+            this.id = in.required("id", Fields.STRING);
+            this.generation = in.optional("generation", Fields.LONG);
+            this.index = in.optional("index", Fields.LONG);
+            this.missing = in.list("missing", Fields.STRING);
+            this.parties = in.optional("parties", Fields.LONG);
+            this.position = in.optional("position", Fields.LONG);
+            this.session = in.optional("session", Fields.STRING);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+            this.waiting = in.optional("waiting", Fields.LONG);
+        }
+
         public static EnteredOrEntering fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new EnteredOrEntering(in.required("id", Fields.STRING),
-                    in.optional("generation", Fields.LONG), in.optional("index", Fields.LONG),
-                    in.list("missing", Fields.STRING), in.optional("parties", Fields.LONG),
-                    in.optional("position", Fields.LONG), in.optional("session", Fields.STRING),
-                    in.optional("valid_for", Fields.DURATION), in.optional("waiting", Fields.LONG));
+            return new EnteredOrEntering(in);
         }
+
+        /** The participant's ID. */
+        public String id() { return id; }
+
+        /** The generation. It is greater than all earlier ones, so it can be used as a fencing token. */
+        public @Nullable Long generation() { return generation; }
+
+        /** The participant's arrival order, starting at 0. Absent if it was requested too late to be known. */
+        public @Nullable Long index() { return index; }
+
+        /** Declared members that have not arrived. */
+        public List<String> missing() { return missing; }
+
+        /** The number of participants that must arrive. */
+        public @Nullable Long parties() { return parties; }
+
+        /** The participant's position in order of arrival, starting at 1. */
+        public @Nullable Long position() { return position; }
+
+        /**
+         * The session that is inside the barrier. Absent for a cyclic barrier, which holds nothing after the
+         * release.
+         */
+        public @Nullable String session() { return session; }
+
+        /** Time until <code>session</code> expires unless it is renewed. Absent if there is no session. */
+        public @Nullable Duration validFor() { return validFor; }
+
+        /** The number of waiting participants. */
+        public @Nullable Long waiting() { return waiting; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "generation", generation(), "index", index(),
                     "missing", Trees.unlessEmpty(missing()), "parties", parties(), "position", position(),
                     "session", session(), "valid_for", validFor(), "waiting", waiting());
         }
-    }
 
-    /**
-     * A key with its value and revisions, as returned by a read with <code>format=json</code>.
-     * @param createRevision The revision at which the key was created.
-     * @param modRevision The revision at which the key was last changed.
-     * @param version The number of writes to the key since it was created, starting at 1.
-     * @param key The key, if it is valid UTF-8.
-     * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
-     * @param session The session that the key is attached to, if any.
-     * @param size The size of the value in bytes. Only present in a list with <code>keys_only</code>.
-     * @param value The stored value and its content type.
-     */
-    public record Entry(long createRevision, long modRevision, long version, @Nullable String key,
-            byte @Nullable [] keyBytes, @Nullable String session, @Nullable Long size,
-            @Nullable Value value) implements JsonResponse {
-        public static Entry fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Entry(in.required("create_revision", Fields.LONG),
-                    in.required("mod_revision", Fields.LONG), in.required("version", Fields.LONG),
-                    in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
-                    in.optional("session", Fields.STRING), in.optional("size", Fields.LONG), in.value());
-            EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
-            return decoded;
+        @Override public String toString() {
+            return "EnteredOrEntering[" + String.join(", ", "id=" + id(), "generation=" + generation(),
+                    "index=" + index(), "missing=" + missing(), "parties=" + parties(), "position=" + position(),
+                    "session=" + session(), "validFor=" + validFor(), "waiting=" + waiting()) + "]";
         }
 
-        private static final AddedField<@Nullable Instant> EXPIRES_AT = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
 
-        /**
-         * When the key expires, if it has a deadline.
-         * It is not a component of this record.
-         */
-        public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** A key with its value and revisions, as returned by a read with <code>format=json</code>. */
+    public static final class Entry implements JsonResponse {
+        private final long createRevision;
+        private final long modRevision;
+        private final long version;
+        private final @Nullable Instant expiresAt;
+        private final @Nullable String key;
+        private final byte @Nullable [] keyBytes;
+        private final @Nullable String session;
+        private final @Nullable Long size;
+        private final @Nullable Value value;
+
+        private Entry(Fields in) {
+            this.createRevision = in.required("create_revision", Fields.LONG);
+            this.modRevision = in.required("mod_revision", Fields.LONG);
+            this.version = in.required("version", Fields.LONG);
+            this.expiresAt = in.optional("expires_at", Fields.INSTANT);
+            this.key = in.optional("key", Fields.STRING);
+            this.keyBytes = in.optional("key_base64", Fields.BYTES);
+            this.session = in.optional("session", Fields.STRING);
+            this.size = in.optional("size", Fields.LONG);
+            this.value = in.value();
+        }
+
+        public static Entry fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Entry(in);
+        }
+
+        /** The revision at which the key was created. */
+        public long createRevision() { return createRevision; }
+
+        /** The revision at which the key was last changed. */
+        public long modRevision() { return modRevision; }
+
+        /** The number of writes to the key since it was created, starting at 1. */
+        public long version() { return version; }
+
+        /** When the key expires, if it has a deadline. */
+        public @Nullable Instant expiresAt() { return expiresAt; }
+
+        /** The key, if it is valid UTF-8. */
+        public @Nullable String key() { return key; }
+
+        /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
+        public byte @Nullable [] keyBytes() { return keyBytes; }
+
+        /** The session that the key is attached to, if any. */
+        public @Nullable String session() { return session; }
+
+        /** The size of the value in bytes. Only present in a list with <code>keys_only</code>. */
+        public @Nullable Long size() { return size; }
+
+        /** The stored value and its content type. */
+        public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("create_revision", createRevision(), "mod_revision", modRevision(),
-                    "version", version(), "key", key(), "key_base64", keyBytes(), "session", session(),
-                    "size", size(), "value", value(), "expires_at", expiresAt());
+                    "version", version(), "expires_at", expiresAt(), "key", key(), "key_base64", keyBytes(),
+                    "session", session(), "size", size(), "value", value());
         }
 
         @Override public String toString() {
             return "Entry[" + String.join(", ", "createRevision=" + createRevision(),
-                    "modRevision=" + modRevision(), "version=" + version(), "key=" + key(),
-                    "keyBytes=" + keyBytes(), "session=" + session(), "size=" + size(), "value=" + value(),
-                    "expiresAt=" + expiresAt()) + "]";
+                    "modRevision=" + modRevision(), "version=" + version(), "expiresAt=" + expiresAt(),
+                    "key=" + key(), "keyBytes=" + keyBytes(), "session=" + session(), "size=" + size(),
+                    "value=" + value()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * One change to a key or to another object, such as a lock.
-     * @param family The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>.
-     * @param op The operation, which depends on the resource type. Newer servers may add operations.
-     * @param cause Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
-     * <code>session_closed</code> or <code>broken</code>; for a key at its deadline <code>expired</code>; for
-     * a removed message <code>acked</code>, <code>dead_lettered</code>, <code>expired</code>,
-     * <code>deleted</code>, <code>purged</code> or <code>redriven</code>; for a returned one
-     * <code>nacked</code> or <code>timed_out</code>. Newer servers may add causes.
-     * @param create True if the key did not exist before.
-     * @param item The affected part of the object, such as a message, service instance or group member.
-     * @param key The key, if the resource type is <code>kv</code> and the key is valid UTF-8.
-     * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
-     * @param mode The lock mode, if applicable. Known values: <code>exclusive</code>, <code>shared</code>.
-     * @param name The object's name, for all resource types except <code>kv</code>.
-     * @param owner Free-form text with which the client identified itself, if any.
-     * @param previousRevision The revision of the previous change. It is 0 or absent if the key did not exist.
-     * @param principal The user or token whose request caused the event, if authentication is enabled. It is
-     * absent on a grant or delivery that another client's request caused, such as a release.
-     * @param priority The leader's priority, in an election.
-     * @param progress The session's progress, if it reports any.
-     * @param reason Why a hold or a barrier was broken, or why a delivery failed.
-     * @param session The session that the key is attached to, or the session of the holder or waiter.
-     * @param size The size in bytes of a value that was left out.
-     * @param state The session's state, for an event about a live session. Known values: <code>active</code>,
-     * <code>expired</code>, <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
-     * @param status The status of a service instance after the event. Known values: <code>passing</code>,
-     * <code>critical</code>, <code>starting</code>, <code>warning</code>, <code>draining</code>,
-     * <code>maintenance</code>.
-     * @param token The fencing token, if the event is a grant.
-     * @param traceparent The W3C <code>traceparent</code> of the request that caused the event, if it was
-     * traced and the node still has it.
-     * @param value The stored value and its content type.
-     * @param version The number of changes to the key since it was created, including this one. It is 0 or
-     * absent for a delete.
-     */
-    public record Event(String family, String op, @Nullable String cause, boolean create,
-            @Nullable String item, @Nullable String key, byte @Nullable [] keyBytes,
-            @Nullable String mode, @Nullable String name, @Nullable String owner,
-            @Nullable Long previousRevision, @Nullable String principal, @Nullable Long priority,
-            @Nullable Progress progress, @Nullable String reason, @Nullable String session,
-            @Nullable Long size, @Nullable String state, @Nullable String status, @Nullable Long token,
-            @Nullable String traceparent, @Nullable Value value, @Nullable Long version) implements JsonResponse {
-        public static Event fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Event(in.required("family", Fields.STRING), in.required("op", Fields.STRING),
-                    in.optional("cause", Fields.STRING), in.flag("create"), in.optional("item", Fields.STRING),
-                    in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
-                    in.optional("mode", Fields.STRING), in.optional("name", Fields.STRING),
-                    in.optional("owner", Fields.STRING), in.optional("previous_revision", Fields.LONG),
-                    in.optional("principal", Fields.STRING), in.optional("priority", Fields.LONG),
-                    in.optional("progress", Fields.struct(Progress::fromJson)),
-                    in.optional("reason", Fields.STRING), in.optional("session", Fields.STRING),
-                    in.optional("size", Fields.LONG), in.optional("state", Fields.STRING),
-                    in.optional("status", Fields.STRING), in.optional("token", Fields.LONG),
-                    in.optional("traceparent", Fields.STRING), in.value(), in.optional("version", Fields.LONG));
-            EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
-            ORIGIN.set(decoded, in.optional("origin", Fields.struct(MessageOrigin::fromJson)));
-            return decoded;
+    /** One change to a key or to another object, such as a lock. */
+    public static final class Event implements JsonResponse {
+        private final String family;
+        private final String op;
+        private final @Nullable String cause;
+        private final boolean create;
+        private final @Nullable Instant expiresAt;
+        private final @Nullable String item;
+        private final @Nullable String key;
+        private final byte @Nullable [] keyBytes;
+        private final @Nullable String mode;
+        private final @Nullable String name;
+        private final @Nullable MessageOrigin origin;
+        private final @Nullable String owner;
+        private final @Nullable Long previousRevision;
+        private final @Nullable String principal;
+        private final @Nullable Long priority;
+        private final @Nullable Progress progress;
+        private final @Nullable String reason;
+        private final @Nullable String session;
+        private final @Nullable Long size;
+        private final @Nullable String state;
+        private final @Nullable String status;
+        private final @Nullable Long token;
+        private final @Nullable String traceparent;
+        private final @Nullable Value value;
+        private final @Nullable Long version;
+
+        private Event(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.op = in.required("op", Fields.STRING);
+            this.cause = in.optional("cause", Fields.STRING);
+            this.create = in.flag("create");
+            this.expiresAt = in.optional("expires_at", Fields.INSTANT);
+            this.item = in.optional("item", Fields.STRING);
+            this.key = in.optional("key", Fields.STRING);
+            this.keyBytes = in.optional("key_base64", Fields.BYTES);
+            this.mode = in.optional("mode", Fields.STRING);
+            this.name = in.optional("name", Fields.STRING);
+            this.origin = in.optional("origin", Fields.struct(MessageOrigin::fromJson));
+            this.owner = in.optional("owner", Fields.STRING);
+            this.previousRevision = in.optional("previous_revision", Fields.LONG);
+            this.principal = in.optional("principal", Fields.STRING);
+            this.priority = in.optional("priority", Fields.LONG);
+            this.progress = in.optional("progress", Fields.struct(Progress::fromJson));
+            this.reason = in.optional("reason", Fields.STRING);
+            this.session = in.optional("session", Fields.STRING);
+            this.size = in.optional("size", Fields.LONG);
+            this.state = in.optional("state", Fields.STRING);
+            this.status = in.optional("status", Fields.STRING);
+            this.token = in.optional("token", Fields.LONG);
+            this.traceparent = in.optional("traceparent", Fields.STRING);
+            this.value = in.value();
+            this.version = in.optional("version", Fields.LONG);
         }
 
-        private static final AddedField<@Nullable Instant> EXPIRES_AT = new AddedField<>(null);
+        public static Event fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Event(in);
+        }
+
+        /** The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>. */
+        public String family() { return family; }
+
+        /** The operation, which depends on the resource type. Newer servers may add operations. */
+        public String op() { return op; }
 
         /**
-         * When the written key expires, if it has a deadline.
-         * It is not a component of this record.
+         * Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
+         * <code>session_closed</code> or <code>broken</code>; for a key at its deadline <code>expired</code>; for
+         * a removed message <code>acked</code>, <code>dead_lettered</code>, <code>expired</code>,
+         * <code>deleted</code>, <code>purged</code> or <code>redriven</code>; for a returned one
+         * <code>nacked</code> or <code>timed_out</code>. Newer servers may add causes.
          */
-        public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
+        public @Nullable String cause() { return cause; }
 
-        private static final AddedField<@Nullable MessageOrigin> ORIGIN = new AddedField<>(null);
+        /** True if the key did not exist before. */
+        public boolean create() { return create; }
+
+        /** When the written key expires, if it has a deadline. */
+        public @Nullable Instant expiresAt() { return expiresAt; }
+
+        /** The affected part of the object, such as a message, service instance or group member. */
+        public @Nullable String item() { return item; }
+
+        /** The key, if the resource type is <code>kv</code> and the key is valid UTF-8. */
+        public @Nullable String key() { return key; }
+
+        /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
+        public byte @Nullable [] keyBytes() { return keyBytes; }
+
+        /** The lock mode, if applicable. Known values: <code>exclusive</code>, <code>shared</code>. */
+        public @Nullable String mode() { return mode; }
+
+        /** The object's name, for all resource types except <code>kv</code>. */
+        public @Nullable String name() { return name; }
 
         /**
          * Where a message that is <code>sent</code> or <code>removed</code> came from, if it was forwarded,
          * dead-lettered or redriven.
-         * It is not a component of this record.
          */
-        public @Nullable MessageOrigin origin() { return ORIGIN.get(this); }
+        public @Nullable MessageOrigin origin() { return origin; }
+
+        /** Free-form text with which the client identified itself, if any. */
+        public @Nullable String owner() { return owner; }
+
+        /** The revision of the previous change. It is 0 or absent if the key did not exist. */
+        public @Nullable Long previousRevision() { return previousRevision; }
+
+        /**
+         * The user or token whose request caused the event, if authentication is enabled. It is absent on a grant
+         * or delivery that another client's request caused, such as a release.
+         */
+        public @Nullable String principal() { return principal; }
+
+        /** The leader's priority, in an election. */
+        public @Nullable Long priority() { return priority; }
+
+        /** The session's progress, if it reports any. */
+        public @Nullable Progress progress() { return progress; }
+
+        /** Why a hold or a barrier was broken, or why a delivery failed. */
+        public @Nullable String reason() { return reason; }
+
+        /** The session that the key is attached to, or the session of the holder or waiter. */
+        public @Nullable String session() { return session; }
+
+        /** The size in bytes of a value that was left out. */
+        public @Nullable Long size() { return size; }
+
+        /**
+         * The session's state, for an event about a live session. Known values: <code>active</code>,
+         * <code>expired</code>, <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
+         */
+        public @Nullable String state() { return state; }
+
+        /**
+         * The status of a service instance after the event. Known values: <code>passing</code>,
+         * <code>critical</code>, <code>starting</code>, <code>warning</code>, <code>draining</code>,
+         * <code>maintenance</code>.
+         */
+        public @Nullable String status() { return status; }
+
+        /** The fencing token, if the event is a grant. */
+        public @Nullable Long token() { return token; }
+
+        /**
+         * The W3C <code>traceparent</code> of the request that caused the event, if it was traced and the node
+         * still has it.
+         */
+        public @Nullable String traceparent() { return traceparent; }
+
+        /** The stored value and its content type. */
+        public @Nullable Value value() { return value; }
+
+        /**
+         * The number of changes to the key since it was created, including this one. It is 0 or absent for a
+         * delete.
+         */
+        public @Nullable Long version() { return version; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "op", op(), "cause", cause(), "create", create(),
-                    "item", item(), "key", key(), "key_base64", keyBytes(), "mode", mode(), "name", name(),
-                    "owner", owner(), "previous_revision", previousRevision(), "principal", principal(),
-                    "priority", priority(), "progress", progress(), "reason", reason(), "session", session(),
-                    "size", size(), "state", state(), "status", status(), "token", token(),
-                    "traceparent", traceparent(), "value", value(), "version", version(),
-                    "expires_at", expiresAt(), "origin", origin());
+                    "expires_at", expiresAt(), "item", item(), "key", key(), "key_base64", keyBytes(),
+                    "mode", mode(), "name", name(), "origin", origin(), "owner", owner(),
+                    "previous_revision", previousRevision(), "principal", principal(), "priority", priority(),
+                    "progress", progress(), "reason", reason(), "session", session(), "size", size(),
+                    "state", state(), "status", status(), "token", token(), "traceparent", traceparent(),
+                    "value", value(), "version", version());
         }
 
         @Override public String toString() {
             return "Event[" + String.join(", ", "family=" + family(), "op=" + op(), "cause=" + cause(),
-                    "create=" + create(), "item=" + item(), "key=" + key(), "keyBytes=" + keyBytes(),
-                    "mode=" + mode(), "name=" + name(), "owner=" + owner(),
-                    "previousRevision=" + previousRevision(), "principal=" + principal(),
+                    "create=" + create(), "expiresAt=" + expiresAt(), "item=" + item(), "key=" + key(),
+                    "keyBytes=" + keyBytes(), "mode=" + mode(), "name=" + name(), "origin=" + origin(),
+                    "owner=" + owner(), "previousRevision=" + previousRevision(), "principal=" + principal(),
                     "priority=" + priority(), "progress=" + progress(), "reason=" + reason(),
                     "session=" + session(), "size=" + size(), "state=" + state(), "status=" + status(),
                     "token=" + token(), "traceparent=" + traceparent(), "value=" + value(),
-                    "version=" + version(), "expiresAt=" + expiresAt(), "origin=" + origin()) + "]";
+                    "version=" + version()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * The number of objects of one resource type, including those that the caller may not read.
-     * @param family The resource type, such as <code>locks</code>.
-     * @param total The number of objects.
-     * @param attention The number of objects that its list returns with <code>attention=true</code>. Absent if
-     * the list has no such filter.
-     */
-    public record FamilyCount(String family, long total, @Nullable Long attention) implements JsonResponse {
+    /** The number of objects of one resource type, including those that the caller may not read. */
+    public static final class FamilyCount implements JsonResponse {
+        private final String family;
+        private final long total;
+        private final @Nullable Long attention;
+
+        private FamilyCount(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.total = in.required("total", Fields.LONG);
+            this.attention = in.optional("attention", Fields.LONG);
+        }
+
         public static FamilyCount fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new FamilyCount(in.required("family", Fields.STRING), in.required("total", Fields.LONG),
-                    in.optional("attention", Fields.LONG));
+            return new FamilyCount(in);
         }
+
+        /** The resource type, such as <code>locks</code>. */
+        public String family() { return family; }
+
+        /** The number of objects. */
+        public long total() { return total; }
+
+        /**
+         * The number of objects that its list returns with <code>attention=true</code>. Absent if the list has no
+         * such filter.
+         */
+        public @Nullable Long attention() { return attention; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "total", total(), "attention", attention());
         }
+
+        @Override public String toString() {
+            return "FamilyCount[" + String.join(", ", "family=" + family(), "total=" + total(),
+                    "attention=" + attention()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /v1/fences/{resource}</code>. A fence that was never checked has the token 0.
-     * @param modRevision The revision at which <code>token</code> was last raised, or 0 if the fence was never
-     * checked.
-     * @param name The name of the protected resource.
-     * @param token The highest fencing token seen so far.
-     */
-    public record Fence(long modRevision, String name, long token) implements JsonResponse {
+    /** Response of <code>GET /v1/fences/{resource}</code>. A fence that was never checked has the token 0. */
+    public static final class Fence implements JsonResponse {
+        private final long modRevision;
+        private final String name;
+        private final long token;
+
+        private Fence(Fields in) {
+            this.modRevision = in.required("mod_revision", Fields.LONG);
+            this.name = in.required("name", Fields.STRING);
+            this.token = in.required("token", Fields.LONG);
+        }
+
         public static Fence fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Fence(in.required("mod_revision", Fields.LONG), in.required("name", Fields.STRING),
-                    in.required("token", Fields.LONG));
+            return new Fence(in);
         }
+
+        /** The revision at which <code>token</code> was last raised, or 0 if the fence was never checked. */
+        public long modRevision() { return modRevision; }
+
+        /** The name of the protected resource. */
+        public String name() { return name; }
+
+        /** The highest fencing token seen so far. */
+        public long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("mod_revision", modRevision(), "name", name(), "token", token());
         }
+
+        @Override public String toString() {
+            return "Fence[" + String.join(", ", "modRevision=" + modRevision(), "name=" + name(),
+                    "token=" + token()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record FencePage(List<Fence> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class FencePage implements JsonResponse {
+        private final List<Fence> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private FencePage(Fields in) {
+            this.items = in.list("items", Fields.struct(Fence::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static FencePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new FencePage(in.list("items", Fields.struct(Fence::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new FencePage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Fence> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "FencePage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to a successful fence check. Lower tokens are rejected from now on.
-     * @param revision The revision at which the request was applied or read.
-     * @param token The fencing token that was accepted.
-     * @param previous The highest token before this check. Absent if there was none.
-     */
-    public record FencePassed(long revision, long token, @Nullable Long previous) implements JsonResponse {
+    /** Response to a successful fence check. Lower tokens are rejected from now on. */
+    public static final class FencePassed implements JsonResponse {
+        private final long revision;
+        private final long token;
+        private final @Nullable Long previous;
+
+        private FencePassed(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.token = in.required("token", Fields.LONG);
+            this.previous = in.optional("previous", Fields.LONG);
+        }
+
         public static FencePassed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new FencePassed(in.required("revision", Fields.LONG), in.required("token", Fields.LONG),
-                    in.optional("previous", Fields.LONG));
+            return new FencePassed(in);
         }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The fencing token that was accepted. */
+        public long token() { return token; }
+
+        /** The highest token before this check. Absent if there was none. */
+        public @Nullable Long previous() { return previous; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "token", token(), "previous", previous());
+        }
+
+        @Override public String toString() {
+            return "FencePassed[" + String.join(", ", "revision=" + revision(), "token=" + token(),
+                    "previous=" + previous()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * A range of messages that retention removed before they were read: after <code>from</code>, up to and
      * including <code>to</code>. Positions are sequence numbers for a topic, and revisions for a pattern.
-     * @param from The last position before the gap.
-     * @param to The last position in the gap.
      */
-    public record Gap(long from, long to) implements JsonResponse {
+    public static final class Gap implements JsonResponse {
+        private final long from;
+        private final long to;
+
+        private Gap(Fields in) {
+            this.from = in.required("from", Fields.LONG);
+            this.to = in.required("to", Fields.LONG);
+        }
+
         public static Gap fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Gap(in.required("from", Fields.LONG), in.required("to", Fields.LONG));
+            return new Gap(in);
         }
+
+        /** The last position before the gap. */
+        public long from() { return from; }
+
+        /** The last position in the gap. */
+        public long to() { return to; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("from", from(), "to", to());
         }
+
+        @Override public String toString() {
+            return "Gap[" + String.join(", ", "from=" + from(), "to=" + to()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The state of a gate after <code>open</code>, <code>close</code> or <code>await</code>.
-     * @param open Whether the gate is open.
-     * @param revision The revision of the response or of the change. Pass it as <code>after</code> to be
-     * notified of every later opening.
-     */
-    public record Gate(boolean open, long revision) implements JsonResponse {
+    /** The state of a gate after <code>open</code>, <code>close</code> or <code>await</code>. */
+    public static final class Gate implements JsonResponse {
+        private final boolean open;
+        private final long revision;
+
+        private Gate(Fields in) {
+            this.open = in.required("open", Fields.BOOLEAN);
+            this.revision = in.required("revision", Fields.LONG);
+        }
+
         public static Gate fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Gate(in.required("open", Fields.BOOLEAN), in.required("revision", Fields.LONG));
+            return new Gate(in);
         }
+
+        /** Whether the gate is open. */
+        public boolean open() { return open; }
+
+        /**
+         * The revision of the response or of the change. Pass it as <code>after</code> to be notified of every
+         * later opening.
+         */
+        public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("open", open(), "revision", revision());
         }
+
+        @Override public String toString() {
+            return "Gate[" + String.join(", ", "open=" + open(), "revision=" + revision()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /v1/groups/{name}</code>. All numbers are 0 for a group without members.
-     * @param name The group's name.
-     * @param size The number of members.
-     * @param view The revision at which a member last joined or left. Two different divisions of the work
-     * never have the same view.
-     * @param members The members, sorted by ID. Absent in a list of groups.
-     */
-    public record Group(String name, long size, long view, List<GroupMember> members) implements JsonResponse {
+    /** Response of <code>GET /v1/groups/{name}</code>. All numbers are 0 for a group without members. */
+    public static final class Group implements JsonResponse {
+        private final String name;
+        private final long size;
+        private final long view;
+        private final List<GroupMember> members;
+
+        private Group(Fields in) {
+            this.name = in.required("name", Fields.STRING);
+            this.size = in.required("size", Fields.LONG);
+            this.view = in.required("view", Fields.LONG);
+            this.members = in.list("members", Fields.struct(GroupMember::fromJson));
+        }
+
         public static Group fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Group(in.required("name", Fields.STRING), in.required("size", Fields.LONG),
-                    in.required("view", Fields.LONG), in.list("members", Fields.struct(GroupMember::fromJson)));
+            return new Group(in);
         }
+
+        /** The group's name. */
+        public String name() { return name; }
+
+        /** The number of members. */
+        public long size() { return size; }
+
+        /**
+         * The revision at which a member last joined or left. Two different divisions of the work never have the
+         * same view.
+         */
+        public long view() { return view; }
+
+        /** The members, sorted by ID. Absent in a list of groups. */
+        public List<GroupMember> members() { return members; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("name", name(), "size", size(), "view", view(),
                     "members", Trees.unlessEmpty(members()));
         }
+
+        @Override public String toString() {
+            return "Group[" + String.join(", ", "name=" + name(), "size=" + size(), "view=" + view(),
+                    "members=" + members()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One member of a group.
-     * @param id The member's ID.
-     * @param session The session that the membership is attached to.
-     * @param since When the member joined.
-     * @param progress The progress that the member last reported, 0 to 100.
-     * @param slots The slots assigned to the member. Only present if the request had <code>slots=N</code>.
-     * @param value The stored value and its content type.
-     */
-    public record GroupMember(String id, String session, Instant since, @Nullable Long progress,
-            List<Long> slots, @Nullable Value value) implements JsonResponse {
+    /** One member of a group. */
+    public static final class GroupMember implements JsonResponse {
+        private final String id;
+        private final String session;
+        private final Instant since;
+        private final @Nullable Long progress;
+        private final List<Long> slots;
+        private final @Nullable Value value;
+
+        private GroupMember(Fields in) {
+            this.id = in.required("id", Fields.STRING);
+            this.session = in.required("session", Fields.STRING);
+            this.since = in.required("since", Fields.INSTANT);
+            this.progress = in.optional("progress", Fields.LONG);
+            this.slots = in.list("slots", Fields.LONG);
+            this.value = in.value();
+        }
+
         public static GroupMember fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new GroupMember(in.required("id", Fields.STRING), in.required("session", Fields.STRING),
-                    in.required("since", Fields.INSTANT), in.optional("progress", Fields.LONG),
-                    in.list("slots", Fields.LONG), in.value());
+            return new GroupMember(in);
         }
+
+        /** The member's ID. */
+        public String id() { return id; }
+
+        /** The session that the membership is attached to. */
+        public String session() { return session; }
+
+        /** When the member joined. */
+        public Instant since() { return since; }
+
+        /** The progress that the member last reported, 0 to 100. */
+        public @Nullable Long progress() { return progress; }
+
+        /** The slots assigned to the member. Only present if the request had <code>slots=N</code>. */
+        public List<Long> slots() { return slots; }
+
+        /** The stored value and its content type. */
+        public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "session", session(), "since", since(), "progress", progress(),
                     "slots", Trees.unlessEmpty(slots()), "value", value());
         }
+
+        @Override public String toString() {
+            return "GroupMember[" + String.join(", ", "id=" + id(), "session=" + session(), "since=" + since(),
+                    "progress=" + progress(), "slots=" + slots(), "value=" + value()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record GroupPage(List<Group> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class GroupPage implements JsonResponse {
+        private final List<Group> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private GroupPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Group::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static GroupPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new GroupPage(in.list("items", Fields.struct(Group::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new GroupPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Group> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "GroupPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of past events, newest first.
-     * @param compactRevision The events of this and all earlier revisions are no longer retained.
-     * @param items The matching events. A page can be short or empty and still have a
-     * <code>next_cursor</code>.
-     * @param revision The node's revision when it began to read the page.
-     * @param scanned The number of stored events that the search covered, including internal ones and those of
-     * other objects.
-     * @param nextCursor Pass this as <code>cursor</code> to continue with older events. It is absent at the
-     * beginning of the history.
-     * @param since The time of the oldest retained change, if there is one.
-     */
-    public record History(long compactRevision, List<HistoryEvent> items, long revision, long scanned,
-            @Nullable String nextCursor, @Nullable Instant since) implements JsonResponse {
+    /** One page of past events, newest first. */
+    public static final class History implements JsonResponse {
+        private final long compactRevision;
+        private final List<HistoryEvent> items;
+        private final long revision;
+        private final long scanned;
+        private final @Nullable String nextCursor;
+        private final @Nullable Instant since;
+
+        private History(Fields in) {
+            this.compactRevision = in.required("compact_revision", Fields.LONG);
+            this.items = in.list("items", Fields.struct(HistoryEvent::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.scanned = in.required("scanned", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.since = in.optional("since", Fields.INSTANT);
+        }
+
         public static History fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new History(in.required("compact_revision", Fields.LONG),
-                    in.list("items", Fields.struct(HistoryEvent::fromJson)),
-                    in.required("revision", Fields.LONG), in.required("scanned", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("since", Fields.INSTANT));
+            return new History(in);
         }
+
+        /** The events of this and all earlier revisions are no longer retained. */
+        public long compactRevision() { return compactRevision; }
+
+        /** The matching events. A page can be short or empty and still have a <code>next_cursor</code>. */
+        public List<HistoryEvent> items() { return items; }
+
+        /** The node's revision when it began to read the page. */
+        public long revision() { return revision; }
+
+        /** The number of stored events that the search covered, including internal ones and those of other objects. */
+        public long scanned() { return scanned; }
+
+        /**
+         * Pass this as <code>cursor</code> to continue with older events. It is absent at the beginning of the
+         * history.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /** The time of the oldest retained change, if there is one. */
+        public @Nullable Instant since() { return since; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("compact_revision", compactRevision(), "items", items(), "revision", revision(),
                     "scanned", scanned(), "next_cursor", nextCursor(), "since", since());
         }
+
+        @Override public String toString() {
+            return "History[" + String.join(", ", "compactRevision=" + compactRevision(), "items=" + items(),
+                    "revision=" + revision(), "scanned=" + scanned(), "nextCursor=" + nextCursor(),
+                    "since=" + since()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to a history compaction.
-     * @param compactRevision History up to and including this revision has been compacted.
-     * @param revision The revision at which the request was applied or read.
-     */
-    public record HistoryCompacted(long compactRevision, long revision) implements JsonResponse {
+    /** Response to a history compaction. */
+    public static final class HistoryCompacted implements JsonResponse {
+        private final long compactRevision;
+        private final long revision;
+
+        private HistoryCompacted(Fields in) {
+            this.compactRevision = in.required("compact_revision", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+        }
+
         public static HistoryCompacted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new HistoryCompacted(in.required("compact_revision", Fields.LONG),
-                    in.required("revision", Fields.LONG));
+            return new HistoryCompacted(in);
         }
+
+        /** History up to and including this revision has been compacted. */
+        public long compactRevision() { return compactRevision; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("compact_revision", compactRevision(), "revision", revision());
         }
-    }
 
-    /**
-     * A past event, with the <code>size</code> of a stored value instead of the value.
-     * @param family The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>.
-     * @param op The operation, which depends on the resource type. Newer servers may add operations.
-     * @param revision The revision of the change that the event is part of.
-     * @param cause Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
-     * <code>session_closed</code> or <code>broken</code>; for a key at its deadline <code>expired</code>; for
-     * a removed message <code>acked</code>, <code>dead_lettered</code>, <code>expired</code>,
-     * <code>deleted</code>, <code>purged</code> or <code>redriven</code>; for a returned one
-     * <code>nacked</code> or <code>timed_out</code>. Newer servers may add causes.
-     * @param create True if the key did not exist before.
-     * @param item The affected part of the object, such as a message, service instance or group member.
-     * @param key The key, if the resource type is <code>kv</code> and the key is valid UTF-8.
-     * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
-     * @param mode The lock mode, if applicable. Known values: <code>exclusive</code>, <code>shared</code>.
-     * @param name The object's name, for all resource types except <code>kv</code>.
-     * @param owner Free-form text with which the client identified itself, if any.
-     * @param previousRevision The revision of the previous change. It is 0 or absent if the key did not exist.
-     * @param principal The user or token whose request caused the event, if authentication is enabled. It is
-     * absent on a grant or delivery that another client's request caused, such as a release.
-     * @param priority The leader's priority, in an election.
-     * @param progress The session's progress, if it reports any.
-     * @param reason Why a hold or a barrier was broken, or why a delivery failed.
-     * @param session The session that the key is attached to, or the session of the holder or waiter.
-     * @param size The size in bytes of a value that was left out.
-     * @param state The session's state, for an event about a live session. Known values: <code>active</code>,
-     * <code>expired</code>, <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
-     * @param status The status of a service instance after the event. Known values: <code>passing</code>,
-     * <code>critical</code>, <code>starting</code>, <code>warning</code>, <code>draining</code>,
-     * <code>maintenance</code>.
-     * @param token The fencing token, if the event is a grant.
-     * @param traceparent The W3C <code>traceparent</code> of the request that caused the event, if it was
-     * traced and the node still has it.
-     * @param value A counter's new value, as a number.
-     * @param version The number of changes to the key since it was created, including this one. It is 0 or
-     * absent for a delete.
-     */
-    public record HistoryEvent(String family, String op, long revision, Instant time,
-            @Nullable String cause, boolean create, @Nullable String item, @Nullable String key,
-            byte @Nullable [] keyBytes, @Nullable String mode, @Nullable String name,
-            @Nullable String owner, @Nullable Long previousRevision, @Nullable String principal,
-            @Nullable Long priority, @Nullable Progress progress, @Nullable String reason,
-            @Nullable String session, @Nullable Long size, @Nullable String state,
-            @Nullable String status, @Nullable Long token, @Nullable String traceparent,
-            @Nullable Object value, @Nullable Long version) implements JsonResponse {
-        public static HistoryEvent fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new HistoryEvent(in.required("family", Fields.STRING),
-                    in.required("op", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.required("time", Fields.INSTANT), in.optional("cause", Fields.STRING), in.flag("create"),
-                    in.optional("item", Fields.STRING), in.optional("key", Fields.STRING),
-                    in.optional("key_base64", Fields.BYTES), in.optional("mode", Fields.STRING),
-                    in.optional("name", Fields.STRING), in.optional("owner", Fields.STRING),
-                    in.optional("previous_revision", Fields.LONG), in.optional("principal", Fields.STRING),
-                    in.optional("priority", Fields.LONG),
-                    in.optional("progress", Fields.struct(Progress::fromJson)),
-                    in.optional("reason", Fields.STRING), in.optional("session", Fields.STRING),
-                    in.optional("size", Fields.LONG), in.optional("state", Fields.STRING),
-                    in.optional("status", Fields.STRING), in.optional("token", Fields.LONG),
-                    in.optional("traceparent", Fields.STRING), in.optional("value", Fields.ANY),
-                    in.optional("version", Fields.LONG));
-            EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
-            ORIGIN.set(decoded, in.optional("origin", Fields.struct(MessageOrigin::fromJson)));
-            return decoded;
+        @Override public String toString() {
+            return "HistoryCompacted[" + String.join(", ", "compactRevision=" + compactRevision(),
+                    "revision=" + revision()) + "]";
         }
 
-        private static final AddedField<@Nullable Instant> EXPIRES_AT = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** A past event, with the <code>size</code> of a stored value instead of the value. */
+    public static final class HistoryEvent implements JsonResponse {
+        private final String family;
+        private final String op;
+        private final long revision;
+        private final Instant time;
+        private final @Nullable String cause;
+        private final boolean create;
+        private final @Nullable Instant expiresAt;
+        private final @Nullable String item;
+        private final @Nullable String key;
+        private final byte @Nullable [] keyBytes;
+        private final @Nullable String mode;
+        private final @Nullable String name;
+        private final @Nullable MessageOrigin origin;
+        private final @Nullable String owner;
+        private final @Nullable Long previousRevision;
+        private final @Nullable String principal;
+        private final @Nullable Long priority;
+        private final @Nullable Progress progress;
+        private final @Nullable String reason;
+        private final @Nullable String session;
+        private final @Nullable Long size;
+        private final @Nullable String state;
+        private final @Nullable String status;
+        private final @Nullable Long token;
+        private final @Nullable String traceparent;
+        private final @Nullable Object value;
+        private final @Nullable Long version;
+
+        private HistoryEvent(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.op = in.required("op", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.time = in.required("time", Fields.INSTANT);
+            this.cause = in.optional("cause", Fields.STRING);
+            this.create = in.flag("create");
+            this.expiresAt = in.optional("expires_at", Fields.INSTANT);
+            this.item = in.optional("item", Fields.STRING);
+            this.key = in.optional("key", Fields.STRING);
+            this.keyBytes = in.optional("key_base64", Fields.BYTES);
+            this.mode = in.optional("mode", Fields.STRING);
+            this.name = in.optional("name", Fields.STRING);
+            this.origin = in.optional("origin", Fields.struct(MessageOrigin::fromJson));
+            this.owner = in.optional("owner", Fields.STRING);
+            this.previousRevision = in.optional("previous_revision", Fields.LONG);
+            this.principal = in.optional("principal", Fields.STRING);
+            this.priority = in.optional("priority", Fields.LONG);
+            this.progress = in.optional("progress", Fields.struct(Progress::fromJson));
+            this.reason = in.optional("reason", Fields.STRING);
+            this.session = in.optional("session", Fields.STRING);
+            this.size = in.optional("size", Fields.LONG);
+            this.state = in.optional("state", Fields.STRING);
+            this.status = in.optional("status", Fields.STRING);
+            this.token = in.optional("token", Fields.LONG);
+            this.traceparent = in.optional("traceparent", Fields.STRING);
+            this.value = in.optional("value", Fields.ANY);
+            this.version = in.optional("version", Fields.LONG);
+        }
+
+        public static HistoryEvent fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new HistoryEvent(in);
+        }
+
+        /** The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>. */
+        public String family() { return family; }
+
+        /** The operation, which depends on the resource type. Newer servers may add operations. */
+        public String op() { return op; }
+
+        /** The revision of the change that the event is part of. */
+        public long revision() { return revision; }
+
+        public Instant time() { return time; }
 
         /**
-         * When the written key expires, if it has a deadline.
-         * It is not a component of this record.
+         * Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
+         * <code>session_closed</code> or <code>broken</code>; for a key at its deadline <code>expired</code>; for
+         * a removed message <code>acked</code>, <code>dead_lettered</code>, <code>expired</code>,
+         * <code>deleted</code>, <code>purged</code> or <code>redriven</code>; for a returned one
+         * <code>nacked</code> or <code>timed_out</code>. Newer servers may add causes.
          */
-        public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
+        public @Nullable String cause() { return cause; }
 
-        private static final AddedField<@Nullable MessageOrigin> ORIGIN = new AddedField<>(null);
+        /** True if the key did not exist before. */
+        public boolean create() { return create; }
+
+        /** When the written key expires, if it has a deadline. */
+        public @Nullable Instant expiresAt() { return expiresAt; }
+
+        /** The affected part of the object, such as a message, service instance or group member. */
+        public @Nullable String item() { return item; }
+
+        /** The key, if the resource type is <code>kv</code> and the key is valid UTF-8. */
+        public @Nullable String key() { return key; }
+
+        /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
+        public byte @Nullable [] keyBytes() { return keyBytes; }
+
+        /** The lock mode, if applicable. Known values: <code>exclusive</code>, <code>shared</code>. */
+        public @Nullable String mode() { return mode; }
+
+        /** The object's name, for all resource types except <code>kv</code>. */
+        public @Nullable String name() { return name; }
 
         /**
          * Where a message that is <code>sent</code> or <code>removed</code> came from, if it was forwarded,
          * dead-lettered or redriven.
-         * It is not a component of this record.
          */
-        public @Nullable MessageOrigin origin() { return ORIGIN.get(this); }
+        public @Nullable MessageOrigin origin() { return origin; }
+
+        /** Free-form text with which the client identified itself, if any. */
+        public @Nullable String owner() { return owner; }
+
+        /** The revision of the previous change. It is 0 or absent if the key did not exist. */
+        public @Nullable Long previousRevision() { return previousRevision; }
+
+        /**
+         * The user or token whose request caused the event, if authentication is enabled. It is absent on a grant
+         * or delivery that another client's request caused, such as a release.
+         */
+        public @Nullable String principal() { return principal; }
+
+        /** The leader's priority, in an election. */
+        public @Nullable Long priority() { return priority; }
+
+        /** The session's progress, if it reports any. */
+        public @Nullable Progress progress() { return progress; }
+
+        /** Why a hold or a barrier was broken, or why a delivery failed. */
+        public @Nullable String reason() { return reason; }
+
+        /** The session that the key is attached to, or the session of the holder or waiter. */
+        public @Nullable String session() { return session; }
+
+        /** The size in bytes of a value that was left out. */
+        public @Nullable Long size() { return size; }
+
+        /**
+         * The session's state, for an event about a live session. Known values: <code>active</code>,
+         * <code>expired</code>, <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
+         */
+        public @Nullable String state() { return state; }
+
+        /**
+         * The status of a service instance after the event. Known values: <code>passing</code>,
+         * <code>critical</code>, <code>starting</code>, <code>warning</code>, <code>draining</code>,
+         * <code>maintenance</code>.
+         */
+        public @Nullable String status() { return status; }
+
+        /** The fencing token, if the event is a grant. */
+        public @Nullable Long token() { return token; }
+
+        /**
+         * The W3C <code>traceparent</code> of the request that caused the event, if it was traced and the node
+         * still has it.
+         */
+        public @Nullable String traceparent() { return traceparent; }
+
+        /** A counter's new value, as a number. */
+        public @Nullable Object value() { return value; }
+
+        /**
+         * The number of changes to the key since it was created, including this one. It is 0 or absent for a
+         * delete.
+         */
+        public @Nullable Long version() { return version; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "op", op(), "revision", revision(), "time", time(),
-                    "cause", cause(), "create", create(), "item", item(), "key", key(), "key_base64", keyBytes(),
-                    "mode", mode(), "name", name(), "owner", owner(), "previous_revision", previousRevision(),
-                    "principal", principal(), "priority", priority(), "progress", progress(), "reason", reason(),
-                    "session", session(), "size", size(), "state", state(), "status", status(), "token", token(),
-                    "traceparent", traceparent(), "value", value(), "version", version(),
-                    "expires_at", expiresAt(), "origin", origin());
+                    "cause", cause(), "create", create(), "expires_at", expiresAt(), "item", item(),
+                    "key", key(), "key_base64", keyBytes(), "mode", mode(), "name", name(), "origin", origin(),
+                    "owner", owner(), "previous_revision", previousRevision(), "principal", principal(),
+                    "priority", priority(), "progress", progress(), "reason", reason(), "session", session(),
+                    "size", size(), "state", state(), "status", status(), "token", token(),
+                    "traceparent", traceparent(), "value", value(), "version", version());
         }
 
         @Override public String toString() {
             return "HistoryEvent[" + String.join(", ", "family=" + family(), "op=" + op(),
                     "revision=" + revision(), "time=" + time(), "cause=" + cause(), "create=" + create(),
-                    "item=" + item(), "key=" + key(), "keyBytes=" + keyBytes(), "mode=" + mode(),
-                    "name=" + name(), "owner=" + owner(), "previousRevision=" + previousRevision(),
-                    "principal=" + principal(), "priority=" + priority(), "progress=" + progress(),
-                    "reason=" + reason(), "session=" + session(), "size=" + size(), "state=" + state(),
-                    "status=" + status(), "token=" + token(), "traceparent=" + traceparent(), "value=" + value(),
-                    "version=" + version(), "expiresAt=" + expiresAt(), "origin=" + origin()) + "]";
+                    "expiresAt=" + expiresAt(), "item=" + item(), "key=" + key(), "keyBytes=" + keyBytes(),
+                    "mode=" + mode(), "name=" + name(), "origin=" + origin(), "owner=" + owner(),
+                    "previousRevision=" + previousRevision(), "principal=" + principal(),
+                    "priority=" + priority(), "progress=" + progress(), "reason=" + reason(),
+                    "session=" + session(), "size=" + size(), "state=" + state(), "status=" + status(),
+                    "token=" + token(), "traceparent=" + traceparent(), "value=" + value(),
+                    "version=" + version()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * The retained history on one node.
-     * @param bytes The size of those changes in bytes, as the setting <code>history_bytes</code> counts it.
-     * @param changes The number of changes that the node has, in memory and on disk.
-     * @param diskBytes The size of the node's history files, in bytes.
-     * @param memoryBytes The part of <code>bytes</code> that is in memory.
-     * @param missingChanges The number of retained changes that the node still has to fetch from other
-     * members.
-     * @param oldestAt The time of the oldest change that the node has. Absent if it has none.
-     */
-    public record HistoryStatus(long bytes, long changes, long diskBytes, long memoryBytes,
-            long missingChanges, @Nullable Instant oldestAt) implements JsonResponse {
+    /** The retained history on one node. */
+    public static final class HistoryStatus implements JsonResponse {
+        private final long bytes;
+        private final long changes;
+        private final long diskBytes;
+        private final long memoryBytes;
+        private final long missingChanges;
+        private final @Nullable Instant oldestAt;
+
+        private HistoryStatus(Fields in) {
+            this.bytes = in.required("bytes", Fields.LONG);
+            this.changes = in.required("changes", Fields.LONG);
+            this.diskBytes = in.required("disk_bytes", Fields.LONG);
+            this.memoryBytes = in.required("memory_bytes", Fields.LONG);
+            this.missingChanges = in.required("missing_changes", Fields.LONG);
+            this.oldestAt = in.optional("oldest_at", Fields.INSTANT);
+        }
+
         public static HistoryStatus fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new HistoryStatus(in.required("bytes", Fields.LONG), in.required("changes", Fields.LONG),
-                    in.required("disk_bytes", Fields.LONG), in.required("memory_bytes", Fields.LONG),
-                    in.required("missing_changes", Fields.LONG), in.optional("oldest_at", Fields.INSTANT));
+            return new HistoryStatus(in);
         }
+
+        /** The size of those changes in bytes, as the setting <code>history_bytes</code> counts it. */
+        public long bytes() { return bytes; }
+
+        /** The number of changes that the node has, in memory and on disk. */
+        public long changes() { return changes; }
+
+        /** The size of the node's history files, in bytes. */
+        public long diskBytes() { return diskBytes; }
+
+        /** The part of <code>bytes</code> that is in memory. */
+        public long memoryBytes() { return memoryBytes; }
+
+        /** The number of retained changes that the node still has to fetch from other members. */
+        public long missingChanges() { return missingChanges; }
+
+        /** The time of the oldest change that the node has. Absent if it has none. */
+        public @Nullable Instant oldestAt() { return oldestAt; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("bytes", bytes(), "changes", changes(), "disk_bytes", diskBytes(),
                     "memory_bytes", memoryBytes(), "missing_changes", missingChanges(), "oldest_at", oldestAt());
         }
+
+        @Override public String toString() {
+            return "HistoryStatus[" + String.join(", ", "bytes=" + bytes(), "changes=" + changes(),
+                    "diskBytes=" + diskBytes(), "memoryBytes=" + memoryBytes(),
+                    "missingChanges=" + missingChanges(), "oldestAt=" + oldestAt()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A current holder of a lock.
-     * @param count The number of times that the session has acquired the lock without releasing it.
-     * @param mode The lock mode: exclusive or shared. Known values: <code>exclusive</code>,
-     * <code>shared</code>.
-     * @param session The session that holds the lock.
-     * @param since When the lock was granted.
-     * @param token The fencing token. It is greater than those of all earlier grants.
-     * @param note The claim's free-form description, if any.
-     * @param ordinal The number of earlier grants since the lock was last idle.
-     * @param overdue True if the lock has been held for longer than its <code>max_hold</code>.
-     * @param owner Free-form text with which the client identified itself, if any.
-     * @param validFor Time until the session expires. Absent if unknown.
-     */
-    public record Holder(long count, String mode, String session, Instant since, long token,
-            @Nullable String note, @Nullable Long ordinal, boolean overdue, @Nullable String owner,
-            @Nullable Duration validFor) implements JsonResponse {
+    /** A current holder of a lock. */
+    public static final class Holder implements JsonResponse {
+        private final long count;
+        private final String mode;
+        private final String session;
+        private final Instant since;
+        private final long token;
+        private final @Nullable String note;
+        private final @Nullable Long ordinal;
+        private final boolean overdue;
+        private final @Nullable String owner;
+        private final @Nullable Duration validFor;
+
+        private Holder(Fields in) {
+            this.count = in.required("count", Fields.LONG);
+            this.mode = in.required("mode", Fields.STRING);
+            this.session = in.required("session", Fields.STRING);
+            this.since = in.required("since", Fields.INSTANT);
+            this.token = in.required("token", Fields.LONG);
+            this.note = in.optional("note", Fields.STRING);
+            this.ordinal = in.optional("ordinal", Fields.LONG);
+            this.overdue = in.flag("overdue");
+            this.owner = in.optional("owner", Fields.STRING);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static Holder fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Holder(in.required("count", Fields.LONG), in.required("mode", Fields.STRING),
-                    in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
-                    in.required("token", Fields.LONG), in.optional("note", Fields.STRING),
-                    in.optional("ordinal", Fields.LONG), in.flag("overdue"), in.optional("owner", Fields.STRING),
-                    in.optional("valid_for", Fields.DURATION));
+            return new Holder(in);
         }
+
+        /** The number of times that the session has acquired the lock without releasing it. */
+        public long count() { return count; }
+
+        /** The lock mode: exclusive or shared. Known values: <code>exclusive</code>, <code>shared</code>. */
+        public String mode() { return mode; }
+
+        /** The session that holds the lock. */
+        public String session() { return session; }
+
+        /** When the lock was granted. */
+        public Instant since() { return since; }
+
+        /** The fencing token. It is greater than those of all earlier grants. */
+        public long token() { return token; }
+
+        /** The claim's free-form description, if any. */
+        public @Nullable String note() { return note; }
+
+        /** The number of earlier grants since the lock was last idle. */
+        public @Nullable Long ordinal() { return ordinal; }
+
+        /** True if the lock has been held for longer than its <code>max_hold</code>. */
+        public boolean overdue() { return overdue; }
+
+        /** Free-form text with which the client identified itself, if any. */
+        public @Nullable String owner() { return owner; }
+
+        /** Time until the session expires. Absent if unknown. */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "mode", mode(), "session", session(), "since", since(),
                     "token", token(), "note", note(), "ordinal", ordinal(), "overdue", overdue(),
                     "owner", owner(), "valid_for", validFor());
         }
-    }
 
-    /**
-     * An instance of a service.
-     * @param address The host name or IP address.
-     * @param generation The revision of the registration. It increases when the instance registers again.
-     * @param id The instance's ID within its service.
-     * @param liveness What keeps the instance registered. Known values: <code>permanent</code>,
-     * <code>session</code>, <code>ttl</code>.
-     * @param registered When the instance was registered.
-     * @param status The effective status: <code>critical</code> if the session or TTL has expired, regardless
-     * of what the instance reported. Known values: <code>passing</code>, <code>critical</code>,
-     * <code>starting</code>, <code>warning</code>, <code>draining</code>, <code>maintenance</code>.
-     * @param weight The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no
-     * traffic.
-     * @param ejectedUntil When the ejection ends. Only present if the instance is ejected because of reported
-     * errors.
-     * @param leaves When the instance will be removed. Absent if no removal is scheduled.
-     * @param load The load that the instance last reported, if any.
-     * @param lost When the instance's session or TTL expired. Absent if it has not.
-     * @param meta Application-defined metadata.
-     * @param port The main port.
-     * @param ports Additional ports, by name.
-     * @param scheme The URL scheme, such as <code>http</code>.
-     * @param session The session that the instance is attached to, if any.
-     * @param tags Application-defined tags.
-     * @param ttl The instance's time to live, if it has one.
-     * @param upSince Since when the instance has been available for calls.
-     * @param validFor Time until the instance expires, if that was requested. Count it from when the request
-     * was sent.
-     * @param version The instance's application-defined version.
-     * @param warning A human-readable warning in the response to a registration that is permanent without
-     * having requested it.
-     * @param zone The instance's zone, which a pick can prefer.
-     */
-    public record Instance(String address, long generation, String id, String liveness,
-            Instant registered, String status, long weight, @Nullable Instant ejectedUntil,
-            @Nullable Instant leaves, @Nullable Double load, @Nullable Instant lost,
-            Map<String, String> meta, @Nullable Long port, Map<String, Long> ports,
-            @Nullable String scheme, @Nullable String session, List<String> tags, @Nullable Duration ttl,
-            @Nullable Instant upSince, @Nullable Duration validFor, @Nullable String version,
-            @Nullable String warning, @Nullable String zone) implements JsonResponse {
-        public static Instance fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Instance(in.required("address", Fields.STRING),
-                    in.required("generation", Fields.LONG), in.required("id", Fields.STRING),
-                    in.required("liveness", Fields.STRING), in.required("registered", Fields.INSTANT),
-                    in.required("status", Fields.STRING), in.required("weight", Fields.LONG),
-                    in.optional("ejected_until", Fields.INSTANT), in.optional("leaves", Fields.INSTANT),
-                    in.optional("load", Fields.DOUBLE), in.optional("lost", Fields.INSTANT),
-                    in.map("meta", Fields.STRING), in.optional("port", Fields.LONG),
-                    in.map("ports", Fields.LONG), in.optional("scheme", Fields.STRING),
-                    in.optional("session", Fields.STRING), in.list("tags", Fields.STRING),
-                    in.optional("ttl", Fields.DURATION), in.optional("up_since", Fields.INSTANT),
-                    in.optional("valid_for", Fields.DURATION), in.optional("version", Fields.STRING),
-                    in.optional("warning", Fields.STRING), in.optional("zone", Fields.STRING));
-            NOTE.set(decoded, in.optional("note", Fields.STRING));
-            OWN_STATUS.set(decoded, in.optional("own_status", Fields.STRING));
-            OWN_WEIGHT.set(decoded, in.optional("own_weight", Fields.LONG));
-            UNVERIFIED.set(decoded, in.flag("unverified"));
-            return decoded;
+        @Override public String toString() {
+            return "Holder[" + String.join(", ", "count=" + count(), "mode=" + mode(), "session=" + session(),
+                    "since=" + since(), "token=" + token(), "note=" + note(), "ordinal=" + ordinal(),
+                    "overdue=" + overdue(), "owner=" + owner(), "validFor=" + validFor()) + "]";
         }
 
-        private static final AddedField<@Nullable String> NOTE = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** An instance of a service. */
+    public static final class Instance implements JsonResponse {
+        private final String address;
+        private final long generation;
+        private final String id;
+        private final String liveness;
+        private final Instant registered;
+        private final String status;
+        private final long weight;
+        private final @Nullable Instant ejectedUntil;
+        private final @Nullable Instant leaves;
+        private final @Nullable Double load;
+        private final @Nullable Instant lost;
+        private final Map<String, String> meta;
+        private final @Nullable String note;
+        private final @Nullable String ownStatus;
+        private final @Nullable Long ownWeight;
+        private final @Nullable Long port;
+        private final Map<String, Long> ports;
+        private final @Nullable String scheme;
+        private final @Nullable String session;
+        private final List<String> tags;
+        private final @Nullable Duration ttl;
+        private final boolean unverified;
+        private final @Nullable Instant upSince;
+        private final @Nullable Duration validFor;
+        private final @Nullable String version;
+        private final @Nullable String warning;
+        private final @Nullable String zone;
+
+        private Instance(Fields in) {
+            this.address = in.required("address", Fields.STRING);
+            this.generation = in.required("generation", Fields.LONG);
+            this.id = in.required("id", Fields.STRING);
+            this.liveness = in.required("liveness", Fields.STRING);
+            this.registered = in.required("registered", Fields.INSTANT);
+            this.status = in.required("status", Fields.STRING);
+            this.weight = in.required("weight", Fields.LONG);
+            this.ejectedUntil = in.optional("ejected_until", Fields.INSTANT);
+            this.leaves = in.optional("leaves", Fields.INSTANT);
+            this.load = in.optional("load", Fields.DOUBLE);
+            this.lost = in.optional("lost", Fields.INSTANT);
+            this.meta = in.map("meta", Fields.STRING);
+            this.note = in.optional("note", Fields.STRING);
+            this.ownStatus = in.optional("own_status", Fields.STRING);
+            this.ownWeight = in.optional("own_weight", Fields.LONG);
+            this.port = in.optional("port", Fields.LONG);
+            this.ports = in.map("ports", Fields.LONG);
+            this.scheme = in.optional("scheme", Fields.STRING);
+            this.session = in.optional("session", Fields.STRING);
+            this.tags = in.list("tags", Fields.STRING);
+            this.ttl = in.optional("ttl", Fields.DURATION);
+            this.unverified = in.flag("unverified");
+            this.upSince = in.optional("up_since", Fields.INSTANT);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+            this.version = in.optional("version", Fields.STRING);
+            this.warning = in.optional("warning", Fields.STRING);
+            this.zone = in.optional("zone", Fields.STRING);
+        }
+
+        public static Instance fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Instance(in);
+        }
+
+        /** The host name or IP address. */
+        public String address() { return address; }
+
+        /** The revision of the registration. It increases when the instance registers again. */
+        public long generation() { return generation; }
+
+        /** The instance's ID within its service. */
+        public String id() { return id; }
 
         /**
-         * The reason that the instance or an operator gave for its status. Absent after a drain or an expiry.
-         * It is not a component of this record.
+         * What keeps the instance registered. Known values: <code>permanent</code>, <code>session</code>,
+         * <code>ttl</code>.
          */
-        public @Nullable String note() { return NOTE.get(this); }
+        public String liveness() { return liveness; }
 
-        private static final AddedField<@Nullable String> OWN_STATUS = new AddedField<>(null);
+        /** When the instance was registered. */
+        public Instant registered() { return registered; }
+
+        /**
+         * The effective status: <code>critical</code> if the session or TTL has expired, regardless of what the
+         * instance reported. Known values: <code>passing</code>, <code>critical</code>, <code>starting</code>,
+         * <code>warning</code>, <code>draining</code>, <code>maintenance</code>.
+         */
+        public String status() { return status; }
+
+        /** The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic. */
+        public long weight() { return weight; }
+
+        /** When the ejection ends. Only present if the instance is ejected because of reported errors. */
+        public @Nullable Instant ejectedUntil() { return ejectedUntil; }
+
+        /** When the instance will be removed. Absent if no removal is scheduled. */
+        public @Nullable Instant leaves() { return leaves; }
+
+        /** The load that the instance last reported, if any. */
+        public @Nullable Double load() { return load; }
+
+        /** When the instance's session or TTL expired. Absent if it has not. */
+        public @Nullable Instant lost() { return lost; }
+
+        /** Application-defined metadata. */
+        public Map<String, String> meta() { return meta; }
+
+        /** The reason that the instance or an operator gave for its status. Absent after a drain or an expiry. */
+        public @Nullable String note() { return note; }
 
         /**
          * The status that the instance will have when its maintenance ends. Only present while an operator has
          * taken it out of rotation. Known values: <code>passing</code>, <code>critical</code>,
          * <code>starting</code>, <code>warning</code>, <code>draining</code>, <code>maintenance</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String ownStatus() { return OWN_STATUS.get(this); }
+        public @Nullable String ownStatus() { return ownStatus; }
 
-        private static final AddedField<@Nullable Long> OWN_WEIGHT = new AddedField<>(null);
+        /** The weight that the instance has reported. Only present while an operator has overridden it. */
+        public @Nullable Long ownWeight() { return ownWeight; }
 
-        /**
-         * The weight that the instance has reported. Only present while an operator has overridden it.
-         * It is not a component of this record.
-         */
-        public @Nullable Long ownWeight() { return OWN_WEIGHT.get(this); }
+        /** The main port. */
+        public @Nullable Long port() { return port; }
 
-        private static final AddedField<Boolean> UNVERIFIED = new AddedField<>(false);
+        /** Additional ports, by name. */
+        public Map<String, Long> ports() { return ports; }
+
+        /** The URL scheme, such as <code>http</code>. */
+        public @Nullable String scheme() { return scheme; }
+
+        /** The session that the instance is attached to, if any. */
+        public @Nullable String session() { return session; }
+
+        /** Application-defined tags. */
+        public List<String> tags() { return tags; }
+
+        /** The instance's time to live, if it has one. */
+        public @Nullable Duration ttl() { return ttl; }
 
         /**
          * True if the instance registered as <code>unverified</code> and has not reported <code>passing</code> or
          * <code>warning</code> yet. Otherwise absent.
-         * It is not a component of this record.
          */
-        public boolean unverified() { return UNVERIFIED.get(this); }
+        public boolean unverified() { return unverified; }
+
+        /** Since when the instance has been available for calls. */
+        public @Nullable Instant upSince() { return upSince; }
+
+        /** Time until the instance expires, if that was requested. Count it from when the request was sent. */
+        public @Nullable Duration validFor() { return validFor; }
+
+        /** The instance's application-defined version. */
+        public @Nullable String version() { return version; }
+
+        /**
+         * A human-readable warning in the response to a registration that is permanent without having requested
+         * it.
+         */
+        public @Nullable String warning() { return warning; }
+
+        /** The instance's zone, which a pick can prefer. */
+        public @Nullable String zone() { return zone; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("address", address(), "generation", generation(), "id", id(),
                     "liveness", liveness(), "registered", registered(), "status", status(), "weight", weight(),
                     "ejected_until", ejectedUntil(), "leaves", leaves(), "load", load(), "lost", lost(),
-                    "meta", meta(), "port", port(), "ports", ports(), "scheme", scheme(), "session", session(),
-                    "tags", Trees.unlessEmpty(tags()), "ttl", ttl(), "up_since", upSince(),
-                    "valid_for", validFor(), "version", version(), "warning", warning(), "zone", zone(),
-                    "note", note(), "own_status", ownStatus(), "own_weight", ownWeight(),
-                    "unverified", unverified());
+                    "meta", meta(), "note", note(), "own_status", ownStatus(), "own_weight", ownWeight(),
+                    "port", port(), "ports", ports(), "scheme", scheme(), "session", session(),
+                    "tags", Trees.unlessEmpty(tags()), "ttl", ttl(), "unverified", unverified(),
+                    "up_since", upSince(), "valid_for", validFor(), "version", version(), "warning", warning(),
+                    "zone", zone());
         }
 
         @Override public String toString() {
             return "Instance[" + String.join(", ", "address=" + address(), "generation=" + generation(),
                     "id=" + id(), "liveness=" + liveness(), "registered=" + registered(), "status=" + status(),
                     "weight=" + weight(), "ejectedUntil=" + ejectedUntil(), "leaves=" + leaves(),
-                    "load=" + load(), "lost=" + lost(), "meta=" + meta(), "port=" + port(), "ports=" + ports(),
+                    "load=" + load(), "lost=" + lost(), "meta=" + meta(), "note=" + note(),
+                    "ownStatus=" + ownStatus(), "ownWeight=" + ownWeight(), "port=" + port(), "ports=" + ports(),
                     "scheme=" + scheme(), "session=" + session(), "tags=" + tags(), "ttl=" + ttl(),
-                    "upSince=" + upSince(), "validFor=" + validFor(), "version=" + version(),
-                    "warning=" + warning(), "zone=" + zone(), "note=" + note(), "ownStatus=" + ownStatus(),
-                    "ownWeight=" + ownWeight(), "unverified=" + unverified()) + "]";
+                    "unverified=" + unverified(), "upSince=" + upSince(), "validFor=" + validFor(),
+                    "version=" + version(), "warning=" + warning(), "zone=" + zone()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page.
-     * @param revision The revision at which all pages of this list are read.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     */
-    public record InstancePage(List<Instance> items, long revision, @Nullable String nextCursor) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class InstancePage implements JsonResponse {
+        private final List<Instance> items;
+        private final long revision;
+        private final @Nullable String nextCursor;
+
+        private InstancePage(Fields in) {
+            this.items = in.list("items", Fields.struct(Instance::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static InstancePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new InstancePage(in.list("items", Fields.struct(Instance::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+            return new InstancePage(in);
         }
+
+        /** The items of this page. */
+        public List<Instance> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
+
+        @Override public String toString() {
+            return "InstancePage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "nextCursor=" + nextCursor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to renewing an instance.
-     * @param generation The revision of the registration. It increases when the instance registers again.
-     * @param status The status recorded in the cluster. <code>draining</code> means that the instance has been
-     * asked to shut down. It does not show an operator's maintenance, so that the instance keeps reporting its
-     * health. Known values: <code>passing</code>, <code>critical</code>, <code>starting</code>,
-     * <code>warning</code>, <code>draining</code>, <code>maintenance</code>.
-     * @param leaves When the instance will be removed. Absent if no removal is scheduled.
-     * @param validFor Time until the instance expires, counted from when the request was sent. Absent for a
-     * permanent instance.
-     */
-    public record InstanceRenewed(long generation, String status, @Nullable Instant leaves,
-            @Nullable Duration validFor) implements JsonResponse {
+    /** Response to renewing an instance. */
+    public static final class InstanceRenewed implements JsonResponse {
+        private final long generation;
+        private final String status;
+        private final @Nullable Instant leaves;
+        private final @Nullable Duration validFor;
+
+        private InstanceRenewed(Fields in) {
+            this.generation = in.required("generation", Fields.LONG);
+            this.status = in.required("status", Fields.STRING);
+            this.leaves = in.optional("leaves", Fields.INSTANT);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static InstanceRenewed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new InstanceRenewed(in.required("generation", Fields.LONG),
-                    in.required("status", Fields.STRING), in.optional("leaves", Fields.INSTANT),
-                    in.optional("valid_for", Fields.DURATION));
+            return new InstanceRenewed(in);
         }
+
+        /** The revision of the registration. It increases when the instance registers again. */
+        public long generation() { return generation; }
+
+        /**
+         * The status recorded in the cluster. <code>draining</code> means that the instance has been asked to shut
+         * down. It does not show an operator's maintenance, so that the instance keeps reporting its health. Known
+         * values: <code>passing</code>, <code>critical</code>, <code>starting</code>, <code>warning</code>,
+         * <code>draining</code>, <code>maintenance</code>.
+         */
+        public String status() { return status; }
+
+        /** When the instance will be removed. Absent if no removal is scheduled. */
+        public @Nullable Instant leaves() { return leaves; }
+
+        /**
+         * Time until the instance expires, counted from when the request was sent. Absent for a permanent
+         * instance.
+         */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("generation", generation(), "status", status(), "leaves", leaves(),
                     "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "InstanceRenewed[" + String.join(", ", "generation=" + generation(), "status=" + status(),
+                    "leaves=" + leaves(), "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to joining a group.
-     * @param id The member's ID.
-     * @param revision The revision at which the request was applied or read.
-     * @param session The session that the membership is attached to.
-     * @param size The number of members.
-     * @param validFor Time until the session expires unless it is renewed, counted from when the request was
-     * sent.
-     * @param view The revision at which a member last joined or left. Two different divisions of the work
-     * never have the same view.
-     */
-    public record Joined(String id, long revision, String session, long size, Duration validFor,
-            long view) implements JsonResponse {
+    /** Response to joining a group. */
+    public static final class Joined implements JsonResponse {
+        private final String id;
+        private final long revision;
+        private final String session;
+        private final long size;
+        private final Duration validFor;
+        private final long view;
+
+        private Joined(Fields in) {
+            this.id = in.required("id", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.session = in.required("session", Fields.STRING);
+            this.size = in.required("size", Fields.LONG);
+            this.validFor = in.required("valid_for", Fields.DURATION);
+            this.view = in.required("view", Fields.LONG);
+        }
+
         public static Joined fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Joined(in.required("id", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.required("session", Fields.STRING), in.required("size", Fields.LONG),
-                    in.required("valid_for", Fields.DURATION), in.required("view", Fields.LONG));
+            return new Joined(in);
         }
+
+        /** The member's ID. */
+        public String id() { return id; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The session that the membership is attached to. */
+        public String session() { return session; }
+
+        /** The number of members. */
+        public long size() { return size; }
+
+        /** Time until the session expires unless it is renewed, counted from when the request was sent. */
+        public Duration validFor() { return validFor; }
+
+        /**
+         * The revision at which a member last joined or left. Two different divisions of the work never have the
+         * same view.
+         */
+        public long view() { return view; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "revision", revision(), "session", session(), "size", size(),
                     "valid_for", validFor(), "view", view());
         }
+
+        @Override public String toString() {
+            return "Joined[" + String.join(", ", "id=" + id(), "revision=" + revision(), "session=" + session(),
+                    "size=" + size(), "validFor=" + validFor(), "view=" + view()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of the differences between two revisions of a key or a prefix.
-     * @param from The revision of each <code>before</code>.
-     * @param items The keys that differ, in key order. A page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which the request was applied or read.
-     * @param to The revision of each <code>after</code>.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page.
-     */
-    public record KeyDiff(long from, List<KeyDifference> items, long revision, long to,
-            @Nullable String nextCursor) implements JsonResponse {
+    /** One page of the differences between two revisions of a key or a prefix. */
+    public static final class KeyDiff implements JsonResponse {
+        private final long from;
+        private final List<KeyDifference> items;
+        private final long revision;
+        private final long to;
+        private final @Nullable String nextCursor;
+
+        private KeyDiff(Fields in) {
+            this.from = in.required("from", Fields.LONG);
+            this.items = in.list("items", Fields.struct(KeyDifference::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.to = in.required("to", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static KeyDiff fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new KeyDiff(in.required("from", Fields.LONG),
-                    in.list("items", Fields.struct(KeyDifference::fromJson)),
-                    in.required("revision", Fields.LONG), in.required("to", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING));
+            return new KeyDiff(in);
         }
+
+        /** The revision of each <code>before</code>. */
+        public long from() { return from; }
+
+        /** The keys that differ, in key order. A page can be short or empty even if it is not the last one. */
+        public List<KeyDifference> items() { return items; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The revision of each <code>after</code>. */
+        public long to() { return to; }
+
+        /** An opaque cursor for the next page, or null on the last page. */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("from", from(), "items", items(), "revision", revision(), "to", to(),
                     "next_cursor", nextCursor());
         }
+
+        @Override public String toString() {
+            return "KeyDiff[" + String.join(", ", "from=" + from(), "items=" + items(), "revision=" + revision(),
+                    "to=" + to(), "nextCursor=" + nextCursor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A key whose value, content type or deadline differs between two revisions.
-     * @param after The key at revision <code>to</code>, or null if it did not exist.
-     * @param before The key at revision <code>from</code>, or null if it did not exist.
-     * @param key The key, if it is valid UTF-8.
-     * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
-     */
-    public record KeyDifference(@Nullable Entry after, @Nullable Entry before, @Nullable String key,
-            byte @Nullable [] keyBytes) implements JsonResponse {
+    /** A key whose value, content type or deadline differs between two revisions. */
+    public static final class KeyDifference implements JsonResponse {
+        private final @Nullable Entry after;
+        private final @Nullable Entry before;
+        private final @Nullable String key;
+        private final byte @Nullable [] keyBytes;
+
+        private KeyDifference(Fields in) {
+            this.after = in.optional("after", Fields.struct(Entry::fromJson));
+            this.before = in.optional("before", Fields.struct(Entry::fromJson));
+            this.key = in.optional("key", Fields.STRING);
+            this.keyBytes = in.optional("key_base64", Fields.BYTES);
+        }
+
         public static KeyDifference fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new KeyDifference(in.optional("after", Fields.struct(Entry::fromJson)),
-                    in.optional("before", Fields.struct(Entry::fromJson)), in.optional("key", Fields.STRING),
-                    in.optional("key_base64", Fields.BYTES));
+            return new KeyDifference(in);
         }
+
+        /** The key at revision <code>to</code>, or null if it did not exist. */
+        public @Nullable Entry after() { return after; }
+
+        /** The key at revision <code>from</code>, or null if it did not exist. */
+        public @Nullable Entry before() { return before; }
+
+        /** The key, if it is valid UTF-8. */
+        public @Nullable String key() { return key; }
+
+        /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
+        public byte @Nullable [] keyBytes() { return keyBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("after", after(), "before", before(), "key", key(), "key_base64", keyBytes());
         }
+
+        @Override public String toString() {
+            return "KeyDifference[" + String.join(", ", "after=" + after(), "before=" + before(), "key=" + key(),
+                    "keyBytes=" + keyBytes()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The state of a key after one change.
-     * @param revision The revision of the change.
-     * @param cause <code>session_expired</code> or <code>session_closed</code>, if the end of a session made
-     * the change, or <code>expired</code> for a deadline.
-     * @param comment The <code>comment</code> of the write.
-     * @param entry The key after the change, or null if the change deleted it.
-     * @param key The key, if it is valid UTF-8.
-     * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
-     * @param principal The user or token that made the change, such as <code>user:ann</code>. Absent if the
-     * client was anonymous.
-     * @param time The time of the change. Absent if it was made before the prefix was versioned.
-     */
-    public record KeyVersion(long revision, @Nullable String cause, @Nullable String comment,
-            @Nullable Entry entry, @Nullable String key, byte @Nullable [] keyBytes,
-            @Nullable String principal, @Nullable Instant time) implements JsonResponse {
+    /** The state of a key after one change. */
+    public static final class KeyVersion implements JsonResponse {
+        private final long revision;
+        private final @Nullable String cause;
+        private final @Nullable String comment;
+        private final @Nullable Entry entry;
+        private final @Nullable String key;
+        private final byte @Nullable [] keyBytes;
+        private final @Nullable String principal;
+        private final @Nullable Instant time;
+
+        private KeyVersion(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.cause = in.optional("cause", Fields.STRING);
+            this.comment = in.optional("comment", Fields.STRING);
+            this.entry = in.optional("entry", Fields.struct(Entry::fromJson));
+            this.key = in.optional("key", Fields.STRING);
+            this.keyBytes = in.optional("key_base64", Fields.BYTES);
+            this.principal = in.optional("principal", Fields.STRING);
+            this.time = in.optional("time", Fields.INSTANT);
+        }
+
         public static KeyVersion fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new KeyVersion(in.required("revision", Fields.LONG), in.optional("cause", Fields.STRING),
-                    in.optional("comment", Fields.STRING), in.optional("entry", Fields.struct(Entry::fromJson)),
-                    in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
-                    in.optional("principal", Fields.STRING), in.optional("time", Fields.INSTANT));
+            return new KeyVersion(in);
         }
+
+        /** The revision of the change. */
+        public long revision() { return revision; }
+
+        /**
+         * <code>session_expired</code> or <code>session_closed</code>, if the end of a session made the change, or
+         * <code>expired</code> for a deadline.
+         */
+        public @Nullable String cause() { return cause; }
+
+        /** The <code>comment</code> of the write. */
+        public @Nullable String comment() { return comment; }
+
+        /** The key after the change, or null if the change deleted it. */
+        public @Nullable Entry entry() { return entry; }
+
+        /** The key, if it is valid UTF-8. */
+        public @Nullable String key() { return key; }
+
+        /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
+        public byte @Nullable [] keyBytes() { return keyBytes; }
+
+        /**
+         * The user or token that made the change, such as <code>user:ann</code>. Absent if the client was
+         * anonymous.
+         */
+        public @Nullable String principal() { return principal; }
+
+        /** The time of the change. Absent if it was made before the prefix was versioned. */
+        public @Nullable Instant time() { return time; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "cause", cause(), "comment", comment(), "entry", entry(),
                     "key", key(), "key_base64", keyBytes(), "principal", principal(), "time", time());
         }
+
+        @Override public String toString() {
+            return "KeyVersion[" + String.join(", ", "revision=" + revision(), "cause=" + cause(),
+                    "comment=" + comment(), "entry=" + entry(), "key=" + key(), "keyBytes=" + keyBytes(),
+                    "principal=" + principal(), "time=" + time()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of the versions of a key or a prefix.
-     * @param items The versions, newest first. Those of one revision are in key order.
-     * @param policy The policy under which they are kept.
-     * @param revision The revision at which the request was applied or read.
-     * @param nextCursor An opaque cursor for the older versions, or null on the last page.
-     */
-    public record KeyVersions(List<KeyVersion> items, VersionPolicy policy, long revision,
-            @Nullable String nextCursor) implements JsonResponse {
+    /** One page of the versions of a key or a prefix. */
+    public static final class KeyVersions implements JsonResponse {
+        private final List<KeyVersion> items;
+        private final VersionPolicy policy;
+        private final long revision;
+        private final @Nullable String nextCursor;
+
+        private KeyVersions(Fields in) {
+            this.items = in.list("items", Fields.struct(KeyVersion::fromJson));
+            this.policy = in.required("policy", Fields.struct(VersionPolicy::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static KeyVersions fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new KeyVersions(in.list("items", Fields.struct(KeyVersion::fromJson)),
-                    in.required("policy", Fields.struct(VersionPolicy::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+            return new KeyVersions(in);
         }
+
+        /** The versions, newest first. Those of one revision are in key order. */
+        public List<KeyVersion> items() { return items; }
+
+        /** The policy under which they are kept. */
+        public VersionPolicy policy() { return policy; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** An opaque cursor for the older versions, or null on the last page. */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "policy", policy(), "revision", revision(),
                     "next_cursor", nextCursor());
         }
+
+        @Override public String toString() {
+            return "KeyVersions[" + String.join(", ", "items=" + items(), "policy=" + policy(),
+                    "revision=" + revision(), "nextCursor=" + nextCursor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /v1/kv?key=K&amp;history=true</code>: the retained versions of one key.
-     * @param compactRevision Changes up to this revision may be missing because they have been compacted.
-     * @param items The versions, newest last.
-     * @param revision The revision at which the request was applied or read.
-     * @param nextCursor A cursor for the preceding versions, or null if no older version is retained.
-     */
-    public record KvHistory(long compactRevision, List<KvVersion> items, long revision,
-            @Nullable String nextCursor) implements JsonResponse {
+    /** Response of <code>GET /v1/kv?key=K&amp;history=true</code>: the retained versions of one key. */
+    public static final class KvHistory implements JsonResponse {
+        private final long compactRevision;
+        private final List<KvVersion> items;
+        private final long revision;
+        private final @Nullable String nextCursor;
+
+        private KvHistory(Fields in) {
+            this.compactRevision = in.required("compact_revision", Fields.LONG);
+            this.items = in.list("items", Fields.struct(KvVersion::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static KvHistory fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new KvHistory(in.required("compact_revision", Fields.LONG),
-                    in.list("items", Fields.struct(KvVersion::fromJson)), in.required("revision", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING));
+            return new KvHistory(in);
         }
+
+        /** Changes up to this revision may be missing because they have been compacted. */
+        public long compactRevision() { return compactRevision; }
+
+        /** The versions, newest last. */
+        public List<KvVersion> items() { return items; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** A cursor for the preceding versions, or null if no older version is retained. */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("compact_revision", compactRevision(), "items", items(), "revision", revision(),
                     "next_cursor", nextCursor());
         }
+
+        @Override public String toString() {
+            return "KvHistory[" + String.join(", ", "compactRevision=" + compactRevision(), "items=" + items(),
+                    "revision=" + revision(), "nextCursor=" + nextCursor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of keys, in the requested order.
-     * @param items The keys of this page. Empty with <code>count_only</code>. With <code>contains</code>, a
-     * page can be short or empty even if it is not the last one.
-     * @param revision The revision at which the request was applied or read.
-     * @param count The number of keys. Only present with <code>count_only</code>. It covers the whole range,
-     * unless <code>contains</code> is given and there is a <code>next_cursor</code>.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param prefixes The common prefixes, if the request had a <code>delimiter</code>. They count toward
-     * <code>limit</code>, and are paged together with <code>items</code> in key order.
-     * @param scanned The number of keys that were examined for this page. Only present with
-     * <code>contains</code> or <code>count_only</code>.
-     */
-    public record KvList(List<Entry> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, List<Prefix> prefixes, @Nullable Long scanned) implements JsonResponse {
+    /** One page of keys, in the requested order. */
+    public static final class KvList implements JsonResponse {
+        private final List<Entry> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final List<Prefix> prefixes;
+        private final @Nullable Long scanned;
+
+        private KvList(Fields in) {
+            this.items = in.list("items", Fields.struct(Entry::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.prefixes = in.list("prefixes", Fields.struct(Prefix::fromJson));
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static KvList fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new KvList(in.list("items", Fields.struct(Entry::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING),
-                    in.list("prefixes", Fields.struct(Prefix::fromJson)), in.optional("scanned", Fields.LONG));
+            return new KvList(in);
         }
+
+        /**
+         * The keys of this page. Empty with <code>count_only</code>. With <code>contains</code>, a page can be
+         * short or empty even if it is not the last one.
+         */
+        public List<Entry> items() { return items; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of keys. Only present with <code>count_only</code>. It covers the whole range, unless
+         * <code>contains</code> is given and there is a <code>next_cursor</code>.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The common prefixes, if the request had a <code>delimiter</code>. They count toward <code>limit</code>,
+         * and are paged together with <code>items</code> in key order.
+         */
+        public List<Prefix> prefixes() { return prefixes; }
+
+        /**
+         * The number of keys that were examined for this page. Only present with <code>contains</code> or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "prefixes", Trees.unlessEmpty(prefixes()), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "KvList[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "prefixes=" + prefixes(),
+                    "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One retained version of a key.
-     * @param revision The revision of the change.
-     * @param time The time of the change.
-     * @param entry The key after the change, or null if the change deleted it.
-     */
-    public record KvVersion(long revision, Instant time, @Nullable Entry entry) implements JsonResponse {
+    /** One retained version of a key. */
+    public static final class KvVersion implements JsonResponse {
+        private final long revision;
+        private final Instant time;
+        private final @Nullable Entry entry;
+
+        private KvVersion(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.time = in.required("time", Fields.INSTANT);
+            this.entry = in.optional("entry", Fields.struct(Entry::fromJson));
+        }
+
         public static KvVersion fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new KvVersion(in.required("revision", Fields.LONG), in.required("time", Fields.INSTANT),
-                    in.optional("entry", Fields.struct(Entry::fromJson)));
+            return new KvVersion(in);
         }
+
+        /** The revision of the change. */
+        public long revision() { return revision; }
+
+        /** The time of the change. */
+        public Instant time() { return time; }
+
+        /** The key after the change, or null if the change deleted it. */
+        public @Nullable Entry entry() { return entry; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "time", time(), "entry", entry());
         }
+
+        @Override public String toString() {
+            return "KvVersion[" + String.join(", ", "revision=" + revision(), "time=" + time(),
+                    "entry=" + entry()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The current state of a latch.
-     * @param count The initial count.
-     * @param left The number of count-downs remaining.
-     * @param name The latch's name.
-     * @param open Whether the count has reached zero. An open latch lets all waiters pass and never closes
-     * again.
-     * @param missing The first 100 declared members that have not counted down.
-     * @param ttl The latch is deleted this long after its last use. Absent if it has no TTL.
-     */
-    public record Latch(long count, long left, String name, boolean open, List<String> missing,
-            @Nullable Duration ttl) implements JsonResponse {
+    /** The current state of a latch. */
+    public static final class Latch implements JsonResponse {
+        private final long count;
+        private final long left;
+        private final String name;
+        private final boolean open;
+        private final List<String> missing;
+        private final @Nullable Duration ttl;
+
+        private Latch(Fields in) {
+            this.count = in.required("count", Fields.LONG);
+            this.left = in.required("left", Fields.LONG);
+            this.name = in.required("name", Fields.STRING);
+            this.open = in.required("open", Fields.BOOLEAN);
+            this.missing = in.list("missing", Fields.STRING);
+            this.ttl = in.optional("ttl", Fields.DURATION);
+        }
+
         public static Latch fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Latch(in.required("count", Fields.LONG), in.required("left", Fields.LONG),
-                    in.required("name", Fields.STRING), in.required("open", Fields.BOOLEAN),
-                    in.list("missing", Fields.STRING), in.optional("ttl", Fields.DURATION));
+            return new Latch(in);
         }
+
+        /** The initial count. */
+        public long count() { return count; }
+
+        /** The number of count-downs remaining. */
+        public long left() { return left; }
+
+        /** The latch's name. */
+        public String name() { return name; }
+
+        /** Whether the count has reached zero. An open latch lets all waiters pass and never closes again. */
+        public boolean open() { return open; }
+
+        /** The first 100 declared members that have not counted down. */
+        public List<String> missing() { return missing; }
+
+        /** The latch is deleted this long after its last use. Absent if it has no TTL. */
+        public @Nullable Duration ttl() { return ttl; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "left", left(), "name", name(), "open", open(),
                     "missing", Trees.unlessEmpty(missing()), "ttl", ttl());
         }
+
+        @Override public String toString() {
+            return "Latch[" + String.join(", ", "count=" + count(), "left=" + left(), "name=" + name(),
+                    "open=" + open(), "missing=" + missing(), "ttl=" + ttl()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record LatchPage(List<Latch> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class LatchPage implements JsonResponse {
+        private final List<Latch> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private LatchPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Latch::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static LatchPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new LatchPage(in.list("items", Fields.struct(Latch::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new LatchPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Latch> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "LatchPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The leader of an election.
-     * @param ordinal The number of earlier leaders since the election was last idle.
-     * @param priority The campaign's priority, 0 to 255. Candidates with a higher priority are elected first.
-     * @param session The leader's session.
-     * @param since When the term began.
-     * @param token The fencing token of this term. It is greater than those of all earlier terms.
-     * @param owner Free-form text with which the client identified itself, if any.
-     * @param validFor Time until the session expires. Absent if unknown.
-     * @param value The stored value and its content type.
-     */
-    public record Leader(long ordinal, long priority, String session, Instant since, long token,
-            @Nullable String owner, @Nullable Duration validFor, @Nullable Value value) implements JsonResponse {
+    /** The leader of an election. */
+    public static final class Leader implements JsonResponse {
+        private final long ordinal;
+        private final long priority;
+        private final String session;
+        private final Instant since;
+        private final long token;
+        private final @Nullable String owner;
+        private final @Nullable Duration validFor;
+        private final @Nullable Value value;
+
+        private Leader(Fields in) {
+            this.ordinal = in.required("ordinal", Fields.LONG);
+            this.priority = in.required("priority", Fields.LONG);
+            this.session = in.required("session", Fields.STRING);
+            this.since = in.required("since", Fields.INSTANT);
+            this.token = in.required("token", Fields.LONG);
+            this.owner = in.optional("owner", Fields.STRING);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+            this.value = in.value();
+        }
+
         public static Leader fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Leader(in.required("ordinal", Fields.LONG), in.required("priority", Fields.LONG),
-                    in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
-                    in.required("token", Fields.LONG), in.optional("owner", Fields.STRING),
-                    in.optional("valid_for", Fields.DURATION), in.value());
+            return new Leader(in);
         }
+
+        /** The number of earlier leaders since the election was last idle. */
+        public long ordinal() { return ordinal; }
+
+        /** The campaign's priority, 0 to 255. Candidates with a higher priority are elected first. */
+        public long priority() { return priority; }
+
+        /** The leader's session. */
+        public String session() { return session; }
+
+        /** When the term began. */
+        public Instant since() { return since; }
+
+        /** The fencing token of this term. It is greater than those of all earlier terms. */
+        public long token() { return token; }
+
+        /** Free-form text with which the client identified itself, if any. */
+        public @Nullable String owner() { return owner; }
+
+        /** Time until the session expires. Absent if unknown. */
+        public @Nullable Duration validFor() { return validFor; }
+
+        /** The stored value and its content type. */
+        public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("ordinal", ordinal(), "priority", priority(), "session", session(),
                     "since", since(), "token", token(), "owner", owner(), "valid_for", validFor(),
                     "value", value());
         }
+
+        @Override public String toString() {
+            return "Leader[" + String.join(", ", "ordinal=" + ordinal(), "priority=" + priority(),
+                    "session=" + session(), "since=" + since(), "token=" + token(), "owner=" + owner(),
+                    "validFor=" + validFor(), "value=" + value()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to leaving a barrier. The status is 202 while other participants are inside.
-     * @param inside The number of participants still inside.
-     * @param generation The generation that the participant left. Absent if it was only waiting; its wait is
-     * then cancelled.
-     */
-    public record Leaving(long inside, @Nullable Long generation) implements JsonResponse {
+    /** Response to leaving a barrier. The status is 202 while other participants are inside. */
+    public static final class Leaving implements JsonResponse {
+        private final long inside;
+        private final @Nullable Long generation;
+
+        private Leaving(Fields in) {
+            this.inside = in.required("inside", Fields.LONG);
+            this.generation = in.optional("generation", Fields.LONG);
+        }
+
         public static Leaving fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Leaving(in.required("inside", Fields.LONG), in.optional("generation", Fields.LONG));
+            return new Leaving(in);
         }
+
+        /** The number of participants still inside. */
+        public long inside() { return inside; }
+
+        /** The generation that the participant left. Absent if it was only waiting; its wait is then cancelled. */
+        public @Nullable Long generation() { return generation; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("inside", inside(), "generation", generation());
         }
+
+        @Override public String toString() {
+            return "Leaving[" + String.join(", ", "inside=" + inside(), "generation=" + generation()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to leaving a group.
-     * @param deleted The number of members removed: 0 if the member was not in the group.
-     * @param revision The revision at which the request was applied or read.
-     * @param size The number of members.
-     * @param view The revision at which a member last joined or left. Two different divisions of the work
-     * never have the same view.
-     */
-    public record Left(long deleted, long revision, long size, long view) implements JsonResponse {
+    /** Response to leaving a group. */
+    public static final class Left implements JsonResponse {
+        private final long deleted;
+        private final long revision;
+        private final long size;
+        private final long view;
+
+        private Left(Fields in) {
+            this.deleted = in.required("deleted", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+            this.size = in.required("size", Fields.LONG);
+            this.view = in.required("view", Fields.LONG);
+        }
+
         public static Left fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Left(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
-                    in.required("size", Fields.LONG), in.required("view", Fields.LONG));
+            return new Left(in);
         }
+
+        /** The number of members removed: 0 if the member was not in the group. */
+        public long deleted() { return deleted; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The number of members. */
+        public long size() { return size; }
+
+        /**
+         * The revision at which a member last joined or left. Two different divisions of the work never have the
+         * same view.
+         */
+        public long view() { return view; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deleted", deleted(), "revision", revision(), "size", size(), "view", view());
         }
-    }
 
-    /**
-     * The limits that a client can run into. Sizes are in bytes.
-     * @param bodyBytesMax Maximum size of a request body that is not a raw value.
-     * @param claimsPerHoldMax Maximum number of requests with named claims that one session has on one object.
-     * @param countPerLatchMax Maximum count of a latch.
-     * @param declaredMembersMax Maximum number of declared <code>members</code> of a barrier or latch.
-     * @param deliveriesInFlightMax Maximum number of unacknowledged deliveries per subscription.
-     * @param electionValueBytesMax Maximum size of the value that an election's leader publishes.
-     * @param generationIdsMax Maximum number of item IDs that a barrier queue can wait for.
-     * @param generationItemsMax Maximum number of items in one generation of a barrier queue.
-     * @param holdsPerSessionMax Maximum number of keys and claims attached to one session.
-     * @param idempotencyBytesMax Maximum total size of the retained idempotent results, at about 60 bytes per
-     * change. Above it, the oldest are evicted early.
-     * @param idempotencyKeyBytesMax Maximum size of an <code>Idempotency-Key</code>.
-     * @param idempotencyRetention How long the result of a request with an <code>Idempotency-Key</code> is
-     * retained.
-     * @param instancesPerServiceMax Maximum number of instances of a service.
-     * @param keyBytesMax Maximum size of a key or name.
-     * @param listItemsDefault Default number of items in a page of a list.
-     * @param listItemsMax Maximum number of items in a page of a list.
-     * @param lockDelayMax Maximum <code>lock_delay</code>: the time for which a lock is unavailable after its
-     * holder's session expires.
-     * @param locksTogetherMax Maximum number of locks acquired in one request.
-     * @param membersPerGroupMax Maximum number of members of a group.
-     * @param messageHeadersMax Maximum number of headers on a queue message. A topic message's headers are
-     * limited only by <code>metadata_bytes_max</code>.
-     * @param messagesPerKeyMax Maximum value of a topic's <code>max_per_key</code>.
-     * @param metadataBytesMax Maximum size of metadata, such as a session's <code>meta</code>.
-     * @param partiesPerBarrierMax Maximum number of participants of a barrier.
-     * @param pickInstancesMax Maximum number of instances returned by one pick.
-     * @param publishBytesMax Maximum total size of the messages in one publish.
-     * @param publishMessagesMax Maximum number of messages in one publish.
-     * @param quotaBytes The storage quota for live data.
-     * @param receiveBytesMax A receive stops after the message that brings the total size of its values to
-     * this limit.
-     * @param receiveMessagesMax Maximum number of messages in one receive, and of receipts in one ack.
-     * @param semaphorePermitsMax Maximum number of permits of a semaphore.
-     * @param sendMessagesMax Maximum number of messages in one send.
-     * @param sessionTtlDefault Default TTL of a session.
-     * @param sessionTtlMax Maximum TTL of a session.
-     * @param sessionTtlMin Minimum TTL of a session.
-     * @param slotsPerGroupMax Maximum number of slots that a group's work is divided into.
-     * @param streamsMax Maximum number of open streams per node.
-     * @param subscriptionsPerTopicMax Maximum number of subscriptions to a topic.
-     * @param transactionDeletesMax Maximum number of keys that one transaction deletes by prefix. A prefix
-     * delete outside a transaction has no limit.
-     * @param transactionOperationsMax Maximum number of operations in a transaction.
-     * @param valueBytesMax Maximum size of a value.
-     * @param waitMax Maximum <code>wait</code> of a request.
-     * @param waitersPerObjectMax Maximum length of one object's wait queue.
-     * @param waitingRequestsMax Maximum number of concurrently waiting requests per node.
-     * @param bodyItemsMax Maximum number of list items and object fields in a JSON body. The
-     * <code>value</code> of an operation or message counts as one.
-     * @param pageBytesMax A page of a list ends with the item that takes it past this size, and has a
-     * <code>next_cursor</code> if there are more.
-     * @param transactionResponseBytesMax Maximum size of the keys and values that the gets of one transaction
-     * return, before JSON encoding, plus 64 bytes for each key.
-     * @param transactionScanKeysMax Maximum number of keys that the ranges of a writing etcd transaction may
-     * scan, in addition to one pass over all keys.
-     */
-    public record Limits(long bodyBytesMax, long claimsPerHoldMax, long countPerLatchMax,
-            long declaredMembersMax, long deliveriesInFlightMax, long electionValueBytesMax,
-            long generationIdsMax, long generationItemsMax, long holdsPerSessionMax,
-            long idempotencyBytesMax, long idempotencyKeyBytesMax, Duration idempotencyRetention,
-            long instancesPerServiceMax, long keyBytesMax, long listItemsDefault, long listItemsMax,
-            Duration lockDelayMax, long locksTogetherMax, long membersPerGroupMax,
-            long messageHeadersMax, long messagesPerKeyMax, long metadataBytesMax,
-            long partiesPerBarrierMax, long pickInstancesMax, long publishBytesMax,
-            long publishMessagesMax, long quotaBytes, long receiveBytesMax, long receiveMessagesMax,
-            long semaphorePermitsMax, long sendMessagesMax, Duration sessionTtlDefault,
-            Duration sessionTtlMax, Duration sessionTtlMin, long slotsPerGroupMax, long streamsMax,
-            long subscriptionsPerTopicMax, long transactionDeletesMax, long transactionOperationsMax,
-            long valueBytesMax, Duration waitMax, long waitersPerObjectMax, long waitingRequestsMax,
-            @Nullable Long bodyItemsMax, @Nullable Long pageBytesMax,
-            @Nullable Long transactionResponseBytesMax, @Nullable Long transactionScanKeysMax) implements JsonResponse {
-        public static Limits fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Limits(in.required("body_bytes_max", Fields.LONG),
-                    in.required("claims_per_hold_max", Fields.LONG),
-                    in.required("count_per_latch_max", Fields.LONG),
-                    in.required("declared_members_max", Fields.LONG),
-                    in.required("deliveries_in_flight_max", Fields.LONG),
-                    in.required("election_value_bytes_max", Fields.LONG),
-                    in.required("generation_ids_max", Fields.LONG),
-                    in.required("generation_items_max", Fields.LONG),
-                    in.required("holds_per_session_max", Fields.LONG),
-                    in.required("idempotency_bytes_max", Fields.LONG),
-                    in.required("idempotency_key_bytes_max", Fields.LONG),
-                    in.required("idempotency_retention", Fields.DURATION),
-                    in.required("instances_per_service_max", Fields.LONG),
-                    in.required("key_bytes_max", Fields.LONG), in.required("list_items_default", Fields.LONG),
-                    in.required("list_items_max", Fields.LONG), in.required("lock_delay_max", Fields.DURATION),
-                    in.required("locks_together_max", Fields.LONG),
-                    in.required("members_per_group_max", Fields.LONG),
-                    in.required("message_headers_max", Fields.LONG),
-                    in.required("messages_per_key_max", Fields.LONG),
-                    in.required("metadata_bytes_max", Fields.LONG),
-                    in.required("parties_per_barrier_max", Fields.LONG),
-                    in.required("pick_instances_max", Fields.LONG),
-                    in.required("publish_bytes_max", Fields.LONG),
-                    in.required("publish_messages_max", Fields.LONG), in.required("quota_bytes", Fields.LONG),
-                    in.required("receive_bytes_max", Fields.LONG),
-                    in.required("receive_messages_max", Fields.LONG),
-                    in.required("semaphore_permits_max", Fields.LONG),
-                    in.required("send_messages_max", Fields.LONG),
-                    in.required("session_ttl_default", Fields.DURATION),
-                    in.required("session_ttl_max", Fields.DURATION),
-                    in.required("session_ttl_min", Fields.DURATION),
-                    in.required("slots_per_group_max", Fields.LONG), in.required("streams_max", Fields.LONG),
-                    in.required("subscriptions_per_topic_max", Fields.LONG),
-                    in.required("transaction_deletes_max", Fields.LONG),
-                    in.required("transaction_operations_max", Fields.LONG),
-                    in.required("value_bytes_max", Fields.LONG), in.required("wait_max", Fields.DURATION),
-                    in.required("waiters_per_object_max", Fields.LONG),
-                    in.required("waiting_requests_max", Fields.LONG), in.optional("body_items_max", Fields.LONG),
-                    in.optional("page_bytes_max", Fields.LONG),
-                    in.optional("transaction_response_bytes_max", Fields.LONG),
-                    in.optional("transaction_scan_keys_max", Fields.LONG));
-            COMMENT_BYTES_MAX.set(decoded, in.optional("comment_bytes_max", Fields.LONG));
-            INSTANCE_NOTE_BYTES_MAX.set(decoded, in.optional("instance_note_bytes_max", Fields.LONG));
-            KEEP_DELETED_MAX.set(decoded, in.optional("keep_deleted_max", Fields.DURATION));
-            RATE_TOKENS_MAX.set(decoded, in.optional("rate_tokens_max", Fields.LONG));
-            ROLLBACK_BYTES_MAX.set(decoded, in.optional("rollback_bytes_max", Fields.LONG));
-            ROLLBACK_KEYS_MAX.set(decoded, in.optional("rollback_keys_max", Fields.LONG));
-            SCHEDULE_VALUE_BYTES_MAX.set(decoded, in.optional("schedule_value_bytes_max", Fields.LONG));
-            VERSIONED_PREFIXES_MAX.set(decoded, in.optional("versioned_prefixes_max", Fields.LONG));
-            VERSIONS_PER_KEY_MAX.set(decoded, in.optional("versions_per_key_max", Fields.LONG));
-            return decoded;
+        @Override public String toString() {
+            return "Left[" + String.join(", ", "deleted=" + deleted(), "revision=" + revision(),
+                    "size=" + size(), "view=" + view()) + "]";
         }
 
-        private static final AddedField<@Nullable Long> COMMENT_BYTES_MAX = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** The limits that a client can run into. Sizes are in bytes. */
+    public static final class Limits implements JsonResponse {
+        private final long bodyBytesMax;
+        private final long claimsPerHoldMax;
+        private final long countPerLatchMax;
+        private final long declaredMembersMax;
+        private final long deliveriesInFlightMax;
+        private final long electionValueBytesMax;
+        private final long generationIdsMax;
+        private final long generationItemsMax;
+        private final long holdsPerSessionMax;
+        private final long idempotencyBytesMax;
+        private final long idempotencyKeyBytesMax;
+        private final Duration idempotencyRetention;
+        private final long instancesPerServiceMax;
+        private final long keyBytesMax;
+        private final long listItemsDefault;
+        private final long listItemsMax;
+        private final Duration lockDelayMax;
+        private final long locksTogetherMax;
+        private final long membersPerGroupMax;
+        private final long messageHeadersMax;
+        private final long messagesPerKeyMax;
+        private final long metadataBytesMax;
+        private final long partiesPerBarrierMax;
+        private final long pickInstancesMax;
+        private final long publishBytesMax;
+        private final long publishMessagesMax;
+        private final long quotaBytes;
+        private final long receiveBytesMax;
+        private final long receiveMessagesMax;
+        private final long semaphorePermitsMax;
+        private final long sendMessagesMax;
+        private final Duration sessionTtlDefault;
+        private final Duration sessionTtlMax;
+        private final Duration sessionTtlMin;
+        private final long slotsPerGroupMax;
+        private final long streamsMax;
+        private final long subscriptionsPerTopicMax;
+        private final long transactionDeletesMax;
+        private final long transactionOperationsMax;
+        private final long valueBytesMax;
+        private final Duration waitMax;
+        private final long waitersPerObjectMax;
+        private final long waitingRequestsMax;
+        private final @Nullable Long bodyItemsMax;
+        private final @Nullable Long commentBytesMax;
+        private final @Nullable Long instanceNoteBytesMax;
+        private final @Nullable Duration keepDeletedMax;
+        private final @Nullable Long pageBytesMax;
+        private final @Nullable Long rateTokensMax;
+        private final @Nullable Long rollbackBytesMax;
+        private final @Nullable Long rollbackKeysMax;
+        private final @Nullable Long scheduleValueBytesMax;
+        private final @Nullable Long transactionResponseBytesMax;
+        private final @Nullable Long transactionScanKeysMax;
+        private final @Nullable Long versionedPrefixesMax;
+        private final @Nullable Long versionsPerKeyMax;
+
+        private Limits(Fields in) {
+            this.bodyBytesMax = in.required("body_bytes_max", Fields.LONG);
+            this.claimsPerHoldMax = in.required("claims_per_hold_max", Fields.LONG);
+            this.countPerLatchMax = in.required("count_per_latch_max", Fields.LONG);
+            this.declaredMembersMax = in.required("declared_members_max", Fields.LONG);
+            this.deliveriesInFlightMax = in.required("deliveries_in_flight_max", Fields.LONG);
+            this.electionValueBytesMax = in.required("election_value_bytes_max", Fields.LONG);
+            this.generationIdsMax = in.required("generation_ids_max", Fields.LONG);
+            this.generationItemsMax = in.required("generation_items_max", Fields.LONG);
+            this.holdsPerSessionMax = in.required("holds_per_session_max", Fields.LONG);
+            this.idempotencyBytesMax = in.required("idempotency_bytes_max", Fields.LONG);
+            this.idempotencyKeyBytesMax = in.required("idempotency_key_bytes_max", Fields.LONG);
+            this.idempotencyRetention = in.required("idempotency_retention", Fields.DURATION);
+            this.instancesPerServiceMax = in.required("instances_per_service_max", Fields.LONG);
+            this.keyBytesMax = in.required("key_bytes_max", Fields.LONG);
+            this.listItemsDefault = in.required("list_items_default", Fields.LONG);
+            this.listItemsMax = in.required("list_items_max", Fields.LONG);
+            this.lockDelayMax = in.required("lock_delay_max", Fields.DURATION);
+            this.locksTogetherMax = in.required("locks_together_max", Fields.LONG);
+            this.membersPerGroupMax = in.required("members_per_group_max", Fields.LONG);
+            this.messageHeadersMax = in.required("message_headers_max", Fields.LONG);
+            this.messagesPerKeyMax = in.required("messages_per_key_max", Fields.LONG);
+            this.metadataBytesMax = in.required("metadata_bytes_max", Fields.LONG);
+            this.partiesPerBarrierMax = in.required("parties_per_barrier_max", Fields.LONG);
+            this.pickInstancesMax = in.required("pick_instances_max", Fields.LONG);
+            this.publishBytesMax = in.required("publish_bytes_max", Fields.LONG);
+            this.publishMessagesMax = in.required("publish_messages_max", Fields.LONG);
+            this.quotaBytes = in.required("quota_bytes", Fields.LONG);
+            this.receiveBytesMax = in.required("receive_bytes_max", Fields.LONG);
+            this.receiveMessagesMax = in.required("receive_messages_max", Fields.LONG);
+            this.semaphorePermitsMax = in.required("semaphore_permits_max", Fields.LONG);
+            this.sendMessagesMax = in.required("send_messages_max", Fields.LONG);
+            this.sessionTtlDefault = in.required("session_ttl_default", Fields.DURATION);
+            this.sessionTtlMax = in.required("session_ttl_max", Fields.DURATION);
+            this.sessionTtlMin = in.required("session_ttl_min", Fields.DURATION);
+            this.slotsPerGroupMax = in.required("slots_per_group_max", Fields.LONG);
+            this.streamsMax = in.required("streams_max", Fields.LONG);
+            this.subscriptionsPerTopicMax = in.required("subscriptions_per_topic_max", Fields.LONG);
+            this.transactionDeletesMax = in.required("transaction_deletes_max", Fields.LONG);
+            this.transactionOperationsMax = in.required("transaction_operations_max", Fields.LONG);
+            this.valueBytesMax = in.required("value_bytes_max", Fields.LONG);
+            this.waitMax = in.required("wait_max", Fields.DURATION);
+            this.waitersPerObjectMax = in.required("waiters_per_object_max", Fields.LONG);
+            this.waitingRequestsMax = in.required("waiting_requests_max", Fields.LONG);
+            this.bodyItemsMax = in.optional("body_items_max", Fields.LONG);
+            this.commentBytesMax = in.optional("comment_bytes_max", Fields.LONG);
+            this.instanceNoteBytesMax = in.optional("instance_note_bytes_max", Fields.LONG);
+            this.keepDeletedMax = in.optional("keep_deleted_max", Fields.DURATION);
+            this.pageBytesMax = in.optional("page_bytes_max", Fields.LONG);
+            this.rateTokensMax = in.optional("rate_tokens_max", Fields.LONG);
+            this.rollbackBytesMax = in.optional("rollback_bytes_max", Fields.LONG);
+            this.rollbackKeysMax = in.optional("rollback_keys_max", Fields.LONG);
+            this.scheduleValueBytesMax = in.optional("schedule_value_bytes_max", Fields.LONG);
+            this.transactionResponseBytesMax = in.optional("transaction_response_bytes_max", Fields.LONG);
+            this.transactionScanKeysMax = in.optional("transaction_scan_keys_max", Fields.LONG);
+            this.versionedPrefixesMax = in.optional("versioned_prefixes_max", Fields.LONG);
+            this.versionsPerKeyMax = in.optional("versions_per_key_max", Fields.LONG);
+        }
+
+        public static Limits fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Limits(in);
+        }
+
+        /** Maximum size of a request body that is not a raw value. */
+        public long bodyBytesMax() { return bodyBytesMax; }
+
+        /** Maximum number of requests with named claims that one session has on one object. */
+        public long claimsPerHoldMax() { return claimsPerHoldMax; }
+
+        /** Maximum count of a latch. */
+        public long countPerLatchMax() { return countPerLatchMax; }
+
+        /** Maximum number of declared <code>members</code> of a barrier or latch. */
+        public long declaredMembersMax() { return declaredMembersMax; }
+
+        /** Maximum number of unacknowledged deliveries per subscription. */
+        public long deliveriesInFlightMax() { return deliveriesInFlightMax; }
+
+        /** Maximum size of the value that an election's leader publishes. */
+        public long electionValueBytesMax() { return electionValueBytesMax; }
+
+        /** Maximum number of item IDs that a barrier queue can wait for. */
+        public long generationIdsMax() { return generationIdsMax; }
+
+        /** Maximum number of items in one generation of a barrier queue. */
+        public long generationItemsMax() { return generationItemsMax; }
+
+        /** Maximum number of keys and claims attached to one session. */
+        public long holdsPerSessionMax() { return holdsPerSessionMax; }
 
         /**
-         * Maximum size of a write's comment.
-         * It is not a component of this record.
+         * Maximum total size of the retained idempotent results, at about 60 bytes per change. Above it, the
+         * oldest are evicted early.
          */
-        public @Nullable Long commentBytesMax() { return COMMENT_BYTES_MAX.get(this); }
+        public long idempotencyBytesMax() { return idempotencyBytesMax; }
 
-        private static final AddedField<@Nullable Long> INSTANCE_NOTE_BYTES_MAX = new AddedField<>(null);
+        /** Maximum size of an <code>Idempotency-Key</code>. */
+        public long idempotencyKeyBytesMax() { return idempotencyKeyBytesMax; }
+
+        /** How long the result of a request with an <code>Idempotency-Key</code> is retained. */
+        public Duration idempotencyRetention() { return idempotencyRetention; }
+
+        /** Maximum number of instances of a service. */
+        public long instancesPerServiceMax() { return instancesPerServiceMax; }
+
+        /** Maximum size of a key or name. */
+        public long keyBytesMax() { return keyBytesMax; }
+
+        /** Default number of items in a page of a list. */
+        public long listItemsDefault() { return listItemsDefault; }
+
+        /** Maximum number of items in a page of a list. */
+        public long listItemsMax() { return listItemsMax; }
 
         /**
-         * Maximum size of the <code>note</code> of a service instance.
-         * It is not a component of this record.
+         * Maximum <code>lock_delay</code>: the time for which a lock is unavailable after its holder's session
+         * expires.
          */
-        public @Nullable Long instanceNoteBytesMax() { return INSTANCE_NOTE_BYTES_MAX.get(this); }
+        public Duration lockDelayMax() { return lockDelayMax; }
 
-        private static final AddedField<@Nullable Duration> KEEP_DELETED_MAX = new AddedField<>(null);
+        /** Maximum number of locks acquired in one request. */
+        public long locksTogetherMax() { return locksTogetherMax; }
+
+        /** Maximum number of members of a group. */
+        public long membersPerGroupMax() { return membersPerGroupMax; }
 
         /**
-         * Maximum time for which a deleted key keeps its versions.
-         * It is not a component of this record.
+         * Maximum number of headers on a queue message. A topic message's headers are limited only by
+         * <code>metadata_bytes_max</code>.
          */
-        public @Nullable Duration keepDeletedMax() { return KEEP_DELETED_MAX.get(this); }
+        public long messageHeadersMax() { return messageHeadersMax; }
 
-        private static final AddedField<@Nullable Long> RATE_TOKENS_MAX = new AddedField<>(null);
+        /** Maximum value of a topic's <code>max_per_key</code>. */
+        public long messagesPerKeyMax() { return messagesPerKeyMax; }
+
+        /** Maximum size of metadata, such as a session's <code>meta</code>. */
+        public long metadataBytesMax() { return metadataBytesMax; }
+
+        /** Maximum number of participants of a barrier. */
+        public long partiesPerBarrierMax() { return partiesPerBarrierMax; }
+
+        /** Maximum number of instances returned by one pick. */
+        public long pickInstancesMax() { return pickInstancesMax; }
+
+        /** Maximum total size of the messages in one publish. */
+        public long publishBytesMax() { return publishBytesMax; }
+
+        /** Maximum number of messages in one publish. */
+        public long publishMessagesMax() { return publishMessagesMax; }
+
+        /** The storage quota for live data. */
+        public long quotaBytes() { return quotaBytes; }
+
+        /** A receive stops after the message that brings the total size of its values to this limit. */
+        public long receiveBytesMax() { return receiveBytesMax; }
+
+        /** Maximum number of messages in one receive, and of receipts in one ack. */
+        public long receiveMessagesMax() { return receiveMessagesMax; }
+
+        /** Maximum number of permits of a semaphore. */
+        public long semaphorePermitsMax() { return semaphorePermitsMax; }
+
+        /** Maximum number of messages in one send. */
+        public long sendMessagesMax() { return sendMessagesMax; }
+
+        /** Default TTL of a session. */
+        public Duration sessionTtlDefault() { return sessionTtlDefault; }
+
+        /** Maximum TTL of a session. */
+        public Duration sessionTtlMax() { return sessionTtlMax; }
+
+        /** Minimum TTL of a session. */
+        public Duration sessionTtlMin() { return sessionTtlMin; }
+
+        /** Maximum number of slots that a group's work is divided into. */
+        public long slotsPerGroupMax() { return slotsPerGroupMax; }
+
+        /** Maximum number of open streams per node. */
+        public long streamsMax() { return streamsMax; }
+
+        /** Maximum number of subscriptions to a topic. */
+        public long subscriptionsPerTopicMax() { return subscriptionsPerTopicMax; }
 
         /**
-         * Maximum count and burst of a rate.
-         * It is not a component of this record.
+         * Maximum number of keys that one transaction deletes by prefix. A prefix delete outside a transaction has
+         * no limit.
          */
-        public @Nullable Long rateTokensMax() { return RATE_TOKENS_MAX.get(this); }
+        public long transactionDeletesMax() { return transactionDeletesMax; }
 
-        private static final AddedField<@Nullable Long> ROLLBACK_BYTES_MAX = new AddedField<>(null);
+        /** Maximum number of operations in a transaction. */
+        public long transactionOperationsMax() { return transactionOperationsMax; }
+
+        /** Maximum size of a value. */
+        public long valueBytesMax() { return valueBytesMax; }
+
+        /** Maximum <code>wait</code> of a request. */
+        public Duration waitMax() { return waitMax; }
+
+        /** Maximum length of one object's wait queue. */
+        public long waitersPerObjectMax() { return waitersPerObjectMax; }
+
+        /** Maximum number of concurrently waiting requests per node. */
+        public long waitingRequestsMax() { return waitingRequestsMax; }
 
         /**
-         * Maximum total size of the old values of the keys that have changed since a rollback's revision.
-         * It is not a component of this record.
+         * Maximum number of list items and object fields in a JSON body. The <code>value</code> of an operation or
+         * message counts as one.
          */
-        public @Nullable Long rollbackBytesMax() { return ROLLBACK_BYTES_MAX.get(this); }
+        public @Nullable Long bodyItemsMax() { return bodyItemsMax; }
 
-        private static final AddedField<@Nullable Long> ROLLBACK_KEYS_MAX = new AddedField<>(null);
+        /** Maximum size of a write's comment. */
+        public @Nullable Long commentBytesMax() { return commentBytesMax; }
+
+        /** Maximum size of the <code>note</code> of a service instance. */
+        public @Nullable Long instanceNoteBytesMax() { return instanceNoteBytesMax; }
+
+        /** Maximum time for which a deleted key keeps its versions. */
+        public @Nullable Duration keepDeletedMax() { return keepDeletedMax; }
 
         /**
-         * Maximum number of keys with versions under the prefix of one rollback.
-         * It is not a component of this record.
+         * A page of a list ends with the item that takes it past this size, and has a <code>next_cursor</code> if
+         * there are more.
          */
-        public @Nullable Long rollbackKeysMax() { return ROLLBACK_KEYS_MAX.get(this); }
+        public @Nullable Long pageBytesMax() { return pageBytesMax; }
 
-        private static final AddedField<@Nullable Long> SCHEDULE_VALUE_BYTES_MAX = new AddedField<>(null);
+        /** Maximum count and burst of a rate. */
+        public @Nullable Long rateTokensMax() { return rateTokensMax; }
+
+        /** Maximum total size of the old values of the keys that have changed since a rollback's revision. */
+        public @Nullable Long rollbackBytesMax() { return rollbackBytesMax; }
+
+        /** Maximum number of keys with versions under the prefix of one rollback. */
+        public @Nullable Long rollbackKeysMax() { return rollbackKeysMax; }
+
+        /** Maximum size of the message that a schedule sends. */
+        public @Nullable Long scheduleValueBytesMax() { return scheduleValueBytesMax; }
 
         /**
-         * Maximum size of the message that a schedule sends.
-         * It is not a component of this record.
+         * Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus
+         * 64 bytes for each key.
          */
-        public @Nullable Long scheduleValueBytesMax() { return SCHEDULE_VALUE_BYTES_MAX.get(this); }
-
-        private static final AddedField<@Nullable Long> VERSIONED_PREFIXES_MAX = new AddedField<>(null);
+        public @Nullable Long transactionResponseBytesMax() { return transactionResponseBytesMax; }
 
         /**
-         * Maximum number of versioned prefixes.
-         * It is not a component of this record.
+         * Maximum number of keys that the ranges of a writing etcd transaction may scan, in addition to one pass
+         * over all keys.
          */
-        public @Nullable Long versionedPrefixesMax() { return VERSIONED_PREFIXES_MAX.get(this); }
+        public @Nullable Long transactionScanKeysMax() { return transactionScanKeysMax; }
 
-        private static final AddedField<@Nullable Long> VERSIONS_PER_KEY_MAX = new AddedField<>(null);
+        /** Maximum number of versioned prefixes. */
+        public @Nullable Long versionedPrefixesMax() { return versionedPrefixesMax; }
 
-        /**
-         * Maximum number of versions that a key keeps.
-         * It is not a component of this record.
-         */
-        public @Nullable Long versionsPerKeyMax() { return VERSIONS_PER_KEY_MAX.get(this); }
+        /** Maximum number of versions that a key keeps. */
+        public @Nullable Long versionsPerKeyMax() { return versionsPerKeyMax; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("body_bytes_max", bodyBytesMax(), "claims_per_hold_max", claimsPerHoldMax(),
@@ -2235,13 +4567,12 @@ public final class Model {
                     "transaction_operations_max", transactionOperationsMax(), "value_bytes_max", valueBytesMax(),
                     "wait_max", waitMax(), "waiters_per_object_max", waitersPerObjectMax(),
                     "waiting_requests_max", waitingRequestsMax(), "body_items_max", bodyItemsMax(),
-                    "page_bytes_max", pageBytesMax(),
+                    "comment_bytes_max", commentBytesMax(), "instance_note_bytes_max", instanceNoteBytesMax(),
+                    "keep_deleted_max", keepDeletedMax(), "page_bytes_max", pageBytesMax(),
+                    "rate_tokens_max", rateTokensMax(), "rollback_bytes_max", rollbackBytesMax(),
+                    "rollback_keys_max", rollbackKeysMax(), "schedule_value_bytes_max", scheduleValueBytesMax(),
                     "transaction_response_bytes_max", transactionResponseBytesMax(),
                     "transaction_scan_keys_max", transactionScanKeysMax(),
-                    "comment_bytes_max", commentBytesMax(), "instance_note_bytes_max", instanceNoteBytesMax(),
-                    "keep_deleted_max", keepDeletedMax(), "rate_tokens_max", rateTokensMax(),
-                    "rollback_bytes_max", rollbackBytesMax(), "rollback_keys_max", rollbackKeysMax(),
-                    "schedule_value_bytes_max", scheduleValueBytesMax(),
                     "versioned_prefixes_max", versionedPrefixesMax(),
                     "versions_per_key_max", versionsPerKeyMax());
         }
@@ -2273,102 +4604,219 @@ public final class Model {
                     "transactionOperationsMax=" + transactionOperationsMax(), "valueBytesMax=" + valueBytesMax(),
                     "waitMax=" + waitMax(), "waitersPerObjectMax=" + waitersPerObjectMax(),
                     "waitingRequestsMax=" + waitingRequestsMax(), "bodyItemsMax=" + bodyItemsMax(),
-                    "pageBytesMax=" + pageBytesMax(),
-                    "transactionResponseBytesMax=" + transactionResponseBytesMax(),
-                    "transactionScanKeysMax=" + transactionScanKeysMax(), "commentBytesMax=" + commentBytesMax(),
-                    "instanceNoteBytesMax=" + instanceNoteBytesMax(), "keepDeletedMax=" + keepDeletedMax(),
+                    "commentBytesMax=" + commentBytesMax(), "instanceNoteBytesMax=" + instanceNoteBytesMax(),
+                    "keepDeletedMax=" + keepDeletedMax(), "pageBytesMax=" + pageBytesMax(),
                     "rateTokensMax=" + rateTokensMax(), "rollbackBytesMax=" + rollbackBytesMax(),
                     "rollbackKeysMax=" + rollbackKeysMax(), "scheduleValueBytesMax=" + scheduleValueBytesMax(),
+                    "transactionResponseBytesMax=" + transactionResponseBytesMax(),
+                    "transactionScanKeysMax=" + transactionScanKeysMax(),
                     "versionedPrefixesMax=" + versionedPrefixesMax(), "versionsPerKeyMax=" + versionsPerKeyMax()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * Response of <code>GET /v1/locks/{name}</code>: the current state of a lock.
-     * @param holders The current holders, at most 1000.
-     * @param name The lock's name.
-     * @param waiters The waiters, in the order in which they will be granted the lock.
-     * @param closedUntil If present, the lock is not granted to any client before this time.
-     * @param config The lock's configuration, if it has one.
-     * @param moreHolders True if <code>holders</code> is truncated.
-     * @param waiting The total number of waiters. Only present if <code>waiters</code> is truncated.
-     */
-    public record Lock(List<Holder> holders, String name, List<Waiter> waiters,
-            @Nullable Instant closedUntil, @Nullable LockConfig config, boolean moreHolders,
-            @Nullable Long waiting) implements JsonResponse {
+    /** Response of <code>GET /v1/locks/{name}</code>: the current state of a lock. */
+    public static final class Lock implements JsonResponse {
+        private final List<Holder> holders;
+        private final String name;
+        private final List<Waiter> waiters;
+        private final @Nullable Instant closedUntil;
+        private final @Nullable LockConfig config;
+        private final boolean moreHolders;
+        private final @Nullable Long waiting;
+
+        private Lock(Fields in) {
+            this.holders = in.list("holders", Fields.struct(Holder::fromJson));
+            this.name = in.required("name", Fields.STRING);
+            this.waiters = in.list("waiters", Fields.struct(Waiter::fromJson));
+            this.closedUntil = in.optional("closed_until", Fields.INSTANT);
+            this.config = in.optional("config", Fields.struct(LockConfig::fromJson));
+            this.moreHolders = in.flag("more_holders");
+            this.waiting = in.optional("waiting", Fields.LONG);
+        }
+
         public static Lock fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Lock(in.list("holders", Fields.struct(Holder::fromJson)),
-                    in.required("name", Fields.STRING), in.list("waiters", Fields.struct(Waiter::fromJson)),
-                    in.optional("closed_until", Fields.INSTANT),
-                    in.optional("config", Fields.struct(LockConfig::fromJson)), in.flag("more_holders"),
-                    in.optional("waiting", Fields.LONG));
+            return new Lock(in);
         }
+
+        /** The current holders, at most 1000. */
+        public List<Holder> holders() { return holders; }
+
+        /** The lock's name. */
+        public String name() { return name; }
+
+        /** The waiters, in the order in which they will be granted the lock. */
+        public List<Waiter> waiters() { return waiters; }
+
+        /** If present, the lock is not granted to any client before this time. */
+        public @Nullable Instant closedUntil() { return closedUntil; }
+
+        /** The lock's configuration, if it has one. */
+        public @Nullable LockConfig config() { return config; }
+
+        /** True if <code>holders</code> is truncated. */
+        public boolean moreHolders() { return moreHolders; }
+
+        /** The total number of waiters. Only present if <code>waiters</code> is truncated. */
+        public @Nullable Long waiting() { return waiting; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("holders", holders(), "name", name(), "waiters", waiters(),
                     "closed_until", closedUntil(), "config", config(), "more_holders", moreHolders(),
                     "waiting", waiting());
         }
+
+        @Override public String toString() {
+            return "Lock[" + String.join(", ", "holders=" + holders(), "name=" + name(), "waiters=" + waiters(),
+                    "closedUntil=" + closedUntil(), "config=" + config(), "moreHolders=" + moreHolders(),
+                    "waiting=" + waiting()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Body of <code>PUT /v1/locks/{name}</code>.
-     * @param lockDelay How long the lock is unavailable after a holder's session expires: 0 to 60 seconds.
-     * @param maxHold A hold that lasts longer than this is reported as overdue, but is not released.
-     * @param minHold If an exclusive hold ends sooner than this, the lock is unavailable for the rest of this
-     * duration.
-     */
-    public record LockConfig(@Nullable Duration lockDelay, @Nullable Duration maxHold,
-            @Nullable Duration minHold) implements JsonResponse {
+    /** Body of <code>PUT /v1/locks/{name}</code>. */
+    public static final class LockConfig implements JsonResponse {
+        private final @Nullable Duration lockDelay;
+        private final @Nullable Duration maxHold;
+        private final @Nullable Duration minHold;
+
+        private LockConfig(Fields in) {
+            this.lockDelay = in.optional("lock_delay", Fields.DURATION);
+            this.maxHold = in.optional("max_hold", Fields.DURATION);
+            this.minHold = in.optional("min_hold", Fields.DURATION);
+        }
+
         public static LockConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new LockConfig(in.optional("lock_delay", Fields.DURATION),
-                    in.optional("max_hold", Fields.DURATION), in.optional("min_hold", Fields.DURATION));
+            return new LockConfig(in);
         }
+
+        /** How long the lock is unavailable after a holder's session expires: 0 to 60 seconds. */
+        public @Nullable Duration lockDelay() { return lockDelay; }
+
+        /** A hold that lasts longer than this is reported as overdue, but is not released. */
+        public @Nullable Duration maxHold() { return maxHold; }
+
+        /** If an exclusive hold ends sooner than this, the lock is unavailable for the rest of this duration. */
+        public @Nullable Duration minHold() { return minHold; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("lock_delay", lockDelay(), "max_hold", maxHold(), "min_hold", minHold());
         }
+
+        @Override public String toString() {
+            return "LockConfig[" + String.join(", ", "lockDelay=" + lockDelay(), "maxHold=" + maxHold(),
+                    "minHold=" + minHold()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record LockPage(List<Lock> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class LockPage implements JsonResponse {
+        private final List<Lock> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private LockPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Lock::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static LockPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new LockPage(in.list("items", Fields.struct(Lock::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new LockPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Lock> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "LockPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>POST /v1/auth/login</code>.
-     * @param token The bearer token to send with later requests.
-     * @param validFor Time until the token expires.
-     */
-    public record LoggedIn(String token, Duration validFor) implements JsonResponse {
+    /** Response of <code>POST /v1/auth/login</code>. */
+    public static final class LoggedIn implements JsonResponse {
+        private final String token;
+        private final Duration validFor;
+
+        private LoggedIn(Fields in) {
+            this.token = in.required("token", Fields.STRING);
+            this.validFor = in.required("valid_for", Fields.DURATION);
+        }
+
         public static LoggedIn fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new LoggedIn(in.required("token", Fields.STRING), in.required("valid_for", Fields.DURATION));
+            return new LoggedIn(in);
         }
+
+        /** The bearer token to send with later requests. */
+        public String token() { return token; }
+
+        /** Time until the token expires. */
+        public Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("token", token(), "valid_for", validFor());
@@ -2377,226 +4825,558 @@ public final class Model {
         @Override public String toString() {
             return "LoggedIn[" + String.join(", ", "validFor=" + validFor(), "secret redacted") + "]";
         }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A login that has not expired.
-     * @param expires When the login expires.
-     * @param made When the user logged in.
-     * @param lastUsed The time of the last request with this login that the responding node has seen since it
-     * started.
-     */
-    public record LoginInfo(Instant expires, Instant made, @Nullable Instant lastUsed) implements JsonResponse {
+    /** A login that has not expired. */
+    public static final class LoginInfo implements JsonResponse {
+        private final Instant expires;
+        private final Instant made;
+        private final @Nullable Instant lastUsed;
+
+        private LoginInfo(Fields in) {
+            this.expires = in.required("expires", Fields.INSTANT);
+            this.made = in.required("made", Fields.INSTANT);
+            this.lastUsed = in.optional("last_used", Fields.INSTANT);
+        }
+
         public static LoginInfo fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new LoginInfo(in.required("expires", Fields.INSTANT), in.required("made", Fields.INSTANT),
-                    in.optional("last_used", Fields.INSTANT));
+            return new LoginInfo(in);
         }
+
+        /** When the login expires. */
+        public Instant expires() { return expires; }
+
+        /** When the user logged in. */
+        public Instant made() { return made; }
+
+        /** The time of the last request with this login that the responding node has seen since it started. */
+        public @Nullable Instant lastUsed() { return lastUsed; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("expires", expires(), "made", made(), "last_used", lastUsed());
         }
+
+        @Override public String toString() {
+            return "LoginInfo[" + String.join(", ", "expires=" + expires(), "made=" + made(),
+                    "lastUsed=" + lastUsed()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page.
-     * @param revision The revision at which all pages of this list are read.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     */
-    public record LoginInfoPage(List<LoginInfo> items, long revision, @Nullable String nextCursor) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class LoginInfoPage implements JsonResponse {
+        private final List<LoginInfo> items;
+        private final long revision;
+        private final @Nullable String nextCursor;
+
+        private LoginInfoPage(Fields in) {
+            this.items = in.list("items", Fields.struct(LoginInfo::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static LoginInfoPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new LoginInfoPage(in.list("items", Fields.struct(LoginInfo::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+            return new LoginInfoPage(in);
         }
+
+        /** The items of this page. */
+        public List<LoginInfo> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
+
+        @Override public String toString() {
+            return "LoginInfoPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "nextCursor=" + nextCursor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A claim, key or other item that a live session lost without releasing it.
-     * @param family The resource type, such as <code>locks</code> or <code>kv</code>.
-     * @param name The object's name, or the key.
-     * @param reason <code>broken</code>, <code>removed</code>, <code>deleted</code> or <code>taken</code>. An
-     * item can be taken by another writer, a visibility timeout or an operator.
-     * @param revision The revision at which it was lost.
-     * @param item The part of the object, if any: the ID of a service instance, group member or message.
-     * @param token The fencing token of the grant, if there was one.
-     */
-    public record Lost(String family, String name, String reason, long revision, @Nullable String item,
-            @Nullable Long token) implements JsonResponse {
+    /** A claim, key or other item that a live session lost without releasing it. */
+    public static final class Lost implements JsonResponse {
+        private final String family;
+        private final String name;
+        private final String reason;
+        private final long revision;
+        private final @Nullable String item;
+        private final @Nullable Long token;
+
+        private Lost(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.name = in.required("name", Fields.STRING);
+            this.reason = in.required("reason", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.item = in.optional("item", Fields.STRING);
+            this.token = in.optional("token", Fields.LONG);
+        }
+
         public static Lost fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Lost(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
-                    in.required("reason", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.optional("item", Fields.STRING), in.optional("token", Fields.LONG));
+            return new Lost(in);
         }
+
+        /** The resource type, such as <code>locks</code> or <code>kv</code>. */
+        public String family() { return family; }
+
+        /** The object's name, or the key. */
+        public String name() { return name; }
+
+        /**
+         * <code>broken</code>, <code>removed</code>, <code>deleted</code> or <code>taken</code>. An item can be
+         * taken by another writer, a visibility timeout or an operator.
+         */
+        public String reason() { return reason; }
+
+        /** The revision at which it was lost. */
+        public long revision() { return revision; }
+
+        /** The part of the object, if any: the ID of a service instance, group member or message. */
+        public @Nullable String item() { return item; }
+
+        /** The fencing token of the grant, if there was one. */
+        public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "reason", reason(), "revision", revision(),
                     "item", item(), "token", token());
         }
+
+        @Override public String toString() {
+            return "Lost[" + String.join(", ", "family=" + family(), "name=" + name(), "reason=" + reason(),
+                    "revision=" + revision(), "item=" + item(), "token=" + token()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The caller's identity and permissions.
-     * @param allow The permission rules of all those roles.
-     * @param closed Whether authentication is enabled.
-     * @param principal The authenticated principal, such as <code>user:ann</code> or <code>token:ci</code>. It
-     * can be <code>anonymous</code> if authentication is disabled.
-     * @param roles The names of the principal's roles.
-     * @param admin Whether the principal is an administrator, which means that it has the rule <code>admin
-     * *</code>.
-     * @param expires When the request's token or login expires. Absent if the credential does not expire.
-     * @param rules The rules of <code>allow</code> as data. A rule whose name is not valid UTF-8 appears only
-     * in <code>allow</code>.
-     * @param tokenName The name of the request's token. Absent for a login, a password or a certificate.
-     */
-    public record Me(List<String> allow, boolean closed, String principal, List<String> roles,
-            boolean admin, @Nullable Instant expires, List<AuthRule> rules, @Nullable String tokenName) implements JsonResponse {
+    /** The caller's identity and permissions. */
+    public static final class Me implements JsonResponse {
+        private final List<String> allow;
+        private final boolean closed;
+        private final String principal;
+        private final List<String> roles;
+        private final boolean admin;
+        private final @Nullable Instant expires;
+        private final List<AuthRule> rules;
+        private final @Nullable String tokenName;
+
+        private Me(Fields in) {
+            this.allow = in.list("allow", Fields.STRING);
+            this.closed = in.required("closed", Fields.BOOLEAN);
+            this.principal = in.required("principal", Fields.STRING);
+            this.roles = in.list("roles", Fields.STRING);
+            this.admin = in.flag("admin");
+            this.expires = in.optional("expires", Fields.INSTANT);
+            this.rules = in.list("rules", Fields.struct(AuthRule::fromJson));
+            this.tokenName = in.optional("token_name", Fields.STRING);
+        }
+
         public static Me fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Me(in.list("allow", Fields.STRING), in.required("closed", Fields.BOOLEAN),
-                    in.required("principal", Fields.STRING), in.list("roles", Fields.STRING), in.flag("admin"),
-                    in.optional("expires", Fields.INSTANT), in.list("rules", Fields.struct(AuthRule::fromJson)),
-                    in.optional("token_name", Fields.STRING));
+            return new Me(in);
         }
+
+        /** The permission rules of all those roles. */
+        public List<String> allow() { return allow; }
+
+        /** Whether authentication is enabled. */
+        public boolean closed() { return closed; }
+
+        /**
+         * The authenticated principal, such as <code>user:ann</code> or <code>token:ci</code>. It can be
+         * <code>anonymous</code> if authentication is disabled.
+         */
+        public String principal() { return principal; }
+
+        /** The names of the principal's roles. */
+        public List<String> roles() { return roles; }
+
+        /** Whether the principal is an administrator, which means that it has the rule <code>admin *</code>. */
+        public boolean admin() { return admin; }
+
+        /** When the request's token or login expires. Absent if the credential does not expire. */
+        public @Nullable Instant expires() { return expires; }
+
+        /**
+         * The rules of <code>allow</code> as data. A rule whose name is not valid UTF-8 appears only in
+         * <code>allow</code>.
+         */
+        public List<AuthRule> rules() { return rules; }
+
+        /** The name of the request's token. Absent for a login, a password or a certificate. */
+        public @Nullable String tokenName() { return tokenName; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("allow", allow(), "closed", closed(), "principal", principal(), "roles", roles(),
                     "admin", admin(), "expires", expires(), "rules", Trees.unlessEmpty(rules()),
                     "token_name", tokenName());
         }
+
+        @Override public String toString() {
+            return "Me[" + String.join(", ", "allow=" + allow(), "closed=" + closed(),
+                    "principal=" + principal(), "roles=" + roles(), "admin=" + admin(), "expires=" + expires(),
+                    "rules=" + rules(), "tokenName=" + tokenName()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A member of the cluster.
-     * @param clientUrl The base URL for clients, such as <code>http://127.0.0.1:7070</code>.
-     * @param id The member's ID.
-     * @param leader Whether the member is the Raft leader.
-     * @param name The member's name.
-     * @param peer The <code>host:port</code> that other members connect to.
-     * @param role The member's Raft role. Known values: <code>voter</code>, <code>learner</code>,
-     * <code>unknown</code>.
-     * @param state The member's health, as seen by the responding node. Known values: <code>up</code>,
-     * <code>down</code>, <code>unknown</code>.
-     * @param change The promotion or removal in progress for this member, if any. Known values:
-     * <code>unknown</code>, <code>promotion</code>, <code>removal</code>.
-     * @param matchedIndex The last log index known to be on the member's disk. Absent if unknown.
-     */
-    public record Member(String clientUrl, String id, boolean leader, String name, String peer,
-            String role, String state, @Nullable String change, @Nullable Long matchedIndex) implements JsonResponse {
+    /** A member of the cluster. */
+    public static final class Member implements JsonResponse {
+        private final String clientUrl;
+        private final String id;
+        private final boolean leader;
+        private final String name;
+        private final String peer;
+        private final String role;
+        private final String state;
+        private final @Nullable String change;
+        private final @Nullable Long matchedIndex;
+
+        private Member(Fields in) {
+            this.clientUrl = in.required("client_url", Fields.STRING);
+            this.id = in.required("id", Fields.STRING);
+            this.leader = in.required("leader", Fields.BOOLEAN);
+            this.name = in.required("name", Fields.STRING);
+            this.peer = in.required("peer", Fields.STRING);
+            this.role = in.required("role", Fields.STRING);
+            this.state = in.required("state", Fields.STRING);
+            this.change = in.optional("change", Fields.STRING);
+            this.matchedIndex = in.optional("matched_index", Fields.LONG);
+        }
+
         public static Member fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Member(in.required("client_url", Fields.STRING), in.required("id", Fields.STRING),
-                    in.required("leader", Fields.BOOLEAN), in.required("name", Fields.STRING),
-                    in.required("peer", Fields.STRING), in.required("role", Fields.STRING),
-                    in.required("state", Fields.STRING), in.optional("change", Fields.STRING),
-                    in.optional("matched_index", Fields.LONG));
+            return new Member(in);
         }
+
+        /** The base URL for clients, such as <code>http://127.0.0.1:7070</code>. */
+        public String clientUrl() { return clientUrl; }
+
+        /** The member's ID. */
+        public String id() { return id; }
+
+        /** Whether the member is the Raft leader. */
+        public boolean leader() { return leader; }
+
+        /** The member's name. */
+        public String name() { return name; }
+
+        /** The <code>host:port</code> that other members connect to. */
+        public String peer() { return peer; }
+
+        /** The member's Raft role. Known values: <code>voter</code>, <code>learner</code>, <code>unknown</code>. */
+        public String role() { return role; }
+
+        /**
+         * The member's health, as seen by the responding node. Known values: <code>up</code>, <code>down</code>,
+         * <code>unknown</code>.
+         */
+        public String state() { return state; }
+
+        /**
+         * The promotion or removal in progress for this member, if any. Known values: <code>unknown</code>,
+         * <code>promotion</code>, <code>removal</code>.
+         */
+        public @Nullable String change() { return change; }
+
+        /** The last log index known to be on the member's disk. Absent if unknown. */
+        public @Nullable Long matchedIndex() { return matchedIndex; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("client_url", clientUrl(), "id", id(), "leader", leader(), "name", name(),
                     "peer", peer(), "role", role(), "state", state(), "change", change(),
                     "matched_index", matchedIndex());
         }
+
+        @Override public String toString() {
+            return "Member[" + String.join(", ", "clientUrl=" + clientUrl(), "id=" + id(), "leader=" + leader(),
+                    "name=" + name(), "peer=" + peer(), "role=" + role(), "state=" + state(),
+                    "change=" + change(), "matchedIndex=" + matchedIndex()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>POST /v1/members</code>, with everything that the new node needs to start.
-     * @param clusterId The cluster's ID.
-     * @param id The new member's ID. IDs are never reused.
-     * @param members All members, including the new one.
-     */
-    public record MemberAdded(String clusterId, String id, List<Member> members) implements JsonResponse {
+    /** Response of <code>POST /v1/members</code>, with everything that the new node needs to start. */
+    public static final class MemberAdded implements JsonResponse {
+        private final String clusterId;
+        private final String id;
+        private final List<Member> members;
+
+        private MemberAdded(Fields in) {
+            this.clusterId = in.required("cluster_id", Fields.STRING);
+            this.id = in.required("id", Fields.STRING);
+            this.members = in.list("members", Fields.struct(Member::fromJson));
+        }
+
         public static MemberAdded fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new MemberAdded(in.required("cluster_id", Fields.STRING), in.required("id", Fields.STRING),
-                    in.list("members", Fields.struct(Member::fromJson)));
+            return new MemberAdded(in);
         }
+
+        /** The cluster's ID. */
+        public String clusterId() { return clusterId; }
+
+        /** The new member's ID. IDs are never reused. */
+        public String id() { return id; }
+
+        /** All members, including the new one. */
+        public List<Member> members() { return members; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("cluster_id", clusterId(), "id", id(), "members", members());
         }
+
+        @Override public String toString() {
+            return "MemberAdded[" + String.join(", ", "clusterId=" + clusterId(), "id=" + id(),
+                    "members=" + members()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page.
-     * @param revision The revision at which all pages of this list are read.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     */
-    public record MemberPage(List<Member> items, long revision, @Nullable String nextCursor) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class MemberPage implements JsonResponse {
+        private final List<Member> items;
+        private final long revision;
+        private final @Nullable String nextCursor;
+
+        private MemberPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Member::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static MemberPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new MemberPage(in.list("items", Fields.struct(Member::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+            return new MemberPage(in);
         }
+
+        /** The items of this page. */
+        public List<Member> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
+
+        @Override public String toString() {
+            return "MemberPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "nextCursor=" + nextCursor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The result of removing a member.
-     * @param removed The ID of the removed member, which is never reused.
-     */
-    public record MemberRemoved(String removed) implements JsonResponse {
+    /** The result of removing a member. */
+    public static final class MemberRemoved implements JsonResponse {
+        private final String removed;
+
+        private MemberRemoved(Fields in) {
+            this.removed = in.required("removed", Fields.STRING);
+        }
+
         public static MemberRemoved fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new MemberRemoved(in.required("removed", Fields.STRING));
+            return new MemberRemoved(in);
         }
+
+        /** The ID of the removed member, which is never reused. */
+        public String removed() { return removed; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("removed", removed());
         }
+
+        @Override public String toString() {
+            return "MemberRemoved[" + String.join(", ", "removed=" + removed()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A member's health, as the member reported it to the responding node.
-     * @param clientUrl The base URL for clients.
-     * @param id The member's ID.
-     * @param leader Whether the member is the Raft leader.
-     * @param name The member's name.
-     * @param role The member's Raft role. Known values: <code>voter</code>, <code>learner</code>,
-     * <code>unknown</code>.
-     * @param state Whether the member responded to the query for this summary. Known values: <code>up</code>,
-     * <code>down</code>, <code>unknown</code>.
-     * @param certificateExpires The earliest expiry of the member's certificates and CAs.
-     * @param diskFreeBytes The free space on the disk of the member's data directory.
-     * @param diskTotalBytes The size of that disk.
-     * @param fsync The duration of the last fsync of the member's log, rounded up to milliseconds.
-     * @param lag The number of log entries by which the member trails the leader.
-     * @param problem Why the member does not count as healthy, as a clause that follows its name, such as
-     * <code>is shutting down</code>.
-     * @param version The member's software version.
-     */
-    public record MemberSummary(String clientUrl, String id, boolean leader, String name, String role,
-            String state, @Nullable Instant certificateExpires, @Nullable Long diskFreeBytes,
-            @Nullable Long diskTotalBytes, @Nullable Duration fsync, @Nullable Long lag,
-            @Nullable String problem, @Nullable String version) implements JsonResponse {
+    /** A member's health, as the member reported it to the responding node. */
+    public static final class MemberSummary implements JsonResponse {
+        private final String clientUrl;
+        private final String id;
+        private final boolean leader;
+        private final String name;
+        private final String role;
+        private final String state;
+        private final @Nullable Instant certificateExpires;
+        private final @Nullable Long diskFreeBytes;
+        private final @Nullable Long diskTotalBytes;
+        private final @Nullable Duration fsync;
+        private final @Nullable Long lag;
+        private final @Nullable String problem;
+        private final @Nullable String version;
+
+        private MemberSummary(Fields in) {
+            this.clientUrl = in.required("client_url", Fields.STRING);
+            this.id = in.required("id", Fields.STRING);
+            this.leader = in.required("leader", Fields.BOOLEAN);
+            this.name = in.required("name", Fields.STRING);
+            this.role = in.required("role", Fields.STRING);
+            this.state = in.required("state", Fields.STRING);
+            this.certificateExpires = in.optional("certificate_expires", Fields.INSTANT);
+            this.diskFreeBytes = in.optional("disk_free_bytes", Fields.LONG);
+            this.diskTotalBytes = in.optional("disk_total_bytes", Fields.LONG);
+            this.fsync = in.optional("fsync", Fields.DURATION);
+            this.lag = in.optional("lag", Fields.LONG);
+            this.problem = in.optional("problem", Fields.STRING);
+            this.version = in.optional("version", Fields.STRING);
+        }
+
         public static MemberSummary fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new MemberSummary(in.required("client_url", Fields.STRING), in.required("id", Fields.STRING),
-                    in.required("leader", Fields.BOOLEAN), in.required("name", Fields.STRING),
-                    in.required("role", Fields.STRING), in.required("state", Fields.STRING),
-                    in.optional("certificate_expires", Fields.INSTANT),
-                    in.optional("disk_free_bytes", Fields.LONG), in.optional("disk_total_bytes", Fields.LONG),
-                    in.optional("fsync", Fields.DURATION), in.optional("lag", Fields.LONG),
-                    in.optional("problem", Fields.STRING), in.optional("version", Fields.STRING));
+            return new MemberSummary(in);
         }
+
+        /** The base URL for clients. */
+        public String clientUrl() { return clientUrl; }
+
+        /** The member's ID. */
+        public String id() { return id; }
+
+        /** Whether the member is the Raft leader. */
+        public boolean leader() { return leader; }
+
+        /** The member's name. */
+        public String name() { return name; }
+
+        /** The member's Raft role. Known values: <code>voter</code>, <code>learner</code>, <code>unknown</code>. */
+        public String role() { return role; }
+
+        /**
+         * Whether the member responded to the query for this summary. Known values: <code>up</code>,
+         * <code>down</code>, <code>unknown</code>.
+         */
+        public String state() { return state; }
+
+        /** The earliest expiry of the member's certificates and CAs. */
+        public @Nullable Instant certificateExpires() { return certificateExpires; }
+
+        /** The free space on the disk of the member's data directory. */
+        public @Nullable Long diskFreeBytes() { return diskFreeBytes; }
+
+        /** The size of that disk. */
+        public @Nullable Long diskTotalBytes() { return diskTotalBytes; }
+
+        /** The duration of the last fsync of the member's log, rounded up to milliseconds. */
+        public @Nullable Duration fsync() { return fsync; }
+
+        /** The number of log entries by which the member trails the leader. */
+        public @Nullable Long lag() { return lag; }
+
+        /**
+         * Why the member does not count as healthy, as a clause that follows its name, such as <code>is shutting
+         * down</code>.
+         */
+        public @Nullable String problem() { return problem; }
+
+        /** The member's software version. */
+        public @Nullable String version() { return version; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("client_url", clientUrl(), "id", id(), "leader", leader(), "name", name(),
                     "role", role(), "state", state(), "certificate_expires", certificateExpires(),
                     "disk_free_bytes", diskFreeBytes(), "disk_total_bytes", diskTotalBytes(), "fsync", fsync(),
                     "lag", lag(), "problem", problem(), "version", version());
+        }
+
+        @Override public String toString() {
+            return "MemberSummary[" + String.join(", ", "clientUrl=" + clientUrl(), "id=" + id(),
+                    "leader=" + leader(), "name=" + name(), "role=" + role(), "state=" + state(),
+                    "certificateExpires=" + certificateExpires(), "diskFreeBytes=" + diskFreeBytes(),
+                    "diskTotalBytes=" + diskTotalBytes(), "fsync=" + fsync(), "lag=" + lag(),
+                    "problem=" + problem(), "version=" + version()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
@@ -2654,175 +5434,396 @@ public final class Model {
         }
     }
 
-    /**
-     * Result of one operation.
-     * @param op The operation that this is the result of.
-     * @param deleted For <code>delete</code>: the number of keys deleted.
-     * @param entry For <code>get</code>: the entry, or null if the key does not exist.
-     * @param id For <code>send</code>: the message's ID.
-     * @param previous For <code>add</code>: the counter's previous value.
-     * @param seq For <code>publish</code>: the message's sequence number.
-     * @param value For <code>add</code>: the counter's new value.
-     * @param version For <code>put</code>: the key's new version.
-     */
-    public record OperationResult(String op, @Nullable Long deleted, @Nullable Entry entry,
-            @Nullable String id, @Nullable Long previous, @Nullable Long seq, @Nullable Long value,
-            @Nullable Long version) implements JsonResponse {
+    /** Result of one operation. */
+    public static final class OperationResult implements JsonResponse {
+        private final String op;
+        private final @Nullable Long deleted;
+        private final @Nullable Entry entry;
+        private final @Nullable String id;
+        private final @Nullable Long previous;
+        private final @Nullable Long seq;
+        private final @Nullable Long value;
+        private final @Nullable Long version;
+
+        private OperationResult(Fields in) {
+            this.op = in.required("op", Fields.STRING);
+            this.deleted = in.optional("deleted", Fields.LONG);
+            this.entry = in.optional("entry", Fields.struct(Entry::fromJson));
+            this.id = in.optional("id", Fields.STRING);
+            this.previous = in.optional("previous", Fields.LONG);
+            this.seq = in.optional("seq", Fields.LONG);
+            this.value = in.optional("value", Fields.LONG);
+            this.version = in.optional("version", Fields.LONG);
+        }
+
         public static OperationResult fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new OperationResult(in.required("op", Fields.STRING), in.optional("deleted", Fields.LONG),
-                    in.optional("entry", Fields.struct(Entry::fromJson)), in.optional("id", Fields.STRING),
-                    in.optional("previous", Fields.LONG), in.optional("seq", Fields.LONG),
-                    in.optional("value", Fields.LONG), in.optional("version", Fields.LONG));
+            return new OperationResult(in);
         }
+
+        /** The operation that this is the result of. */
+        public String op() { return op; }
+
+        /** For <code>delete</code>: the number of keys deleted. */
+        public @Nullable Long deleted() { return deleted; }
+
+        /** For <code>get</code>: the entry, or null if the key does not exist. */
+        public @Nullable Entry entry() { return entry; }
+
+        /** For <code>send</code>: the message's ID. */
+        public @Nullable String id() { return id; }
+
+        /** For <code>add</code>: the counter's previous value. */
+        public @Nullable Long previous() { return previous; }
+
+        /** For <code>publish</code>: the message's sequence number. */
+        public @Nullable Long seq() { return seq; }
+
+        /** For <code>add</code>: the counter's new value. */
+        public @Nullable Long value() { return value; }
+
+        /** For <code>put</code>: the key's new version. */
+        public @Nullable Long version() { return version; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("op", op(), "deleted", deleted(), "entry", entry(), "id", id(),
                     "previous", previous(), "seq", seq(), "value", value(), "version", version());
         }
+
+        @Override public String toString() {
+            return "OperationResult[" + String.join(", ", "op=" + op(), "deleted=" + deleted(),
+                    "entry=" + entry(), "id=" + id(), "previous=" + previous(), "seq=" + seq(),
+                    "value=" + value(), "version=" + version()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A participant at a barrier.
-     * @param id The participant's ID.
-     * @param inside True if the participant is inside the barrier, false if it is waiting.
-     * @param since When the participant arrived.
-     * @param session The session that the participant is attached to, if any.
-     */
-    public record Party(String id, boolean inside, Instant since, @Nullable String session) implements JsonResponse {
+    /** A participant at a barrier. */
+    public static final class Party implements JsonResponse {
+        private final String id;
+        private final boolean inside;
+        private final Instant since;
+        private final @Nullable String session;
+
+        private Party(Fields in) {
+            this.id = in.required("id", Fields.STRING);
+            this.inside = in.required("inside", Fields.BOOLEAN);
+            this.since = in.required("since", Fields.INSTANT);
+            this.session = in.optional("session", Fields.STRING);
+        }
+
         public static Party fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Party(in.required("id", Fields.STRING), in.required("inside", Fields.BOOLEAN),
-                    in.required("since", Fields.INSTANT), in.optional("session", Fields.STRING));
+            return new Party(in);
         }
+
+        /** The participant's ID. */
+        public String id() { return id; }
+
+        /** True if the participant is inside the barrier, false if it is waiting. */
+        public boolean inside() { return inside; }
+
+        /** When the participant arrived. */
+        public Instant since() { return since; }
+
+        /** The session that the participant is attached to, if any. */
+        public @Nullable String session() { return session; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "inside", inside(), "since", since(), "session", session());
         }
+
+        @Override public String toString() {
+            return "Party[" + String.join(", ", "id=" + id(), "inside=" + inside(), "since=" + since(),
+                    "session=" + session()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A session that holds permits of a semaphore.
-     * @param permits The number of permits held.
-     * @param session The session that holds the permits.
-     * @param since When the permits were granted.
-     * @param token The fencing token. It is greater than those of all earlier grants.
-     * @param note The claim's free-form description, if any.
-     * @param owner Free-form text with which the client identified itself, if any.
-     * @param validFor Time until the session expires. Absent if unknown.
-     */
-    public record PermitHolder(long permits, String session, Instant since, long token,
-            @Nullable String note, @Nullable String owner, @Nullable Duration validFor) implements JsonResponse {
+    /** A session that holds permits of a semaphore. */
+    public static final class PermitHolder implements JsonResponse {
+        private final long permits;
+        private final String session;
+        private final Instant since;
+        private final long token;
+        private final @Nullable String note;
+        private final @Nullable String owner;
+        private final @Nullable Duration validFor;
+
+        private PermitHolder(Fields in) {
+            this.permits = in.required("permits", Fields.LONG);
+            this.session = in.required("session", Fields.STRING);
+            this.since = in.required("since", Fields.INSTANT);
+            this.token = in.required("token", Fields.LONG);
+            this.note = in.optional("note", Fields.STRING);
+            this.owner = in.optional("owner", Fields.STRING);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static PermitHolder fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new PermitHolder(in.required("permits", Fields.LONG), in.required("session", Fields.STRING),
-                    in.required("since", Fields.INSTANT), in.required("token", Fields.LONG),
-                    in.optional("note", Fields.STRING), in.optional("owner", Fields.STRING),
-                    in.optional("valid_for", Fields.DURATION));
+            return new PermitHolder(in);
         }
+
+        /** The number of permits held. */
+        public long permits() { return permits; }
+
+        /** The session that holds the permits. */
+        public String session() { return session; }
+
+        /** When the permits were granted. */
+        public Instant since() { return since; }
+
+        /** The fencing token. It is greater than those of all earlier grants. */
+        public long token() { return token; }
+
+        /** The claim's free-form description, if any. */
+        public @Nullable String note() { return note; }
+
+        /** Free-form text with which the client identified itself, if any. */
+        public @Nullable String owner() { return owner; }
+
+        /** Time until the session expires. Absent if unknown. */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("permits", permits(), "session", session(), "since", since(), "token", token(),
                     "note", note(), "owner", owner(), "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "PermitHolder[" + String.join(", ", "permits=" + permits(), "session=" + session(),
+                    "since=" + since(), "token=" + token(), "note=" + note(), "owner=" + owner(),
+                    "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A claim in a semaphore's wait queue.
-     * @param permits The number of permits requested.
-     * @param position The position in the wait queue. Position 1 is next.
-     * @param session The waiting session.
-     * @param since When the claim started waiting.
-     * @param note The claim's free-form description, if any.
-     * @param owner Free-form text with which the client identified itself, if any.
-     */
-    public record PermitWaiter(long permits, long position, String session, Instant since,
-            @Nullable String note, @Nullable String owner) implements JsonResponse {
+    /** A claim in a semaphore's wait queue. */
+    public static final class PermitWaiter implements JsonResponse {
+        private final long permits;
+        private final long position;
+        private final String session;
+        private final Instant since;
+        private final @Nullable String note;
+        private final @Nullable String owner;
+
+        private PermitWaiter(Fields in) {
+            this.permits = in.required("permits", Fields.LONG);
+            this.position = in.required("position", Fields.LONG);
+            this.session = in.required("session", Fields.STRING);
+            this.since = in.required("since", Fields.INSTANT);
+            this.note = in.optional("note", Fields.STRING);
+            this.owner = in.optional("owner", Fields.STRING);
+        }
+
         public static PermitWaiter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new PermitWaiter(in.required("permits", Fields.LONG), in.required("position", Fields.LONG),
-                    in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
-                    in.optional("note", Fields.STRING), in.optional("owner", Fields.STRING));
+            return new PermitWaiter(in);
         }
+
+        /** The number of permits requested. */
+        public long permits() { return permits; }
+
+        /** The position in the wait queue. Position 1 is next. */
+        public long position() { return position; }
+
+        /** The waiting session. */
+        public String session() { return session; }
+
+        /** When the claim started waiting. */
+        public Instant since() { return since; }
+
+        /** The claim's free-form description, if any. */
+        public @Nullable String note() { return note; }
+
+        /** Free-form text with which the client identified itself, if any. */
+        public @Nullable String owner() { return owner; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("permits", permits(), "position", position(), "session", session(),
                     "since", since(), "note", note(), "owner", owner());
         }
+
+        @Override public String toString() {
+            return "PermitWaiter[" + String.join(", ", "permits=" + permits(), "position=" + position(),
+                    "session=" + session(), "since=" + since(), "note=" + note(), "owner=" + owner()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The fields of either PermitsAcquired or Waiting.
-     * @param session The session that holds the permits.
-     * @param validFor Time until the session expires unless it is renewed, counted from when the request was
-     * sent.
-     * @param blockers The holders and earlier waiters that block this claim.
-     * @param closedUntil If present, the lock is not granted to any client before this time.
-     * @param permits The number of permits held.
-     * @param position The position in the wait queue. Position 1 is next.
-     * @param token The fencing token. Each holder has its own, which is greater than those of all earlier
-     * grants.
-     */
-    public record PermitsAcquiredOrWaiting(String session, Duration validFor, List<Blocker> blockers,
-            @Nullable Instant closedUntil, @Nullable Long permits, @Nullable Long position,
-            @Nullable Long token) implements JsonResponse {
+    /** The fields of either PermitsAcquired or Waiting. */
+    public static final class PermitsAcquiredOrWaiting implements JsonResponse {
+        private final String session;
+        private final Duration validFor;
+        private final List<Blocker> blockers;
+        private final @Nullable Instant closedUntil;
+        private final @Nullable Long permits;
+        private final @Nullable Long position;
+        private final @Nullable Long token;
+
+        private PermitsAcquiredOrWaiting(Fields in) {
+            this.session = in.required("session", Fields.STRING);
+            this.validFor = in.required("valid_for", Fields.DURATION);
+            this.blockers = in.list("blockers", Fields.struct(Blocker::fromJson));
+            this.closedUntil = in.optional("closed_until", Fields.INSTANT);
+            this.permits = in.optional("permits", Fields.LONG);
+            this.position = in.optional("position", Fields.LONG);
+            this.token = in.optional("token", Fields.LONG);
+        }
+
         public static PermitsAcquiredOrWaiting fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new PermitsAcquiredOrWaiting(in.required("session", Fields.STRING),
-                    in.required("valid_for", Fields.DURATION),
-                    in.list("blockers", Fields.struct(Blocker::fromJson)),
-                    in.optional("closed_until", Fields.INSTANT), in.optional("permits", Fields.LONG),
-                    in.optional("position", Fields.LONG), in.optional("token", Fields.LONG));
+            return new PermitsAcquiredOrWaiting(in);
         }
+
+        /** The session that holds the permits. */
+        public String session() { return session; }
+
+        /** Time until the session expires unless it is renewed, counted from when the request was sent. */
+        public Duration validFor() { return validFor; }
+
+        /** The holders and earlier waiters that block this claim. */
+        public List<Blocker> blockers() { return blockers; }
+
+        /** If present, the lock is not granted to any client before this time. */
+        public @Nullable Instant closedUntil() { return closedUntil; }
+
+        /** The number of permits held. */
+        public @Nullable Long permits() { return permits; }
+
+        /** The position in the wait queue. Position 1 is next. */
+        public @Nullable Long position() { return position; }
+
+        /** The fencing token. Each holder has its own, which is greater than those of all earlier grants. */
+        public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("session", session(), "valid_for", validFor(),
                     "blockers", Trees.unlessEmpty(blockers()), "closed_until", closedUntil(),
                     "permits", permits(), "position", position(), "token", token());
         }
+
+        @Override public String toString() {
+            return "PermitsAcquiredOrWaiting[" + String.join(", ", "session=" + session(),
+                    "validFor=" + validFor(), "blockers=" + blockers(), "closedUntil=" + closedUntil(),
+                    "permits=" + permits(), "position=" + position(), "token=" + token()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>DELETE /v1/semaphores/{name}</code>, which breaks a semaphore.
-     * @param broken The previous holders, at most 500. Their fencing tokens are no longer valid.
-     * @param revision The revision at which the request was applied or read.
-     * @param more True if <code>broken</code> is truncated.
-     */
-    public record PermitsBroken(List<PermitHolder> broken, long revision, boolean more) implements JsonResponse {
+    /** Response of <code>DELETE /v1/semaphores/{name}</code>, which breaks a semaphore. */
+    public static final class PermitsBroken implements JsonResponse {
+        private final List<PermitHolder> broken;
+        private final long revision;
+        private final boolean more;
+
+        private PermitsBroken(Fields in) {
+            this.broken = in.list("broken", Fields.struct(PermitHolder::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.more = in.flag("more");
+        }
+
         public static PermitsBroken fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new PermitsBroken(in.list("broken", Fields.struct(PermitHolder::fromJson)),
-                    in.required("revision", Fields.LONG), in.flag("more"));
+            return new PermitsBroken(in);
         }
+
+        /** The previous holders, at most 500. Their fencing tokens are no longer valid. */
+        public List<PermitHolder> broken() { return broken; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** True if <code>broken</code> is truncated. */
+        public boolean more() { return more; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("broken", broken(), "revision", revision(), "more", more());
         }
-    }
 
-    /**
-     * Response of <code>GET /v1/services/{service}/pick</code>.
-     * @param degraded True if no or too few instances were healthy, so that these are only the best available.
-     * @param items The selected instances. There is at least one.
-     * @param revision The revision at which the request was applied or read.
-     */
-    public record Picked(boolean degraded, List<Instance> items, long revision) implements JsonResponse {
-        public static Picked fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Picked(in.required("degraded", Fields.BOOLEAN),
-                    in.list("items", Fields.struct(Instance::fromJson)), in.required("revision", Fields.LONG));
-            WARNING.set(decoded, in.optional("warning", Fields.STRING));
-            return decoded;
+        @Override public String toString() {
+            return "PermitsBroken[" + String.join(", ", "broken=" + broken(), "revision=" + revision(),
+                    "more=" + more()) + "]";
         }
 
-        private static final AddedField<@Nullable String> WARNING = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** Response of <code>GET /v1/services/{service}/pick</code>. */
+    public static final class Picked implements JsonResponse {
+        private final boolean degraded;
+        private final List<Instance> items;
+        private final long revision;
+        private final @Nullable String warning;
+
+        private Picked(Fields in) {
+            this.degraded = in.required("degraded", Fields.BOOLEAN);
+            this.items = in.list("items", Fields.struct(Instance::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.warning = in.optional("warning", Fields.STRING);
+        }
+
+        public static Picked fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Picked(in);
+        }
+
+        /** True if no or too few instances were healthy, so that these are only the best available. */
+        public boolean degraded() { return degraded; }
+
+        /** The selected instances. There is at least one. */
+        public List<Instance> items() { return items; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
 
         /**
          * A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen, or
          * if <code>zone</code> or <code>exclude</code> looks mistaken.
-         * It is not a component of this record.
          */
-        public @Nullable String warning() { return WARNING.get(this); }
+        public @Nullable String warning() { return warning; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("degraded", degraded(), "items", items(), "revision", revision(),
@@ -2833,340 +5834,571 @@ public final class Model {
             return "Picked[" + String.join(", ", "degraded=" + degraded(), "items=" + items(),
                     "revision=" + revision(), "warning=" + warning()) + "]";
         }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
     /**
      * A common prefix of several keys up to a delimiter, like a directory in a list with
      * <code>delimiter=/</code>.
-     * @param prefix The prefix, including the trailing delimiter, if it is valid UTF-8.
-     * @param prefixBytes The prefix in base64, instead of <code>prefix</code>, if it is not valid UTF-8.
      */
-    public record Prefix(@Nullable String prefix, byte @Nullable [] prefixBytes) implements JsonResponse {
+    public static final class Prefix implements JsonResponse {
+        private final @Nullable String prefix;
+        private final byte @Nullable [] prefixBytes;
+
+        private Prefix(Fields in) {
+            this.prefix = in.optional("prefix", Fields.STRING);
+            this.prefixBytes = in.optional("prefix_base64", Fields.BYTES);
+        }
+
         public static Prefix fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Prefix(in.optional("prefix", Fields.STRING), in.optional("prefix_base64", Fields.BYTES));
+            return new Prefix(in);
         }
+
+        /** The prefix, including the trailing delimiter, if it is valid UTF-8. */
+        public @Nullable String prefix() { return prefix; }
+
+        /** The prefix in base64, instead of <code>prefix</code>, if it is not valid UTF-8. */
+        public byte @Nullable [] prefixBytes() { return prefixBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("prefix", prefix(), "prefix_base64", prefixBytes());
         }
+
+        @Override public String toString() {
+            return "Prefix[" + String.join(", ", "prefix=" + prefix(), "prefixBytes=" + prefixBytes()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The progress that a session reports for its work.
-     * @param percent The completion percentage, 0 to 100.
-     * @param note A free-form description of the progress.
-     */
-    public record Progress(long percent, @Nullable String note) implements JsonResponse {
+    /** The progress that a session reports for its work. */
+    public static final class Progress implements JsonResponse {
+        private final long percent;
+        private final @Nullable String note;
+
+        private Progress(Fields in) {
+            this.percent = in.required("percent", Fields.LONG);
+            this.note = in.optional("note", Fields.STRING);
+        }
+
         public static Progress fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Progress(in.required("percent", Fields.LONG), in.optional("note", Fields.STRING));
+            return new Progress(in);
         }
+
+        /** The completion percentage, 0 to 100. */
+        public long percent() { return percent; }
+
+        /** A free-form description of the progress. */
+        public @Nullable String note() { return note; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("percent", percent(), "note", note());
         }
+
+        @Override public String toString() {
+            return "Progress[" + String.join(", ", "percent=" + percent(), "note=" + note()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to a publish.
-     * @param revision The revision at which the request was applied or read.
-     * @param seq The sequence number of the message, or of a batch's last message. It is 0 if the caller may
-     * not read the topic.
-     * @param firstSeq The sequence number of the first message. Only present for a batch.
-     */
-    public record Published(long revision, long seq, @Nullable Long firstSeq) implements JsonResponse {
+    /** Response to a publish. */
+    public static final class Published implements JsonResponse {
+        private final long revision;
+        private final long seq;
+        private final @Nullable Long firstSeq;
+
+        private Published(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.seq = in.required("seq", Fields.LONG);
+            this.firstSeq = in.optional("first_seq", Fields.LONG);
+        }
+
         public static Published fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Published(in.required("revision", Fields.LONG), in.required("seq", Fields.LONG),
-                    in.optional("first_seq", Fields.LONG));
+            return new Published(in);
         }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /**
+         * The sequence number of the message, or of a batch's last message. It is 0 if the caller may not read the
+         * topic.
+         */
+        public long seq() { return seq; }
+
+        /** The sequence number of the first message. Only present for a batch. */
+        public @Nullable Long firstSeq() { return firstSeq; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "seq", seq(), "first_seq", firstSeq());
         }
-    }
 
-    /**
-     * Response to a put.
-     * @param revision The revision at which the request was applied or read.
-     * @param version The key's new version: 1 if the put created it, and 0 if the caller lacks permission to
-     * read the key.
-     * @param key The key, if it is valid UTF-8.
-     * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
-     * @param previous The entry that was replaced. Only present with <code>return=previous</code>, and if the
-     * key existed.
-     * @param session The session that the key is now attached to, if any. With <code>ttl</code>, it is a
-     * private session created by this put.
-     * @param validFor Time until the private session expires. Absent if there is no private session.
-     */
-    public record Put(long revision, long version, @Nullable String key, byte @Nullable [] keyBytes,
-            @Nullable Entry previous, @Nullable String session, @Nullable Duration validFor) implements JsonResponse {
-        public static Put fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Put(in.required("revision", Fields.LONG), in.required("version", Fields.LONG),
-                    in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
-                    in.optional("previous", Fields.struct(Entry::fromJson)),
-                    in.optional("session", Fields.STRING), in.optional("valid_for", Fields.DURATION));
-            EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
-            return decoded;
+        @Override public String toString() {
+            return "Published[" + String.join(", ", "revision=" + revision(), "seq=" + seq(),
+                    "firstSeq=" + firstSeq()) + "]";
         }
 
-        private static final AddedField<@Nullable Instant> EXPIRES_AT = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** Response to a put. */
+    public static final class Put implements JsonResponse {
+        private final long revision;
+        private final long version;
+        private final @Nullable Instant expiresAt;
+        private final @Nullable String key;
+        private final byte @Nullable [] keyBytes;
+        private final @Nullable Entry previous;
+        private final @Nullable String session;
+        private final @Nullable Duration validFor;
+
+        private Put(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.version = in.required("version", Fields.LONG);
+            this.expiresAt = in.optional("expires_at", Fields.INSTANT);
+            this.key = in.optional("key", Fields.STRING);
+            this.keyBytes = in.optional("key_base64", Fields.BYTES);
+            this.previous = in.optional("previous", Fields.struct(Entry::fromJson));
+            this.session = in.optional("session", Fields.STRING);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
+        public static Put fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Put(in);
+        }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The key's new version: 1 if the put created it, and 0 if the caller lacks permission to read the key. */
+        public long version() { return version; }
+
+        /** When the key expires, if it now has a deadline. */
+        public @Nullable Instant expiresAt() { return expiresAt; }
+
+        /** The key, if it is valid UTF-8. */
+        public @Nullable String key() { return key; }
+
+        /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
+        public byte @Nullable [] keyBytes() { return keyBytes; }
+
+        /** The entry that was replaced. Only present with <code>return=previous</code>, and if the key existed. */
+        public @Nullable Entry previous() { return previous; }
 
         /**
-         * When the key expires, if it now has a deadline.
-         * It is not a component of this record.
+         * The session that the key is now attached to, if any. With <code>ttl</code>, it is a private session
+         * created by this put.
          */
-        public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
+        public @Nullable String session() { return session; }
+
+        /** Time until the private session expires. Absent if there is no private session. */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
-            return Trees.object("revision", revision(), "version", version(), "key", key(),
-                    "key_base64", keyBytes(), "previous", previous(), "session", session(),
-                    "valid_for", validFor(), "expires_at", expiresAt());
+            return Trees.object("revision", revision(), "version", version(), "expires_at", expiresAt(),
+                    "key", key(), "key_base64", keyBytes(), "previous", previous(), "session", session(),
+                    "valid_for", validFor());
         }
 
         @Override public String toString() {
-            return "Put[" + String.join(", ", "revision=" + revision(), "version=" + version(), "key=" + key(),
-                    "keyBytes=" + keyBytes(), "previous=" + previous(), "session=" + session(),
-                    "validFor=" + validFor(), "expiresAt=" + expiresAt()) + "]";
+            return "Put[" + String.join(", ", "revision=" + revision(), "version=" + version(),
+                    "expiresAt=" + expiresAt(), "key=" + key(), "keyBytes=" + keyBytes(),
+                    "previous=" + previous(), "session=" + session(), "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * Response of <code>GET /v1/queues/{name}</code>: the current state of a queue.
-     * @param blocked The number of messages waiting behind another message of their group.
-     * @param bytes The total size of the message values, in bytes.
-     * @param config The effective configuration, including defaults.
-     * @param configured Whether the queue was configured explicitly. A configured queue continues to exist
-     * when it is empty.
-     * @param dead The number of messages in the dead-letter queue.
-     * @param delayed The number of messages whose delay has not elapsed.
-     * @param held The number of barrier queue items that are not, or not yet, available to receivers.
-     * @param inFlight The number of messages delivered but not yet acknowledged.
-     * @param length The total number of messages.
-     * @param name The queue's name.
-     * @param ready The number of messages ready for delivery.
-     * @param waiting The number of waiting receivers.
-     * @param consumer The active consumer's session, if the queue is <code>single_active</code> and has one.
-     * @param consumers The first 100 waiting receivers. Absent in a list of queues.
-     * @param deadLetter The name of the dead-letter queue, if any.
-     * @param draining For a barrier queue: the released generation that is being delivered.
-     * @param dropped The number of messages removed without becoming dead letters, because their
-     * <code>ttl</code> or the <code>retention</code> passed. Absent if 0.
-     * @param filling For a barrier queue: the generation that is collecting items.
-     * @param generationsWaiting For a barrier queue: the number of released generations that are waiting to be
-     * delivered.
-     * @param oldest When the oldest remaining message was sent. Absent if the queue is empty.
-     * @param oldestAge The age of the oldest remaining message. Absent if the queue is empty.
-     * @param totals What has happened to the queue's messages since it was created. Absent below feature level
-     * 7.
-     */
-    public record Queue(long blocked, long bytes, QueueConfig config, boolean configured, long dead,
-            long delayed, long held, long inFlight, long length, String name, long ready, long waiting,
-            @Nullable String consumer, List<QueueConsumer> consumers, @Nullable String deadLetter,
-            @Nullable QueueDraining draining, @Nullable Long dropped, @Nullable QueueFilling filling,
-            @Nullable Long generationsWaiting, @Nullable Instant oldest, @Nullable Duration oldestAge,
-            @Nullable QueueTotals totals) implements JsonResponse {
-        public static Queue fromJson(Map<?, ?> json) {
-            var in = new Fields(json).withInConfig("burst", "dedup", "group_concurrency", "max_in_flight", "order", "rate", "ttl");
-            var decoded = new Queue(in.required("blocked", Fields.LONG), in.required("bytes", Fields.LONG),
-                    in.required("config", Fields.struct(QueueConfig::fromJson)),
-                    in.required("configured", Fields.BOOLEAN), in.required("dead", Fields.LONG),
-                    in.required("delayed", Fields.LONG), in.required("held", Fields.LONG),
-                    in.required("in_flight", Fields.LONG), in.required("length", Fields.LONG),
-                    in.required("name", Fields.STRING), in.required("ready", Fields.LONG),
-                    in.required("waiting", Fields.LONG), in.optional("consumer", Fields.STRING),
-                    in.list("consumers", Fields.struct(QueueConsumer::fromJson)),
-                    in.optional("dead_letter", Fields.STRING),
-                    in.optional("draining", Fields.struct(QueueDraining::fromJson)),
-                    in.optional("dropped", Fields.LONG),
-                    in.optional("filling", Fields.struct(QueueFilling::fromJson)),
-                    in.optional("generations_waiting", Fields.LONG), in.optional("oldest", Fields.INSTANT),
-                    in.optional("oldest_age", Fields.DURATION),
-                    in.optional("totals", Fields.struct(QueueTotals::fromJson)));
-            BURST.set(decoded, in.optional("burst", Fields.LONG));
-            DEDUP.set(decoded, in.optional("dedup", Fields.STRING));
-            GROUP_CONCURRENCY.set(decoded, in.optional("group_concurrency", Fields.LONG));
-            MAX_IN_FLIGHT.set(decoded, in.optional("max_in_flight", Fields.LONG));
-            NEXT_DELIVERY.set(decoded, in.optional("next_delivery", Fields.INSTANT));
-            ORDER.set(decoded, in.optional("order", Fields.STRING));
-            OVERDUE_SINCE.set(decoded, in.optional("overdue_since", Fields.INSTANT));
-            RATE.set(decoded, in.optional("rate", Fields.STRING));
-            TTL.set(decoded, in.optional("ttl", Fields.DURATION));
-            WAITING_FOR.set(decoded, in.optional("waiting_for", Fields.STRING));
-            return decoded;
+    /** Response of <code>GET /v1/queues/{name}</code>: the current state of a queue. */
+    public static final class Queue implements JsonResponse {
+        private final long blocked;
+        private final long bytes;
+        private final QueueConfig config;
+        private final boolean configured;
+        private final long dead;
+        private final long delayed;
+        private final long held;
+        private final long inFlight;
+        private final long length;
+        private final String name;
+        private final long ready;
+        private final long waiting;
+        private final @Nullable Long burst;
+        private final @Nullable String consumer;
+        private final List<QueueConsumer> consumers;
+        private final @Nullable String deadLetter;
+        private final @Nullable String dedup;
+        private final @Nullable QueueDraining draining;
+        private final @Nullable Long dropped;
+        private final @Nullable QueueFilling filling;
+        private final @Nullable Long generationsWaiting;
+        private final @Nullable Long groupConcurrency;
+        private final @Nullable Long maxInFlight;
+        private final @Nullable Instant nextDelivery;
+        private final @Nullable Instant oldest;
+        private final @Nullable Duration oldestAge;
+        private final @Nullable String order;
+        private final @Nullable Instant overdueSince;
+        private final @Nullable String rate;
+        private final @Nullable QueueTotals totals;
+        private final @Nullable Duration ttl;
+        private final @Nullable String waitingFor;
+
+        private Queue(Fields in) {
+            this.blocked = in.required("blocked", Fields.LONG);
+            this.bytes = in.required("bytes", Fields.LONG);
+            this.config = in.required("config", Fields.struct(QueueConfig::fromJson));
+            this.configured = in.required("configured", Fields.BOOLEAN);
+            this.dead = in.required("dead", Fields.LONG);
+            this.delayed = in.required("delayed", Fields.LONG);
+            this.held = in.required("held", Fields.LONG);
+            this.inFlight = in.required("in_flight", Fields.LONG);
+            this.length = in.required("length", Fields.LONG);
+            this.name = in.required("name", Fields.STRING);
+            this.ready = in.required("ready", Fields.LONG);
+            this.waiting = in.required("waiting", Fields.LONG);
+            this.burst = in.optional("burst", Fields.LONG);
+            this.consumer = in.optional("consumer", Fields.STRING);
+            this.consumers = in.list("consumers", Fields.struct(QueueConsumer::fromJson));
+            this.deadLetter = in.optional("dead_letter", Fields.STRING);
+            this.dedup = in.optional("dedup", Fields.STRING);
+            this.draining = in.optional("draining", Fields.struct(QueueDraining::fromJson));
+            this.dropped = in.optional("dropped", Fields.LONG);
+            this.filling = in.optional("filling", Fields.struct(QueueFilling::fromJson));
+            this.generationsWaiting = in.optional("generations_waiting", Fields.LONG);
+            this.groupConcurrency = in.optional("group_concurrency", Fields.LONG);
+            this.maxInFlight = in.optional("max_in_flight", Fields.LONG);
+            this.nextDelivery = in.optional("next_delivery", Fields.INSTANT);
+            this.oldest = in.optional("oldest", Fields.INSTANT);
+            this.oldestAge = in.optional("oldest_age", Fields.DURATION);
+            this.order = in.optional("order", Fields.STRING);
+            this.overdueSince = in.optional("overdue_since", Fields.INSTANT);
+            this.rate = in.optional("rate", Fields.STRING);
+            this.totals = in.optional("totals", Fields.struct(QueueTotals::fromJson));
+            this.ttl = in.optional("ttl", Fields.DURATION);
+            this.waitingFor = in.optional("waiting_for", Fields.STRING);
         }
 
-        private static final AddedField<@Nullable Long> BURST = new AddedField<>(null);
+        public static Queue fromJson(Map<?, ?> json) {
+            var in = new Fields(json).withInConfig("burst", "dedup", "group_concurrency", "max_in_flight", "order", "rate", "ttl");
+            return new Queue(in);
+        }
 
-        /**
-         * How many deliveries an idle queue can make at once. Only present with <code>rate</code>.
-         * It is not a component of this record.
-         */
-        public @Nullable Long burst() { return BURST.get(this); }
+        /** The number of messages waiting behind another message of their group. */
+        public long blocked() { return blocked; }
 
-        private static final AddedField<@Nullable String> DEDUP = new AddedField<>(null);
+        /** The total size of the message values, in bytes. */
+        public long bytes() { return bytes; }
+
+        /** The effective configuration, including defaults. */
+        public QueueConfig config() { return config; }
+
+        /** Whether the queue was configured explicitly. A configured queue continues to exist when it is empty. */
+        public boolean configured() { return configured; }
+
+        /** The number of messages in the dead-letter queue. */
+        public long dead() { return dead; }
+
+        /** The number of messages whose delay has not elapsed. */
+        public long delayed() { return delayed; }
+
+        /** The number of barrier queue items that are not, or not yet, available to receivers. */
+        public long held() { return held; }
+
+        /** The number of messages delivered but not yet acknowledged. */
+        public long inFlight() { return inFlight; }
+
+        /** The total number of messages. */
+        public long length() { return length; }
+
+        /** The queue's name. */
+        public String name() { return name; }
+
+        /** The number of messages ready for delivery. */
+        public long ready() { return ready; }
+
+        /** The number of waiting receivers. */
+        public long waiting() { return waiting; }
+
+        /** How many deliveries an idle queue can make at once. Only present with <code>rate</code>. */
+        public @Nullable Long burst() { return burst; }
+
+        /** The active consumer's session, if the queue is <code>single_active</code> and has one. */
+        public @Nullable String consumer() { return consumer; }
+
+        /** The first 100 waiting receivers. Absent in a list of queues. */
+        public List<QueueConsumer> consumers() { return consumers; }
+
+        /** The name of the dead-letter queue, if any. */
+        public @Nullable String deadLetter() { return deadLetter; }
 
         /**
          * <code>while_waiting</code> if a <code>dedup_id</code> lasts only until its message is delivered. Known
          * values: <code>window</code>, <code>while_waiting</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String dedup() { return DEDUP.get(this); }
+        public @Nullable String dedup() { return dedup; }
 
-        private static final AddedField<@Nullable Long> GROUP_CONCURRENCY = new AddedField<>(null);
+        /** For a barrier queue: the released generation that is being delivered. */
+        public @Nullable QueueDraining draining() { return draining; }
 
         /**
-         * How many messages of one group can be in flight, where 0 means any number. Absent if 1.
-         * It is not a component of this record.
+         * The number of messages removed without becoming dead letters, because their <code>ttl</code> or the
+         * <code>retention</code> passed. Absent if 0.
          */
-        public @Nullable Long groupConcurrency() { return GROUP_CONCURRENCY.get(this); }
+        public @Nullable Long dropped() { return dropped; }
 
-        private static final AddedField<@Nullable Long> MAX_IN_FLIGHT = new AddedField<>(null);
+        /** For a barrier queue: the generation that is collecting items. */
+        public @Nullable QueueFilling filling() { return filling; }
 
-        /**
-         * How many messages can be in flight. Absent if there is no limit.
-         * It is not a component of this record.
-         */
-        public @Nullable Long maxInFlight() { return MAX_IN_FLIGHT.get(this); }
+        /** For a barrier queue: the number of released generations that are waiting to be delivered. */
+        public @Nullable Long generationsWaiting() { return generationsWaiting; }
 
-        private static final AddedField<@Nullable Instant> NEXT_DELIVERY = new AddedField<>(null);
+        /** How many messages of one group can be in flight, where 0 means any number. Absent if 1. */
+        public @Nullable Long groupConcurrency() { return groupConcurrency; }
 
-        /**
-         * When the rate allows the next delivery. Only present if <code>waiting_for</code> is <code>rate</code>.
-         * It is not a component of this record.
-         */
-        public @Nullable Instant nextDelivery() { return NEXT_DELIVERY.get(this); }
+        /** How many messages can be in flight. Absent if there is no limit. */
+        public @Nullable Long maxInFlight() { return maxInFlight; }
 
-        private static final AddedField<@Nullable String> ORDER = new AddedField<>(null);
+        /** When the rate allows the next delivery. Only present if <code>waiting_for</code> is <code>rate</code>. */
+        public @Nullable Instant nextDelivery() { return nextDelivery; }
+
+        /** When the oldest remaining message was sent. Absent if the queue is empty. */
+        public @Nullable Instant oldest() { return oldest; }
+
+        /** The age of the oldest remaining message. Absent if the queue is empty. */
+        public @Nullable Duration oldestAge() { return oldestAge; }
 
         /**
          * <code>fair</code> if groups take turns. Absent for the default, as are the other settings of flow
          * control. Known values: <code>arrival</code>, <code>fair</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String order() { return ORDER.get(this); }
-
-        private static final AddedField<@Nullable Instant> OVERDUE_SINCE = new AddedField<>(null);
+        public @Nullable String order() { return order; }
 
         /**
          * When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck.
          * Absent if there is none among the eight oldest messages in flight.
-         * It is not a component of this record.
          */
-        public @Nullable Instant overdueSince() { return OVERDUE_SINCE.get(this); }
+        public @Nullable Instant overdueSince() { return overdueSince; }
 
-        private static final AddedField<@Nullable String> RATE = new AddedField<>(null);
+        /** The rate of deliveries, such as <code>100/1m</code>. Absent if there is no limit. */
+        public @Nullable String rate() { return rate; }
 
-        /**
-         * The rate of deliveries, such as <code>100/1m</code>. Absent if there is no limit.
-         * It is not a component of this record.
-         */
-        public @Nullable String rate() { return RATE.get(this); }
+        /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
+        public @Nullable QueueTotals totals() { return totals; }
 
-        private static final AddedField<@Nullable Duration> TTL = new AddedField<>(null);
-
-        /**
-         * How long the queue is kept while it is unused. Absent if it is kept until it is deleted.
-         * It is not a component of this record.
-         */
-        public @Nullable Duration ttl() { return TTL.get(this); }
-
-        private static final AddedField<@Nullable String> WAITING_FOR = new AddedField<>(null);
+        /** How long the queue is kept while it is unused. Absent if it is kept until it is deleted. */
+        public @Nullable Duration ttl() { return ttl; }
 
         /**
          * Why the ready messages cannot be delivered: <code>paused</code>, <code>max_in_flight</code> or
          * <code>rate</code>. Absent if they can. Known values: <code>receiver</code>, <code>group</code>,
          * <code>group_concurrency</code>, <code>max_in_flight</code>, <code>rate</code>, <code>paused</code>,
          * <code>delay</code>, <code>retry</code>, <code>release</code>, <code>other</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String waitingFor() { return WAITING_FOR.get(this); }
+        public @Nullable String waitingFor() { return waitingFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("blocked", blocked(), "bytes", bytes(), "config", config(),
                     "configured", configured(), "dead", dead(), "delayed", delayed(), "held", held(),
                     "in_flight", inFlight(), "length", length(), "name", name(), "ready", ready(),
-                    "waiting", waiting(), "consumer", consumer(), "consumers", Trees.unlessEmpty(consumers()),
-                    "dead_letter", deadLetter(), "draining", draining(), "dropped", dropped(),
-                    "filling", filling(), "generations_waiting", generationsWaiting(), "oldest", oldest(),
-                    "oldest_age", oldestAge(), "totals", totals(), "burst", burst(), "dedup", dedup(),
-                    "group_concurrency", groupConcurrency(), "max_in_flight", maxInFlight(),
-                    "next_delivery", nextDelivery(), "order", order(), "overdue_since", overdueSince(),
-                    "rate", rate(), "ttl", ttl(), "waiting_for", waitingFor());
+                    "waiting", waiting(), "burst", burst(), "consumer", consumer(),
+                    "consumers", Trees.unlessEmpty(consumers()), "dead_letter", deadLetter(), "dedup", dedup(),
+                    "draining", draining(), "dropped", dropped(), "filling", filling(),
+                    "generations_waiting", generationsWaiting(), "group_concurrency", groupConcurrency(),
+                    "max_in_flight", maxInFlight(), "next_delivery", nextDelivery(), "oldest", oldest(),
+                    "oldest_age", oldestAge(), "order", order(), "overdue_since", overdueSince(), "rate", rate(),
+                    "totals", totals(), "ttl", ttl(), "waiting_for", waitingFor());
         }
 
         @Override public String toString() {
             return "Queue[" + String.join(", ", "blocked=" + blocked(), "bytes=" + bytes(), "config=" + config(),
                     "configured=" + configured(), "dead=" + dead(), "delayed=" + delayed(), "held=" + held(),
                     "inFlight=" + inFlight(), "length=" + length(), "name=" + name(), "ready=" + ready(),
-                    "waiting=" + waiting(), "consumer=" + consumer(), "consumers=" + consumers(),
-                    "deadLetter=" + deadLetter(), "draining=" + draining(), "dropped=" + dropped(),
-                    "filling=" + filling(), "generationsWaiting=" + generationsWaiting(), "oldest=" + oldest(),
-                    "oldestAge=" + oldestAge(), "totals=" + totals(), "burst=" + burst(), "dedup=" + dedup(),
-                    "groupConcurrency=" + groupConcurrency(), "maxInFlight=" + maxInFlight(),
-                    "nextDelivery=" + nextDelivery(), "order=" + order(), "overdueSince=" + overdueSince(),
-                    "rate=" + rate(), "ttl=" + ttl(), "waitingFor=" + waitingFor()) + "]";
+                    "waiting=" + waiting(), "burst=" + burst(), "consumer=" + consumer(),
+                    "consumers=" + consumers(), "deadLetter=" + deadLetter(), "dedup=" + dedup(),
+                    "draining=" + draining(), "dropped=" + dropped(), "filling=" + filling(),
+                    "generationsWaiting=" + generationsWaiting(), "groupConcurrency=" + groupConcurrency(),
+                    "maxInFlight=" + maxInFlight(), "nextDelivery=" + nextDelivery(), "oldest=" + oldest(),
+                    "oldestAge=" + oldestAge(), "order=" + order(), "overdueSince=" + overdueSince(),
+                    "rate=" + rate(), "totals=" + totals(), "ttl=" + ttl(), "waitingFor=" + waitingFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * Exponential backoff for redelivery. The delay after the n-th failed delivery is <code>min *
      * factor^(n-1)</code>, capped at <code>max</code>.
-     * @param factor The multiplier: 1 to 10, default 2.
-     * @param max The maximum delay.
-     * @param min The delay after the first failed delivery.
      */
-    public record QueueBackoff(long factor, Duration max, Duration min) implements JsonResponse {
+    public static final class QueueBackoff implements JsonResponse {
+        private final long factor;
+        private final Duration max;
+        private final Duration min;
+
+        private QueueBackoff(Fields in) {
+            this.factor = in.required("factor", Fields.LONG);
+            this.max = in.required("max", Fields.DURATION);
+            this.min = in.required("min", Fields.DURATION);
+        }
+
         public static QueueBackoff fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueBackoff(in.required("factor", Fields.LONG), in.required("max", Fields.DURATION),
-                    in.required("min", Fields.DURATION));
+            return new QueueBackoff(in);
         }
+
+        /** The multiplier: 1 to 10, default 2. */
+        public long factor() { return factor; }
+
+        /** The maximum delay. */
+        public Duration max() { return max; }
+
+        /** The delay after the first failed delivery. */
+        public Duration min() { return min; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("factor", factor(), "max", max(), "min", min());
         }
+
+        @Override public String toString() {
+            return "QueueBackoff[" + String.join(", ", "factor=" + factor(), "max=" + max(), "min=" + min()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A barrier queue's configuration: when a generation is released, and how it is delivered.
-     * @param delivery How released items are delivered. The default is <code>work</code>. Known values:
-     * <code>work</code>, <code>batch</code>, <code>self</code>, <code>broadcast</code>.
-     * @param onBreak What happens to the items of a broken generation. The default is <code>carry_over</code>.
-     * Known values: <code>dead_letter</code>, <code>drop</code>, <code>carry_over</code>.
-     * @param strict Whether each item is delivered only after the previous one is finished.
-     * @param when Whether all conditions must be met (the default), or any one of them. Known values:
-     * <code>all</code>, <code>any</code>.
-     * @param absent Condition: the generation has no item with any of these IDs. At most 16 IDs.
-     * @param contains Condition: the generation has an item for each of these IDs. At most 1000 IDs.
-     * @param deadline The time after the first item at which <code>on_deadline</code> applies, regardless of
-     * the conditions.
-     * @param finalizer A message to deliver after the last item. With <code>{}</code>, its value is the item
-     * counts.
-     * @param guard If set, only the holder of this claim may signal, open or break: <code>locks/NAME</code> or
-     * <code>elections/NAME</code>.
-     * @param onDeadline What happens to the generation at the deadline. The default is <code>release</code>.
-     * Known values: <code>release</code>, <code>break</code>.
-     * @param signals Condition: each of these signals has been sent with <code>open?signal=NAME</code>. At
-     * most 16 names.
-     * @param size Condition: the generation has this many items, 1 to 100,000.
-     */
-    public record QueueBarrier(String delivery, String onBreak, boolean strict, String when,
-            List<String> absent, List<String> contains, @Nullable Duration deadline,
-            @Nullable QueueFinalizer finalizer, @Nullable String guard, @Nullable String onDeadline,
-            List<String> signals, @Nullable Long size) implements JsonResponse {
+    /** A barrier queue's configuration: when a generation is released, and how it is delivered. */
+    public static final class QueueBarrier implements JsonResponse {
+        private final String delivery;
+        private final String onBreak;
+        private final boolean strict;
+        private final String when;
+        private final List<String> absent;
+        private final List<String> contains;
+        private final @Nullable Duration deadline;
+        private final @Nullable QueueFinalizer finalizer;
+        private final @Nullable String guard;
+        private final @Nullable String onDeadline;
+        private final List<String> signals;
+        private final @Nullable Long size;
+
+        private QueueBarrier(Fields in) {
+            this.delivery = in.required("delivery", Fields.STRING);
+            this.onBreak = in.required("on_break", Fields.STRING);
+            this.strict = in.required("strict", Fields.BOOLEAN);
+            this.when = in.required("when", Fields.STRING);
+            this.absent = in.list("absent", Fields.STRING);
+            this.contains = in.list("contains", Fields.STRING);
+            this.deadline = in.optional("deadline", Fields.DURATION);
+            this.finalizer = in.optional("finalizer", Fields.struct(QueueFinalizer::fromJson));
+            this.guard = in.optional("guard", Fields.STRING);
+            this.onDeadline = in.optional("on_deadline", Fields.STRING);
+            this.signals = in.list("signals", Fields.STRING);
+            this.size = in.optional("size", Fields.LONG);
+        }
+
         public static QueueBarrier fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueBarrier(in.required("delivery", Fields.STRING),
-                    in.required("on_break", Fields.STRING), in.required("strict", Fields.BOOLEAN),
-                    in.required("when", Fields.STRING), in.list("absent", Fields.STRING),
-                    in.list("contains", Fields.STRING), in.optional("deadline", Fields.DURATION),
-                    in.optional("finalizer", Fields.struct(QueueFinalizer::fromJson)),
-                    in.optional("guard", Fields.STRING), in.optional("on_deadline", Fields.STRING),
-                    in.list("signals", Fields.STRING), in.optional("size", Fields.LONG));
+            return new QueueBarrier(in);
         }
+
+        /**
+         * How released items are delivered. The default is <code>work</code>. Known values: <code>work</code>,
+         * <code>batch</code>, <code>self</code>, <code>broadcast</code>.
+         */
+        public String delivery() { return delivery; }
+
+        /**
+         * What happens to the items of a broken generation. The default is <code>carry_over</code>. Known values:
+         * <code>dead_letter</code>, <code>drop</code>, <code>carry_over</code>.
+         */
+        public String onBreak() { return onBreak; }
+
+        /** Whether each item is delivered only after the previous one is finished. */
+        public boolean strict() { return strict; }
+
+        /**
+         * Whether all conditions must be met (the default), or any one of them. Known values: <code>all</code>,
+         * <code>any</code>.
+         */
+        public String when() { return when; }
+
+        /** Condition: the generation has no item with any of these IDs. At most 16 IDs. */
+        public List<String> absent() { return absent; }
+
+        /** Condition: the generation has an item for each of these IDs. At most 1000 IDs. */
+        public List<String> contains() { return contains; }
+
+        /** The time after the first item at which <code>on_deadline</code> applies, regardless of the conditions. */
+        public @Nullable Duration deadline() { return deadline; }
+
+        /** A message to deliver after the last item. With <code>{}</code>, its value is the item counts. */
+        public @Nullable QueueFinalizer finalizer() { return finalizer; }
+
+        /**
+         * If set, only the holder of this claim may signal, open or break: <code>locks/NAME</code> or
+         * <code>elections/NAME</code>.
+         */
+        public @Nullable String guard() { return guard; }
+
+        /**
+         * What happens to the generation at the deadline. The default is <code>release</code>. Known values:
+         * <code>release</code>, <code>break</code>.
+         */
+        public @Nullable String onDeadline() { return onDeadline; }
+
+        /** Condition: each of these signals has been sent with <code>open?signal=NAME</code>. At most 16 names. */
+        public List<String> signals() { return signals; }
+
+        /** Condition: the generation has this many items, 1 to 100,000. */
+        public @Nullable Long size() { return size; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("delivery", delivery(), "on_break", onBreak(), "strict", strict(),
@@ -3175,657 +6407,1303 @@ public final class Model {
                     "guard", guard(), "on_deadline", onDeadline(), "signals", Trees.unlessEmpty(signals()),
                     "size", size());
         }
+
+        @Override public String toString() {
+            return "QueueBarrier[" + String.join(", ", "delivery=" + delivery(), "onBreak=" + onBreak(),
+                    "strict=" + strict(), "when=" + when(), "absent=" + absent(), "contains=" + contains(),
+                    "deadline=" + deadline(), "finalizer=" + finalizer(), "guard=" + guard(),
+                    "onDeadline=" + onDeadline(), "signals=" + signals(), "size=" + size()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
     /**
      * A queue's configuration, and the body of <code>PUT /v1/queues/{name}</code>. An omitted setting keeps
      * its value, and <code>null</code> returns it to its default. <code>retry</code> and <code>barrier</code>
      * are each one setting.
-     * @param kind The delivery order. The default is <code>fifo</code>. Known values: <code>fifo</code>,
-     * <code>priority</code>, <code>barrier</code>.
-     * @param overflow What happens to a new message when <code>max_length</code> or <code>max_bytes</code> is
-     * reached. The default is <code>reject</code>. Known values: <code>reject</code>,
-     * <code>drop_oldest</code>.
-     * @param paused Whether delivery is paused. <code>reset=all</code> does not resume a queue.
-     * @param singleActive Whether only one consumer session may receive at a time.
-     * @param barrier The release condition and delivery mode. Only for a queue of kind <code>barrier</code>.
-     * @param deadLetter The name of the dead-letter queue. The default is this queue's name followed by
-     * <code>.dead</code>.
-     * @param dedupWindow How long a <code>dedup_id</code> is remembered. The default is 5 minutes.
-     * @param maxDeliveries The number of failed deliveries after which a message becomes a dead letter: 0
-     * (never) to 1000, default 5.
-     * @param maxLength The maximum number of messages, including those in flight. If absent, only the storage
-     * quota applies.
-     * @param retention Messages older than this are removed and counted as <code>dropped</code>. By default,
-     * they are kept until they are acknowledged. A message's <code>delay</code> must be shorter.
-     * @param retry The backoff after a failed delivery. If absent, the message is ready again immediately.
-     * @param visibility The visibility timeout: the time from a delivery until the message can be delivered
-     * again. 1 second to 366 days, default 30 seconds.
      */
-    public record QueueConfig(String kind, String overflow, boolean paused, boolean singleActive,
-            @Nullable QueueBarrier barrier, @Nullable String deadLetter, @Nullable Duration dedupWindow,
-            @Nullable Long maxDeliveries, @Nullable Long maxLength, @Nullable Duration retention,
-            @Nullable QueueBackoff retry, @Nullable Duration visibility) implements JsonResponse {
-        public static QueueConfig fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new QueueConfig(in.required("kind", Fields.STRING),
-                    in.required("overflow", Fields.STRING), in.required("paused", Fields.BOOLEAN),
-                    in.required("single_active", Fields.BOOLEAN),
-                    in.optional("barrier", Fields.struct(QueueBarrier::fromJson)),
-                    in.optional("dead_letter", Fields.STRING), in.optional("dedup_window", Fields.DURATION),
-                    in.optional("max_deliveries", Fields.LONG), in.optional("max_length", Fields.LONG),
-                    in.optional("retention", Fields.DURATION),
-                    in.optional("retry", Fields.struct(QueueBackoff::fromJson)),
-                    in.optional("visibility", Fields.DURATION));
-            BURST.set(decoded, in.optional("burst", Fields.LONG));
-            DEDUP.set(decoded, in.optional("dedup", Fields.STRING));
-            GROUP_CONCURRENCY.set(decoded, in.optional("group_concurrency", Fields.LONG));
-            MAX_BYTES.set(decoded, in.optional("max_bytes", Fields.LONG));
-            MAX_IN_FLIGHT.set(decoded, in.optional("max_in_flight", Fields.LONG));
-            ORDER.set(decoded, in.optional("order", Fields.STRING));
-            RATE.set(decoded, in.optional("rate", Fields.STRING));
-            TTL.set(decoded, in.optional("ttl", Fields.DURATION));
-            return decoded;
+    public static final class QueueConfig implements JsonResponse {
+        private final String kind;
+        private final String overflow;
+        private final boolean paused;
+        private final boolean singleActive;
+        private final @Nullable QueueBarrier barrier;
+        private final @Nullable Long burst;
+        private final @Nullable String deadLetter;
+        private final @Nullable String dedup;
+        private final @Nullable Duration dedupWindow;
+        private final @Nullable Long groupConcurrency;
+        private final @Nullable Long maxBytes;
+        private final @Nullable Long maxDeliveries;
+        private final @Nullable Long maxInFlight;
+        private final @Nullable Long maxLength;
+        private final @Nullable String order;
+        private final @Nullable String rate;
+        private final @Nullable Duration retention;
+        private final @Nullable QueueBackoff retry;
+        private final @Nullable Duration ttl;
+        private final @Nullable Duration visibility;
+
+        private QueueConfig(Fields in) {
+            this.kind = in.required("kind", Fields.STRING);
+            this.overflow = in.required("overflow", Fields.STRING);
+            this.paused = in.required("paused", Fields.BOOLEAN);
+            this.singleActive = in.required("single_active", Fields.BOOLEAN);
+            this.barrier = in.optional("barrier", Fields.struct(QueueBarrier::fromJson));
+            this.burst = in.optional("burst", Fields.LONG);
+            this.deadLetter = in.optional("dead_letter", Fields.STRING);
+            this.dedup = in.optional("dedup", Fields.STRING);
+            this.dedupWindow = in.optional("dedup_window", Fields.DURATION);
+            this.groupConcurrency = in.optional("group_concurrency", Fields.LONG);
+            this.maxBytes = in.optional("max_bytes", Fields.LONG);
+            this.maxDeliveries = in.optional("max_deliveries", Fields.LONG);
+            this.maxInFlight = in.optional("max_in_flight", Fields.LONG);
+            this.maxLength = in.optional("max_length", Fields.LONG);
+            this.order = in.optional("order", Fields.STRING);
+            this.rate = in.optional("rate", Fields.STRING);
+            this.retention = in.optional("retention", Fields.DURATION);
+            this.retry = in.optional("retry", Fields.struct(QueueBackoff::fromJson));
+            this.ttl = in.optional("ttl", Fields.DURATION);
+            this.visibility = in.optional("visibility", Fields.DURATION);
         }
 
-        private static final AddedField<@Nullable Long> BURST = new AddedField<>(null);
+        public static QueueConfig fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new QueueConfig(in);
+        }
+
+        /**
+         * The delivery order. The default is <code>fifo</code>. Known values: <code>fifo</code>,
+         * <code>priority</code>, <code>barrier</code>.
+         */
+        public String kind() { return kind; }
+
+        /**
+         * What happens to a new message when <code>max_length</code> or <code>max_bytes</code> is reached. The
+         * default is <code>reject</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
+         */
+        public String overflow() { return overflow; }
+
+        /** Whether delivery is paused. <code>reset=all</code> does not resume a queue. */
+        public boolean paused() { return paused; }
+
+        /** Whether only one consumer session may receive at a time. */
+        public boolean singleActive() { return singleActive; }
+
+        /** The release condition and delivery mode. Only for a queue of kind <code>barrier</code>. */
+        public @Nullable QueueBarrier barrier() { return barrier; }
 
         /**
          * How many deliveries an idle queue can make at once. It requires <code>rate</code>, and defaults to its
          * count.
-         * It is not a component of this record.
          */
-        public @Nullable Long burst() { return BURST.get(this); }
+        public @Nullable Long burst() { return burst; }
 
-        private static final AddedField<@Nullable String> DEDUP = new AddedField<>(null);
+        /** The name of the dead-letter queue. The default is this queue's name followed by <code>.dead</code>. */
+        public @Nullable String deadLetter() { return deadLetter; }
 
         /**
          * How long a <code>dedup_id</code> lasts. The default is <code>window</code>. Known values:
          * <code>window</code>, <code>while_waiting</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String dedup() { return DEDUP.get(this); }
+        public @Nullable String dedup() { return dedup; }
 
-        private static final AddedField<@Nullable Long> GROUP_CONCURRENCY = new AddedField<>(null);
+        /** How long a <code>dedup_id</code> is remembered. The default is 5 minutes. */
+        public @Nullable Duration dedupWindow() { return dedupWindow; }
 
-        /**
-         * How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
-         * It is not a component of this record.
-         */
-        public @Nullable Long groupConcurrency() { return GROUP_CONCURRENCY.get(this); }
-
-        private static final AddedField<@Nullable Long> MAX_BYTES = new AddedField<>(null);
+        /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
+        public @Nullable Long groupConcurrency() { return groupConcurrency; }
 
         /**
          * The maximum total size of the message values in bytes, including those in flight. If absent, only the
          * storage quota applies.
-         * It is not a component of this record.
          */
-        public @Nullable Long maxBytes() { return MAX_BYTES.get(this); }
-
-        private static final AddedField<@Nullable Long> MAX_IN_FLIGHT = new AddedField<>(null);
+        public @Nullable Long maxBytes() { return maxBytes; }
 
         /**
-         * How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
-         * It is not a component of this record.
+         * The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default
+         * 5.
          */
-        public @Nullable Long maxInFlight() { return MAX_IN_FLIGHT.get(this); }
+        public @Nullable Long maxDeliveries() { return maxDeliveries; }
 
-        private static final AddedField<@Nullable String> ORDER = new AddedField<>(null);
+        /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
+        public @Nullable Long maxInFlight() { return maxInFlight; }
+
+        /** The maximum number of messages, including those in flight. If absent, only the storage quota applies. */
+        public @Nullable Long maxLength() { return maxLength; }
 
         /**
          * The order among message groups. The default is <code>arrival</code>. Known values: <code>arrival</code>,
          * <code>fair</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String order() { return ORDER.get(this); }
-
-        private static final AddedField<@Nullable String> RATE = new AddedField<>(null);
+        public @Nullable String order() { return order; }
 
         /**
          * The rate of deliveries across all receivers, such as <code>100/1m</code>, or <code>unlimited</code> (the
          * default).
-         * It is not a component of this record.
          */
-        public @Nullable String rate() { return RATE.get(this); }
+        public @Nullable String rate() { return rate; }
 
-        private static final AddedField<@Nullable Duration> TTL = new AddedField<>(null);
+        /**
+         * Messages older than this are removed and counted as <code>dropped</code>. By default, they are kept
+         * until they are acknowledged. A message's <code>delay</code> must be shorter.
+         */
+        public @Nullable Duration retention() { return retention; }
+
+        /** The backoff after a failed delivery. If absent, the message is ready again immediately. */
+        public @Nullable QueueBackoff retry() { return retry; }
 
         /**
          * A barrier queue is deleted after this long without a write, unless it is paused or has messages,
          * signals, waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level
          * 12.
-         * It is not a component of this record.
          */
-        public @Nullable Duration ttl() { return TTL.get(this); }
+        public @Nullable Duration ttl() { return ttl; }
+
+        /**
+         * The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to
+         * 366 days, default 30 seconds.
+         */
+        public @Nullable Duration visibility() { return visibility; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("kind", kind(), "overflow", overflow(), "paused", paused(),
-                    "single_active", singleActive(), "barrier", barrier(), "dead_letter", deadLetter(),
-                    "dedup_window", dedupWindow(), "max_deliveries", maxDeliveries(), "max_length", maxLength(),
-                    "retention", retention(), "retry", retry(), "visibility", visibility(), "burst", burst(),
-                    "dedup", dedup(), "group_concurrency", groupConcurrency(), "max_bytes", maxBytes(),
-                    "max_in_flight", maxInFlight(), "order", order(), "rate", rate(), "ttl", ttl());
+                    "single_active", singleActive(), "barrier", barrier(), "burst", burst(),
+                    "dead_letter", deadLetter(), "dedup", dedup(), "dedup_window", dedupWindow(),
+                    "group_concurrency", groupConcurrency(), "max_bytes", maxBytes(),
+                    "max_deliveries", maxDeliveries(), "max_in_flight", maxInFlight(), "max_length", maxLength(),
+                    "order", order(), "rate", rate(), "retention", retention(), "retry", retry(), "ttl", ttl(),
+                    "visibility", visibility());
         }
 
         @Override public String toString() {
             return "QueueConfig[" + String.join(", ", "kind=" + kind(), "overflow=" + overflow(),
                     "paused=" + paused(), "singleActive=" + singleActive(), "barrier=" + barrier(),
-                    "deadLetter=" + deadLetter(), "dedupWindow=" + dedupWindow(),
-                    "maxDeliveries=" + maxDeliveries(), "maxLength=" + maxLength(), "retention=" + retention(),
-                    "retry=" + retry(), "visibility=" + visibility(), "burst=" + burst(), "dedup=" + dedup(),
-                    "groupConcurrency=" + groupConcurrency(), "maxBytes=" + maxBytes(),
-                    "maxInFlight=" + maxInFlight(), "order=" + order(), "rate=" + rate(), "ttl=" + ttl()) + "]";
+                    "burst=" + burst(), "deadLetter=" + deadLetter(), "dedup=" + dedup(),
+                    "dedupWindow=" + dedupWindow(), "groupConcurrency=" + groupConcurrency(),
+                    "maxBytes=" + maxBytes(), "maxDeliveries=" + maxDeliveries(), "maxInFlight=" + maxInFlight(),
+                    "maxLength=" + maxLength(), "order=" + order(), "rate=" + rate(), "retention=" + retention(),
+                    "retry=" + retry(), "ttl=" + ttl(), "visibility=" + visibility()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * A receiver that is waiting for messages.
-     * @param max The maximum number of messages that it requested.
-     * @param session The receiver's session.
-     * @param since When the receiver started waiting.
-     * @param owner The <code>owner</code> of the receive, or else the session's name. Absent if it has
-     * neither.
-     */
-    public record QueueConsumer(long max, String session, Instant since, @Nullable String owner) implements JsonResponse {
+    /** A receiver that is waiting for messages. */
+    public static final class QueueConsumer implements JsonResponse {
+        private final long max;
+        private final String session;
+        private final Instant since;
+        private final @Nullable String owner;
+
+        private QueueConsumer(Fields in) {
+            this.max = in.required("max", Fields.LONG);
+            this.session = in.required("session", Fields.STRING);
+            this.since = in.required("since", Fields.INSTANT);
+            this.owner = in.optional("owner", Fields.STRING);
+        }
+
         public static QueueConsumer fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueConsumer(in.required("max", Fields.LONG), in.required("session", Fields.STRING),
-                    in.required("since", Fields.INSTANT), in.optional("owner", Fields.STRING));
+            return new QueueConsumer(in);
         }
+
+        /** The maximum number of messages that it requested. */
+        public long max() { return max; }
+
+        /** The receiver's session. */
+        public String session() { return session; }
+
+        /** When the receiver started waiting. */
+        public Instant since() { return since; }
+
+        /** The <code>owner</code> of the receive, or else the session's name. Absent if it has neither. */
+        public @Nullable String owner() { return owner; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("max", max(), "session", session(), "since", since(), "owner", owner());
         }
+
+        @Override public String toString() {
+            return "QueueConsumer[" + String.join(", ", "max=" + max(), "session=" + session(),
+                    "since=" + since(), "owner=" + owner()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to transferring a <code>single_active</code> queue to another consumer.
-     * @param consumer The session of the new active consumer.
-     * @param revision The revision at which the request was applied or read.
-     * @param validFor Time until the session expires unless it is renewed, counted from when the request was
-     * sent.
-     */
-    public record QueueConsuming(String consumer, long revision, Duration validFor) implements JsonResponse {
+    /** Response to transferring a <code>single_active</code> queue to another consumer. */
+    public static final class QueueConsuming implements JsonResponse {
+        private final String consumer;
+        private final long revision;
+        private final Duration validFor;
+
+        private QueueConsuming(Fields in) {
+            this.consumer = in.required("consumer", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.validFor = in.required("valid_for", Fields.DURATION);
+        }
+
         public static QueueConsuming fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueConsuming(in.required("consumer", Fields.STRING),
-                    in.required("revision", Fields.LONG), in.required("valid_for", Fields.DURATION));
+            return new QueueConsuming(in);
         }
+
+        /** The session of the new active consumer. */
+        public String consumer() { return consumer; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** Time until the session expires unless it is renewed, counted from when the request was sent. */
+        public Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("consumer", consumer(), "revision", revision(), "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "QueueConsuming[" + String.join(", ", "consumer=" + consumer(), "revision=" + revision(),
+                    "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>open</code>, <code>close</code> and <code>break</code> on a queue.
-     * @param paused Whether delivery is paused.
-     * @param revision The revision at which the request was applied or read.
-     * @param count The number of items in the generation.
-     * @param generation For a barrier queue: the generation that was signalled, opened or broken.
-     * @param released Whether this request released the generation.
-     */
-    public record QueueControlled(boolean paused, long revision, @Nullable Long count,
-            @Nullable Long generation, boolean released) implements JsonResponse {
+    /** Response of <code>open</code>, <code>close</code> and <code>break</code> on a queue. */
+    public static final class QueueControlled implements JsonResponse {
+        private final boolean paused;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable Long generation;
+        private final boolean released;
+
+        private QueueControlled(Fields in) {
+            this.paused = in.required("paused", Fields.BOOLEAN);
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.generation = in.optional("generation", Fields.LONG);
+            this.released = in.flag("released");
+        }
+
         public static QueueControlled fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueControlled(in.required("paused", Fields.BOOLEAN),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("generation", Fields.LONG), in.flag("released"));
+            return new QueueControlled(in);
         }
+
+        /** Whether delivery is paused. */
+        public boolean paused() { return paused; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The number of items in the generation. */
+        public @Nullable Long count() { return count; }
+
+        /** For a barrier queue: the generation that was signalled, opened or broken. */
+        public @Nullable Long generation() { return generation; }
+
+        /** Whether this request released the generation. */
+        public boolean released() { return released; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("paused", paused(), "revision", revision(), "count", count(),
                     "generation", generation(), "released", released());
         }
+
+        @Override public String toString() {
+            return "QueueControlled[" + String.join(", ", "paused=" + paused(), "revision=" + revision(),
+                    "count=" + count(), "generation=" + generation(), "released=" + released()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to a purge or redrive.
-     * @param count The number of messages affected.
-     * @param revision The revision at which the request was applied or read.
-     * @param skipped The messages that a redrive named with <code>id</code> but did not move. Absent if there
-     * are none.
-     */
-    public record QueueCount(long count, long revision, List<QueueSkipped> skipped) implements JsonResponse {
+    /** Response to a purge or redrive. */
+    public static final class QueueCount implements JsonResponse {
+        private final long count;
+        private final long revision;
+        private final List<QueueSkipped> skipped;
+
+        private QueueCount(Fields in) {
+            this.count = in.required("count", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+            this.skipped = in.list("skipped", Fields.struct(QueueSkipped::fromJson));
+        }
+
         public static QueueCount fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueCount(in.required("count", Fields.LONG), in.required("revision", Fields.LONG),
-                    in.list("skipped", Fields.struct(QueueSkipped::fromJson)));
+            return new QueueCount(in);
         }
+
+        /** The number of messages affected. */
+        public long count() { return count; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The messages that a redrive named with <code>id</code> but did not move. Absent if there are none. */
+        public List<QueueSkipped> skipped() { return skipped; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "revision", revision(),
                     "skipped", Trees.unlessEmpty(skipped()));
         }
+
+        @Override public String toString() {
+            return "QueueCount[" + String.join(", ", "count=" + count(), "revision=" + revision(),
+                    "skipped=" + skipped()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The origin of a dead letter, and why it left its queue.
-     * @param deliveries The number of deliveries from the original queue.
-     * @param id The message's ID in the original queue.
-     * @param queue The name of the original queue.
-     * @param reason Why it became a dead letter: <code>max_deliveries</code>, <code>fatal</code>,
-     * <code>overflow</code>, or the reason that the consumer gave.
-     * @param sent When the message was originally sent.
-     * @param group The original message group, which a redrive restores.
-     * @param name The ID that the producer gave to the item, if it came from a barrier queue.
-     * @param priority The original priority, which a redrive restores.
-     */
-    public record QueueDeadLetter(long deliveries, String id, String queue, String reason, Instant sent,
-            @Nullable String group, @Nullable String name, @Nullable Long priority) implements JsonResponse {
+    /** The origin of a dead letter, and why it left its queue. */
+    public static final class QueueDeadLetter implements JsonResponse {
+        private final long deliveries;
+        private final String id;
+        private final String queue;
+        private final String reason;
+        private final Instant sent;
+        private final @Nullable String group;
+        private final @Nullable String name;
+        private final @Nullable Long priority;
+
+        private QueueDeadLetter(Fields in) {
+            this.deliveries = in.required("deliveries", Fields.LONG);
+            this.id = in.required("id", Fields.STRING);
+            this.queue = in.required("queue", Fields.STRING);
+            this.reason = in.required("reason", Fields.STRING);
+            this.sent = in.required("sent", Fields.INSTANT);
+            this.group = in.optional("group", Fields.STRING);
+            this.name = in.optional("name", Fields.STRING);
+            this.priority = in.optional("priority", Fields.LONG);
+        }
+
         public static QueueDeadLetter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueDeadLetter(in.required("deliveries", Fields.LONG), in.required("id", Fields.STRING),
-                    in.required("queue", Fields.STRING), in.required("reason", Fields.STRING),
-                    in.required("sent", Fields.INSTANT), in.optional("group", Fields.STRING),
-                    in.optional("name", Fields.STRING), in.optional("priority", Fields.LONG));
+            return new QueueDeadLetter(in);
         }
+
+        /** The number of deliveries from the original queue. */
+        public long deliveries() { return deliveries; }
+
+        /** The message's ID in the original queue. */
+        public String id() { return id; }
+
+        /** The name of the original queue. */
+        public String queue() { return queue; }
+
+        /**
+         * Why it became a dead letter: <code>max_deliveries</code>, <code>fatal</code>, <code>overflow</code>, or
+         * the reason that the consumer gave.
+         */
+        public String reason() { return reason; }
+
+        /** When the message was originally sent. */
+        public Instant sent() { return sent; }
+
+        /** The original message group, which a redrive restores. */
+        public @Nullable String group() { return group; }
+
+        /** The ID that the producer gave to the item, if it came from a barrier queue. */
+        public @Nullable String name() { return name; }
+
+        /** The original priority, which a redrive restores. */
+        public @Nullable Long priority() { return priority; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deliveries", deliveries(), "id", id(), "queue", queue(), "reason", reason(),
                     "sent", sent(), "group", group(), "name", name(), "priority", priority());
         }
+
+        @Override public String toString() {
+            return "QueueDeadLetter[" + String.join(", ", "deliveries=" + deliveries(), "id=" + id(),
+                    "queue=" + queue(), "reason=" + reason(), "sent=" + sent(), "group=" + group(),
+                    "name=" + name(), "priority=" + priority()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A barrier queue's generation that has been released and is being delivered.
-     * @param acked The number of acknowledged items.
-     * @param cause What caused the release: <code>condition</code>, <code>open</code> or
-     * <code>deadline</code>.
-     * @param dead The number of items that became dead letters.
-     * @param dropped The number of items that were deleted, expired, or were lost with their producers.
-     * @param generation The generation's number, starting at 1.
-     * @param left The number of items that are not finished.
-     * @param released When the generation was released.
-     * @param revision The revision at which it was released.
-     * @param size The number of items at the release.
-     * @param finalizing True if all items are finished, but the finalizer is not.
-     */
-    public record QueueDraining(long acked, String cause, long dead, long dropped, long generation,
-            long left, Instant released, long revision, long size, boolean finalizing) implements JsonResponse {
+    /** A barrier queue's generation that has been released and is being delivered. */
+    public static final class QueueDraining implements JsonResponse {
+        private final long acked;
+        private final String cause;
+        private final long dead;
+        private final long dropped;
+        private final long generation;
+        private final long left;
+        private final Instant released;
+        private final long revision;
+        private final long size;
+        private final boolean finalizing;
+
+        private QueueDraining(Fields in) {
+            this.acked = in.required("acked", Fields.LONG);
+            this.cause = in.required("cause", Fields.STRING);
+            this.dead = in.required("dead", Fields.LONG);
+            this.dropped = in.required("dropped", Fields.LONG);
+            this.generation = in.required("generation", Fields.LONG);
+            this.left = in.required("left", Fields.LONG);
+            this.released = in.required("released", Fields.INSTANT);
+            this.revision = in.required("revision", Fields.LONG);
+            this.size = in.required("size", Fields.LONG);
+            this.finalizing = in.flag("finalizing");
+        }
+
         public static QueueDraining fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueDraining(in.required("acked", Fields.LONG), in.required("cause", Fields.STRING),
-                    in.required("dead", Fields.LONG), in.required("dropped", Fields.LONG),
-                    in.required("generation", Fields.LONG), in.required("left", Fields.LONG),
-                    in.required("released", Fields.INSTANT), in.required("revision", Fields.LONG),
-                    in.required("size", Fields.LONG), in.flag("finalizing"));
+            return new QueueDraining(in);
         }
+
+        /** The number of acknowledged items. */
+        public long acked() { return acked; }
+
+        /** What caused the release: <code>condition</code>, <code>open</code> or <code>deadline</code>. */
+        public String cause() { return cause; }
+
+        /** The number of items that became dead letters. */
+        public long dead() { return dead; }
+
+        /** The number of items that were deleted, expired, or were lost with their producers. */
+        public long dropped() { return dropped; }
+
+        /** The generation's number, starting at 1. */
+        public long generation() { return generation; }
+
+        /** The number of items that are not finished. */
+        public long left() { return left; }
+
+        /** When the generation was released. */
+        public Instant released() { return released; }
+
+        /** The revision at which it was released. */
+        public long revision() { return revision; }
+
+        /** The number of items at the release. */
+        public long size() { return size; }
+
+        /** True if all items are finished, but the finalizer is not. */
+        public boolean finalizing() { return finalizing; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("acked", acked(), "cause", cause(), "dead", dead(), "dropped", dropped(),
                     "generation", generation(), "left", left(), "released", released(), "revision", revision(),
                     "size", size(), "finalizing", finalizing());
         }
+
+        @Override public String toString() {
+            return "QueueDraining[" + String.join(", ", "acked=" + acked(), "cause=" + cause(), "dead=" + dead(),
+                    "dropped=" + dropped(), "generation=" + generation(), "left=" + left(),
+                    "released=" + released(), "revision=" + revision(), "size=" + size(),
+                    "finalizing=" + finalizing()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A barrier queue's generation that is still collecting items.
-     * @param generation The generation's number, starting at 1.
-     * @param items The number of items so far.
-     * @param age The time since the first item arrived.
-     * @param broken If the items were carried over from a broken generation, the reason why it broke.
-     * @param deadline When the deadline is reached. Absent if no deadline is running.
-     * @param missing The first 100 IDs in <code>contains</code> that have not arrived.
-     * @param progress The progress toward <code>size</code>, such as <code>7/10</code>. Only present if
-     * <code>size</code> is a condition.
-     * @param signalled The names in <code>signals</code> that have been signalled.
-     * @param since When the first item arrived.
-     */
-    public record QueueFilling(long generation, long items, @Nullable Duration age,
-            @Nullable String broken, @Nullable Instant deadline, List<String> missing,
-            @Nullable String progress, List<String> signalled, @Nullable Instant since) implements JsonResponse {
+    /** A barrier queue's generation that is still collecting items. */
+    public static final class QueueFilling implements JsonResponse {
+        private final long generation;
+        private final long items;
+        private final @Nullable Duration age;
+        private final @Nullable String broken;
+        private final @Nullable Instant deadline;
+        private final List<String> missing;
+        private final @Nullable String progress;
+        private final List<String> signalled;
+        private final @Nullable Instant since;
+
+        private QueueFilling(Fields in) {
+            this.generation = in.required("generation", Fields.LONG);
+            this.items = in.required("items", Fields.LONG);
+            this.age = in.optional("age", Fields.DURATION);
+            this.broken = in.optional("broken", Fields.STRING);
+            this.deadline = in.optional("deadline", Fields.INSTANT);
+            this.missing = in.list("missing", Fields.STRING);
+            this.progress = in.optional("progress", Fields.STRING);
+            this.signalled = in.list("signalled", Fields.STRING);
+            this.since = in.optional("since", Fields.INSTANT);
+        }
+
         public static QueueFilling fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueFilling(in.required("generation", Fields.LONG), in.required("items", Fields.LONG),
-                    in.optional("age", Fields.DURATION), in.optional("broken", Fields.STRING),
-                    in.optional("deadline", Fields.INSTANT), in.list("missing", Fields.STRING),
-                    in.optional("progress", Fields.STRING), in.list("signalled", Fields.STRING),
-                    in.optional("since", Fields.INSTANT));
+            return new QueueFilling(in);
         }
+
+        /** The generation's number, starting at 1. */
+        public long generation() { return generation; }
+
+        /** The number of items so far. */
+        public long items() { return items; }
+
+        /** The time since the first item arrived. */
+        public @Nullable Duration age() { return age; }
+
+        /** If the items were carried over from a broken generation, the reason why it broke. */
+        public @Nullable String broken() { return broken; }
+
+        /** When the deadline is reached. Absent if no deadline is running. */
+        public @Nullable Instant deadline() { return deadline; }
+
+        /** The first 100 IDs in <code>contains</code> that have not arrived. */
+        public List<String> missing() { return missing; }
+
+        /**
+         * The progress toward <code>size</code>, such as <code>7/10</code>. Only present if <code>size</code> is a
+         * condition.
+         */
+        public @Nullable String progress() { return progress; }
+
+        /** The names in <code>signals</code> that have been signalled. */
+        public List<String> signalled() { return signalled; }
+
+        /** When the first item arrived. */
+        public @Nullable Instant since() { return since; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("generation", generation(), "items", items(), "age", age(), "broken", broken(),
                     "deadline", deadline(), "missing", Trees.unlessEmpty(missing()), "progress", progress(),
                     "signalled", Trees.unlessEmpty(signalled()), "since", since());
         }
+
+        @Override public String toString() {
+            return "QueueFilling[" + String.join(", ", "generation=" + generation(), "items=" + items(),
+                    "age=" + age(), "broken=" + broken(), "deadline=" + deadline(), "missing=" + missing(),
+                    "progress=" + progress(), "signalled=" + signalled(), "since=" + since()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A message that is delivered after the last item of a generation.
-     * @param value The stored value and its content type.
-     */
-    public record QueueFinalizer(@Nullable Value value) implements JsonResponse {
+    /** A message that is delivered after the last item of a generation. */
+    public static final class QueueFinalizer implements JsonResponse {
+        private final @Nullable Value value;
+
+        private QueueFinalizer(Fields in) {
+            this.value = in.value();
+        }
+
         public static QueueFinalizer fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueFinalizer(in.value());
+            return new QueueFinalizer(in);
         }
+
+        /** The stored value and its content type. */
+        public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("value", value());
         }
-    }
 
-    /**
-     * A queue message, as returned by a receive or by a read that does not deliver it.
-     * @param deliveries The number of deliveries that count toward <code>max_deliveries</code>, including this
-     * one.
-     * @param id The message's ID.
-     * @param sent When the message was sent.
-     * @param dead The message's origin. Only present for a dead letter.
-     * @param expires When the message expires and is no longer delivered.
-     * @param generation The generation of a released barrier queue item, or of a batch or finalizer message.
-     * @param group The message group, if any. By default, one message of a group is in flight at a time.
-     * @param headers Application-defined message headers.
-     * @param items For the role <code>batch</code>: all items of the generation, in order. A server before
-     * 0.1.6 sends only the first ones.
-     * @param name The ID that the producer gave to a barrier queue item.
-     * @param ordinal The item's index in its released generation, starting at 0.
-     * @param owner The <code>owner</code> of the receive, or else its session's name. Only present when a
-     * message in flight is read.
-     * @param priority The priority in a queue of kind <code>priority</code>: 0 to 9, highest first.
-     * @param reason The reason that the consumer gave for the last failed delivery.
-     * @param receipt Identifies this delivery for <code>ack</code>, <code>nack</code> and <code>renew</code>.
-     * Only the receiver of the message gets it.
-     * @param role The type of a barrier queue message. Absent for an ordinary item. Known values:
-     * <code>batch</code>, <code>finalizer</code>.
-     * @param session The session that the delivery is attached to, if any.
-     * @param since When the current delivery began. Only present for a message in flight.
-     * @param size The number of items in the released generation.
-     * @param state The message's state. Only present when messages are read without being received. Known
-     * values: <code>ready</code>, <code>delayed</code>, <code>in_flight</code>, <code>blocked</code>,
-     * <code>held</code>.
-     * @param truncated True if <code>preview</code> cut the value. <code>value_base64</code> then has its
-     * first bytes, which may end within a character.
-     * @param until When the visibility timeout or delay ends, by the cluster's clock. Absent if the delivery
-     * ends only with its session. A receiver should use <code>valid_for</code>, which does not depend on its
-     * own clock.
-     * @param validFor Time until the visibility timeout ends, counted from when the response was built. Absent
-     * if the delivery has none. A delivery with a session ends with the session or after
-     * <code>valid_for</code>, whichever is first.
-     * @param value The stored value and its content type.
-     * @param valueSize The size of the whole value in bytes. Only present with <code>preview</code>.
-     */
-    public record QueueMessage(long deliveries, String id, Instant sent, @Nullable QueueDeadLetter dead,
-            @Nullable Instant expires, @Nullable Long generation, @Nullable String group,
-            Map<String, String> headers, List<QueueMessage> items, @Nullable String name,
-            @Nullable Long ordinal, @Nullable String owner, @Nullable Long priority,
-            @Nullable String reason, @Nullable String receipt, @Nullable String role,
-            @Nullable String session, @Nullable Instant since, @Nullable Long size,
-            @Nullable String state, boolean truncated, @Nullable Instant until,
-            @Nullable Duration validFor, @Nullable Value value, @Nullable Long valueSize) implements JsonResponse {
-        public static QueueMessage fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new QueueMessage(in.required("deliveries", Fields.LONG),
-                    in.required("id", Fields.STRING), in.required("sent", Fields.INSTANT),
-                    in.optional("dead", Fields.struct(QueueDeadLetter::fromJson)),
-                    in.optional("expires", Fields.INSTANT), in.optional("generation", Fields.LONG),
-                    in.optional("group", Fields.STRING), in.map("headers", Fields.STRING),
-                    in.list("items", Fields.struct(QueueMessage::fromJson)), in.optional("name", Fields.STRING),
-                    in.optional("ordinal", Fields.LONG), in.optional("owner", Fields.STRING),
-                    in.optional("priority", Fields.LONG), in.optional("reason", Fields.STRING),
-                    in.optional("receipt", Fields.STRING), in.optional("role", Fields.STRING),
-                    in.optional("session", Fields.STRING), in.optional("since", Fields.INSTANT),
-                    in.optional("size", Fields.LONG), in.optional("state", Fields.STRING), in.flag("truncated"),
-                    in.optional("until", Fields.INSTANT), in.optional("valid_for", Fields.DURATION), in.value(),
-                    in.optional("value_size", Fields.LONG));
-            DEDUP_ID.set(decoded, in.optional("dedup_id", Fields.STRING));
-            SEQ.set(decoded, in.optional("seq", Fields.LONG));
-            TOPIC.set(decoded, in.optional("topic", Fields.STRING));
-            TOPIC_DEAD.set(decoded, in.optional("topic_dead", Fields.struct(TopicDeadLetter::fromJson)));
-            TRACEPARENT.set(decoded, in.optional("traceparent", Fields.STRING));
-            WAITING_FOR.set(decoded, in.optional("waiting_for", Fields.STRING));
-            return decoded;
+        @Override public String toString() {
+            return "QueueFinalizer[" + String.join(", ", "value=" + value()) + "]";
         }
 
-        private static final AddedField<@Nullable String> DEDUP_ID = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** A queue message, as returned by a receive or by a read that does not deliver it. */
+    public static final class QueueMessage implements JsonResponse {
+        private final long deliveries;
+        private final String id;
+        private final Instant sent;
+        private final @Nullable QueueDeadLetter dead;
+        private final @Nullable String dedupId;
+        private final @Nullable Instant expires;
+        private final @Nullable Long generation;
+        private final @Nullable String group;
+        private final Map<String, String> headers;
+        private final List<QueueMessage> items;
+        private final @Nullable String name;
+        private final @Nullable Long ordinal;
+        private final @Nullable String owner;
+        private final @Nullable Long priority;
+        private final @Nullable String reason;
+        private final @Nullable String receipt;
+        private final @Nullable String role;
+        private final @Nullable Long seq;
+        private final @Nullable String session;
+        private final @Nullable Instant since;
+        private final @Nullable Long size;
+        private final @Nullable String state;
+        private final @Nullable String topic;
+        private final @Nullable TopicDeadLetter topicDead;
+        private final @Nullable String traceparent;
+        private final boolean truncated;
+        private final @Nullable Instant until;
+        private final @Nullable Duration validFor;
+        private final @Nullable Value value;
+        private final @Nullable Long valueSize;
+        private final @Nullable String waitingFor;
+
+        private QueueMessage(Fields in) {
+            this.deliveries = in.required("deliveries", Fields.LONG);
+            this.id = in.required("id", Fields.STRING);
+            this.sent = in.required("sent", Fields.INSTANT);
+            this.dead = in.optional("dead", Fields.struct(QueueDeadLetter::fromJson));
+            this.dedupId = in.optional("dedup_id", Fields.STRING);
+            this.expires = in.optional("expires", Fields.INSTANT);
+            this.generation = in.optional("generation", Fields.LONG);
+            this.group = in.optional("group", Fields.STRING);
+            this.headers = in.map("headers", Fields.STRING);
+            this.items = in.list("items", Fields.struct(QueueMessage::fromJson));
+            this.name = in.optional("name", Fields.STRING);
+            this.ordinal = in.optional("ordinal", Fields.LONG);
+            this.owner = in.optional("owner", Fields.STRING);
+            this.priority = in.optional("priority", Fields.LONG);
+            this.reason = in.optional("reason", Fields.STRING);
+            this.receipt = in.optional("receipt", Fields.STRING);
+            this.role = in.optional("role", Fields.STRING);
+            this.seq = in.optional("seq", Fields.LONG);
+            this.session = in.optional("session", Fields.STRING);
+            this.since = in.optional("since", Fields.INSTANT);
+            this.size = in.optional("size", Fields.LONG);
+            this.state = in.optional("state", Fields.STRING);
+            this.topic = in.optional("topic", Fields.STRING);
+            this.topicDead = in.optional("topic_dead", Fields.struct(TopicDeadLetter::fromJson));
+            this.traceparent = in.optional("traceparent", Fields.STRING);
+            this.truncated = in.flag("truncated");
+            this.until = in.optional("until", Fields.INSTANT);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+            this.value = in.value();
+            this.valueSize = in.optional("value_size", Fields.LONG);
+            this.waitingFor = in.optional("waiting_for", Fields.STRING);
+        }
+
+        public static QueueMessage fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new QueueMessage(in);
+        }
+
+        /** The number of deliveries that count toward <code>max_deliveries</code>, including this one. */
+        public long deliveries() { return deliveries; }
+
+        /** The message's ID. */
+        public String id() { return id; }
+
+        /** When the message was sent. */
+        public Instant sent() { return sent; }
+
+        /** The message's origin. Only present for a dead letter. */
+        public @Nullable QueueDeadLetter dead() { return dead; }
+
+        /** The deduplication ID with which the message was sent. Only present when a message is read. */
+        public @Nullable String dedupId() { return dedupId; }
+
+        /** When the message expires and is no longer delivered. */
+        public @Nullable Instant expires() { return expires; }
+
+        /** The generation of a released barrier queue item, or of a batch or finalizer message. */
+        public @Nullable Long generation() { return generation; }
+
+        /** The message group, if any. By default, one message of a group is in flight at a time. */
+        public @Nullable String group() { return group; }
+
+        /** Application-defined message headers. */
+        public Map<String, String> headers() { return headers; }
 
         /**
-         * The deduplication ID with which the message was sent. Only present when a message is read.
-         * It is not a component of this record.
+         * For the role <code>batch</code>: all items of the generation, in order. A server before 0.1.6 sends only
+         * the first ones.
          */
-        public @Nullable String dedupId() { return DEDUP_ID.get(this); }
+        public List<QueueMessage> items() { return items; }
 
-        private static final AddedField<@Nullable Long> SEQ = new AddedField<>(null);
+        /** The ID that the producer gave to a barrier queue item. */
+        public @Nullable String name() { return name; }
+
+        /** The item's index in its released generation, starting at 0. */
+        public @Nullable Long ordinal() { return ordinal; }
 
         /**
-         * The message's sequence number in that topic.
-         * It is not a component of this record.
+         * The <code>owner</code> of the receive, or else its session's name. Only present when a message in flight
+         * is read.
          */
-        public @Nullable Long seq() { return SEQ.get(this); }
+        public @Nullable String owner() { return owner; }
 
-        private static final AddedField<@Nullable String> TOPIC = new AddedField<>(null);
+        /** The priority in a queue of kind <code>priority</code>: 0 to 9, highest first. */
+        public @Nullable Long priority() { return priority; }
+
+        /** The reason that the consumer gave for the last failed delivery. */
+        public @Nullable String reason() { return reason; }
 
         /**
-         * The topic to which the message was published, if a subscription has forwarded it.
-         * It is not a component of this record.
+         * Identifies this delivery for <code>ack</code>, <code>nack</code> and <code>renew</code>. Only the
+         * receiver of the message gets it.
          */
-        public @Nullable String topic() { return TOPIC.get(this); }
-
-        private static final AddedField<@Nullable TopicDeadLetter> TOPIC_DEAD = new AddedField<>(null);
+        public @Nullable String receipt() { return receipt; }
 
         /**
-         * The origin of that topic's message. Only present if it is a dead letter from a subscription.
-         * It is not a component of this record.
+         * The type of a barrier queue message. Absent for an ordinary item. Known values: <code>batch</code>,
+         * <code>finalizer</code>.
          */
-        public @Nullable TopicDeadLetter topicDead() { return TOPIC_DEAD.get(this); }
+        public @Nullable String role() { return role; }
 
-        private static final AddedField<@Nullable String> TRACEPARENT = new AddedField<>(null);
+        /** The message's sequence number in that topic. */
+        public @Nullable Long seq() { return seq; }
+
+        /** The session that the delivery is attached to, if any. */
+        public @Nullable String session() { return session; }
+
+        /** When the current delivery began. Only present for a message in flight. */
+        public @Nullable Instant since() { return since; }
+
+        /** The number of items in the released generation. */
+        public @Nullable Long size() { return size; }
 
         /**
-         * The W3C <code>traceparent</code> of the call that sent or published the message, if it was traced.
-         * It is not a component of this record.
+         * The message's state. Only present when messages are read without being received. Known values:
+         * <code>ready</code>, <code>delayed</code>, <code>in_flight</code>, <code>blocked</code>,
+         * <code>held</code>.
          */
-        public @Nullable String traceparent() { return TRACEPARENT.get(this); }
+        public @Nullable String state() { return state; }
 
-        private static final AddedField<@Nullable String> WAITING_FOR = new AddedField<>(null);
+        /** The topic to which the message was published, if a subscription has forwarded it. */
+        public @Nullable String topic() { return topic; }
+
+        /** The origin of that topic's message. Only present if it is a dead letter from a subscription. */
+        public @Nullable TopicDeadLetter topicDead() { return topicDead; }
+
+        /** The W3C <code>traceparent</code> of the call that sent or published the message, if it was traced. */
+        public @Nullable String traceparent() { return traceparent; }
+
+        /**
+         * True if <code>preview</code> cut the value. <code>value_base64</code> then has its first bytes, which
+         * may end within a character.
+         */
+        public boolean truncated() { return truncated; }
+
+        /**
+         * When the visibility timeout or delay ends, by the cluster's clock. Absent if the delivery ends only with
+         * its session. A receiver should use <code>valid_for</code>, which does not depend on its own clock.
+         */
+        public @Nullable Instant until() { return until; }
+
+        /**
+         * Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery
+         * has none. A delivery with a session ends with the session or after <code>valid_for</code>, whichever is
+         * first.
+         */
+        public @Nullable Duration validFor() { return validFor; }
+
+        /** The stored value and its content type. */
+        public @Nullable Value value() { return value; }
+
+        /** The size of the whole value in bytes. Only present with <code>preview</code>. */
+        public @Nullable Long valueSize() { return valueSize; }
 
         /**
          * Why the message has not been delivered. Only present when a waiting message is read. Known values:
          * <code>receiver</code>, <code>group</code>, <code>group_concurrency</code>, <code>max_in_flight</code>,
          * <code>rate</code>, <code>paused</code>, <code>delay</code>, <code>retry</code>, <code>release</code>,
          * <code>other</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String waitingFor() { return WAITING_FOR.get(this); }
+        public @Nullable String waitingFor() { return waitingFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deliveries", deliveries(), "id", id(), "sent", sent(), "dead", dead(),
-                    "expires", expires(), "generation", generation(), "group", group(), "headers", headers(),
-                    "items", Trees.unlessEmpty(items()), "name", name(), "ordinal", ordinal(), "owner", owner(),
-                    "priority", priority(), "reason", reason(), "receipt", receipt(), "role", role(),
-                    "session", session(), "since", since(), "size", size(), "state", state(),
-                    "truncated", truncated(), "until", until(), "valid_for", validFor(), "value", value(),
-                    "value_size", valueSize(), "dedup_id", dedupId(), "seq", seq(), "topic", topic(),
-                    "topic_dead", topicDead(), "traceparent", traceparent(), "waiting_for", waitingFor());
+                    "dedup_id", dedupId(), "expires", expires(), "generation", generation(), "group", group(),
+                    "headers", headers(), "items", Trees.unlessEmpty(items()), "name", name(),
+                    "ordinal", ordinal(), "owner", owner(), "priority", priority(), "reason", reason(),
+                    "receipt", receipt(), "role", role(), "seq", seq(), "session", session(), "since", since(),
+                    "size", size(), "state", state(), "topic", topic(), "topic_dead", topicDead(),
+                    "traceparent", traceparent(), "truncated", truncated(), "until", until(),
+                    "valid_for", validFor(), "value", value(), "value_size", valueSize(),
+                    "waiting_for", waitingFor());
         }
 
         @Override public String toString() {
             return "QueueMessage[" + String.join(", ", "deliveries=" + deliveries(), "id=" + id(),
-                    "sent=" + sent(), "dead=" + dead(), "expires=" + expires(), "generation=" + generation(),
-                    "group=" + group(), "headers=" + headers(), "items=" + items(), "name=" + name(),
-                    "ordinal=" + ordinal(), "owner=" + owner(), "priority=" + priority(), "reason=" + reason(),
-                    "receipt=" + receipt(), "role=" + role(), "session=" + session(), "since=" + since(),
-                    "size=" + size(), "state=" + state(), "truncated=" + truncated(), "until=" + until(),
-                    "validFor=" + validFor(), "value=" + value(), "valueSize=" + valueSize(),
-                    "dedupId=" + dedupId(), "seq=" + seq(), "topic=" + topic(), "topicDead=" + topicDead(),
-                    "traceparent=" + traceparent(), "waitingFor=" + waitingFor()) + "]";
+                    "sent=" + sent(), "dead=" + dead(), "dedupId=" + dedupId(), "expires=" + expires(),
+                    "generation=" + generation(), "group=" + group(), "headers=" + headers(), "items=" + items(),
+                    "name=" + name(), "ordinal=" + ordinal(), "owner=" + owner(), "priority=" + priority(),
+                    "reason=" + reason(), "receipt=" + receipt(), "role=" + role(), "seq=" + seq(),
+                    "session=" + session(), "since=" + since(), "size=" + size(), "state=" + state(),
+                    "topic=" + topic(), "topicDead=" + topicDead(), "traceparent=" + traceparent(),
+                    "truncated=" + truncated(), "until=" + until(), "validFor=" + validFor(), "value=" + value(),
+                    "valueSize=" + valueSize(), "waitingFor=" + waitingFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record QueueMessagePage(List<QueueMessage> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class QueueMessagePage implements JsonResponse {
+        private final List<QueueMessage> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private QueueMessagePage(Fields in) {
+            this.items = in.list("items", Fields.struct(QueueMessage::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static QueueMessagePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueMessagePage(in.list("items", Fields.struct(QueueMessage::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new QueueMessagePage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<QueueMessage> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "QueueMessagePage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record QueuePage(List<Queue> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class QueuePage implements JsonResponse {
+        private final List<Queue> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private QueuePage(Fields in) {
+            this.items = in.list("items", Fields.struct(Queue::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static QueuePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueuePage(in.list("items", Fields.struct(Queue::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new QueuePage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Queue> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "QueuePage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to a receive.
-     * @param items The delivered messages. Empty if none were available.
-     * @param revision The revision at which the request was applied or read.
-     * @param acks The results for the request's <code>acks</code>.
-     * @param generation The generation that the items belong to. Only present for a barrier queue with
-     * <code>delivery=broadcast</code>.
-     * @param more True if the generation has more items, which happens only on a server before 0.1.6. Read
-     * them from <code>GET /v1/queues/{name}/messages?generation=N</code>.
-     * @param session The session that the deliveries are attached to, if any.
-     * @param validFor Time until <code>session</code> expires unless it is renewed. Absent if there is no
-     * session.
-     */
-    public record QueueReceived(List<QueueMessage> items, long revision, List<Settled> acks,
-            @Nullable Long generation, boolean more, @Nullable String session,
-            @Nullable Duration validFor) implements JsonResponse {
+    /** Response to a receive. */
+    public static final class QueueReceived implements JsonResponse {
+        private final List<QueueMessage> items;
+        private final long revision;
+        private final List<Settled> acks;
+        private final @Nullable Long generation;
+        private final boolean more;
+        private final @Nullable String session;
+        private final @Nullable Duration validFor;
+
+        private QueueReceived(Fields in) {
+            this.items = in.list("items", Fields.struct(QueueMessage::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.acks = in.list("acks", Fields.struct(Settled::fromJson));
+            this.generation = in.optional("generation", Fields.LONG);
+            this.more = in.flag("more");
+            this.session = in.optional("session", Fields.STRING);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static QueueReceived fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueReceived(in.list("items", Fields.struct(QueueMessage::fromJson)),
-                    in.required("revision", Fields.LONG), in.list("acks", Fields.struct(Settled::fromJson)),
-                    in.optional("generation", Fields.LONG), in.flag("more"),
-                    in.optional("session", Fields.STRING), in.optional("valid_for", Fields.DURATION));
+            return new QueueReceived(in);
         }
+
+        /** The delivered messages. Empty if none were available. */
+        public List<QueueMessage> items() { return items; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The results for the request's <code>acks</code>. */
+        public List<Settled> acks() { return acks; }
+
+        /**
+         * The generation that the items belong to. Only present for a barrier queue with
+         * <code>delivery=broadcast</code>.
+         */
+        public @Nullable Long generation() { return generation; }
+
+        /**
+         * True if the generation has more items, which happens only on a server before 0.1.6. Read them from
+         * <code>GET /v1/queues/{name}/messages?generation=N</code>.
+         */
+        public boolean more() { return more; }
+
+        /** The session that the deliveries are attached to, if any. */
+        public @Nullable String session() { return session; }
+
+        /** Time until <code>session</code> expires unless it is renewed. Absent if there is no session. */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "acks", Trees.unlessEmpty(acks()),
                     "generation", generation(), "more", more(), "session", session(), "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "QueueReceived[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "acks=" + acks(), "generation=" + generation(), "more=" + more(), "session=" + session(),
+                    "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to sending one message.
-     * @param id The message's ID.
-     * @param revision The revision at which the request was applied or read.
-     * @param duplicate True if the message had already been sent. <code>id</code> then refers to the original
-     * message.
-     * @param generation The generation that the item belongs to. Only present for a barrier queue.
-     * @param ordinal The item's index in its generation, starting at 0. Only present with <code>wait</code>,
-     * once the generation is released.
-     * @param receipt The receipt with which the producer acknowledges the item. Only present with
-     * <code>wait</code> and <code>delivery=self</code>.
-     * @param session The session that a barrier queue item is attached to, if any. The item is withdrawn if
-     * the session ends before the release.
-     * @param size The number of items in the generation. Only present with <code>wait</code>, once the
-     * generation is released.
-     * @param validFor Time until <code>session</code> expires unless it is renewed. Absent if there is no
-     * session.
-     */
-    public record QueueSent(String id, long revision, boolean duplicate, @Nullable Long generation,
-            @Nullable Long ordinal, @Nullable String receipt, @Nullable String session,
-            @Nullable Long size, @Nullable Duration validFor) implements JsonResponse {
+    /** Response to sending one message. */
+    public static final class QueueSent implements JsonResponse {
+        private final String id;
+        private final long revision;
+        private final boolean duplicate;
+        private final @Nullable Long generation;
+        private final @Nullable Long ordinal;
+        private final @Nullable String receipt;
+        private final @Nullable String session;
+        private final @Nullable Long size;
+        private final @Nullable Duration validFor;
+
+        private QueueSent(Fields in) {
+            this.id = in.required("id", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.duplicate = in.flag("duplicate");
+            this.generation = in.optional("generation", Fields.LONG);
+            this.ordinal = in.optional("ordinal", Fields.LONG);
+            this.receipt = in.optional("receipt", Fields.STRING);
+            this.session = in.optional("session", Fields.STRING);
+            this.size = in.optional("size", Fields.LONG);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static QueueSent fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueSent(in.required("id", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.flag("duplicate"), in.optional("generation", Fields.LONG),
-                    in.optional("ordinal", Fields.LONG), in.optional("receipt", Fields.STRING),
-                    in.optional("session", Fields.STRING), in.optional("size", Fields.LONG),
-                    in.optional("valid_for", Fields.DURATION));
+            return new QueueSent(in);
         }
+
+        /** The message's ID. */
+        public String id() { return id; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** True if the message had already been sent. <code>id</code> then refers to the original message. */
+        public boolean duplicate() { return duplicate; }
+
+        /** The generation that the item belongs to. Only present for a barrier queue. */
+        public @Nullable Long generation() { return generation; }
+
+        /**
+         * The item's index in its generation, starting at 0. Only present with <code>wait</code>, once the
+         * generation is released.
+         */
+        public @Nullable Long ordinal() { return ordinal; }
+
+        /**
+         * The receipt with which the producer acknowledges the item. Only present with <code>wait</code> and
+         * <code>delivery=self</code>.
+         */
+        public @Nullable String receipt() { return receipt; }
+
+        /**
+         * The session that a barrier queue item is attached to, if any. The item is withdrawn if the session ends
+         * before the release.
+         */
+        public @Nullable String session() { return session; }
+
+        /**
+         * The number of items in the generation. Only present with <code>wait</code>, once the generation is
+         * released.
+         */
+        public @Nullable Long size() { return size; }
+
+        /** Time until <code>session</code> expires unless it is renewed. Absent if there is no session. */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "revision", revision(), "duplicate", duplicate(),
                     "generation", generation(), "ordinal", ordinal(), "receipt", receipt(), "session", session(),
                     "size", size(), "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "QueueSent[" + String.join(", ", "id=" + id(), "revision=" + revision(),
+                    "duplicate=" + duplicate(), "generation=" + generation(), "ordinal=" + ordinal(),
+                    "receipt=" + receipt(), "session=" + session(), "size=" + size(), "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The result for one message of a batch.
-     * @param id The message's ID.
-     * @param duplicate True if the message had already been sent. <code>id</code> then refers to the original
-     * message.
-     * @param generation The generation that the item belongs to. Only present for a barrier queue.
-     */
-    public record QueueSentItem(String id, boolean duplicate, @Nullable Long generation) implements JsonResponse {
+    /** The result for one message of a batch. */
+    public static final class QueueSentItem implements JsonResponse {
+        private final String id;
+        private final boolean duplicate;
+        private final @Nullable Long generation;
+
+        private QueueSentItem(Fields in) {
+            this.id = in.required("id", Fields.STRING);
+            this.duplicate = in.flag("duplicate");
+            this.generation = in.optional("generation", Fields.LONG);
+        }
+
         public static QueueSentItem fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueSentItem(in.required("id", Fields.STRING), in.flag("duplicate"),
-                    in.optional("generation", Fields.LONG));
+            return new QueueSentItem(in);
         }
+
+        /** The message's ID. */
+        public String id() { return id; }
+
+        /** True if the message had already been sent. <code>id</code> then refers to the original message. */
+        public boolean duplicate() { return duplicate; }
+
+        /** The generation that the item belongs to. Only present for a barrier queue. */
+        public @Nullable Long generation() { return generation; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "duplicate", duplicate(), "generation", generation());
         }
+
+        @Override public String toString() {
+            return "QueueSentItem[" + String.join(", ", "id=" + id(), "duplicate=" + duplicate(),
+                    "generation=" + generation()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to sending a batch of messages.
-     * @param items One result per message, in request order.
-     * @param revision The revision at which the request was applied or read.
-     */
-    public record QueueSentMany(List<QueueSentItem> items, long revision) implements JsonResponse {
+    /** Response to sending a batch of messages. */
+    public static final class QueueSentMany implements JsonResponse {
+        private final List<QueueSentItem> items;
+        private final long revision;
+
+        private QueueSentMany(Fields in) {
+            this.items = in.list("items", Fields.struct(QueueSentItem::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+        }
+
         public static QueueSentMany fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueSentMany(in.list("items", Fields.struct(QueueSentItem::fromJson)),
-                    in.required("revision", Fields.LONG));
+            return new QueueSentMany(in);
         }
+
+        /** One result per message, in request order. */
+        public List<QueueSentItem> items() { return items; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision());
         }
+
+        @Override public String toString() {
+            return "QueueSentMany[" + String.join(", ", "items=" + items(), "revision=" + revision()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A message that a redrive named but did not move.
-     * @param id The ID that the request named.
-     * @param reason Why the message was not moved. Known values: <code>not_found</code>,
-     * <code>not_ready</code>, <code>no_origin</code>, <code>other</code>.
-     */
-    public record QueueSkipped(String id, String reason) implements JsonResponse {
+    /** A message that a redrive named but did not move. */
+    public static final class QueueSkipped implements JsonResponse {
+        private final String id;
+        private final String reason;
+
+        private QueueSkipped(Fields in) {
+            this.id = in.required("id", Fields.STRING);
+            this.reason = in.required("reason", Fields.STRING);
+        }
+
         public static QueueSkipped fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueSkipped(in.required("id", Fields.STRING), in.required("reason", Fields.STRING));
+            return new QueueSkipped(in);
         }
+
+        /** The ID that the request named. */
+        public String id() { return id; }
+
+        /**
+         * Why the message was not moved. Known values: <code>not_found</code>, <code>not_ready</code>,
+         * <code>no_origin</code>, <code>other</code>.
+         */
+        public String reason() { return reason; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "reason", reason());
+        }
+
+        @Override public String toString() {
+            return "QueueSkipped[" + String.join(", ", "id=" + id(), "reason=" + reason()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
@@ -3914,630 +7792,1322 @@ public final class Model {
      * Counters that start when a queue is created. They restart when it is deleted, and when an unconfigured
      * queue disappears because it has no messages and no waiting receivers. Compare two readings only if
      * <code>since</code> is the same.
-     * @param acked The number of messages acknowledged.
-     * @param dead The number of messages moved to the dead-letter queue.
-     * @param failed The number of failed deliveries: nacks, visibility timeouts and expired sessions. A
-     * message can fail many times.
-     * @param sent The number of messages added, including redriven messages and arriving dead letters, but not
-     * duplicates.
-     * @param since When counting began.
      */
-    public record QueueTotals(long acked, long dead, long failed, long sent, Instant since) implements JsonResponse {
+    public static final class QueueTotals implements JsonResponse {
+        private final long acked;
+        private final long dead;
+        private final long failed;
+        private final long sent;
+        private final Instant since;
+
+        private QueueTotals(Fields in) {
+            this.acked = in.required("acked", Fields.LONG);
+            this.dead = in.required("dead", Fields.LONG);
+            this.failed = in.required("failed", Fields.LONG);
+            this.sent = in.required("sent", Fields.LONG);
+            this.since = in.required("since", Fields.INSTANT);
+        }
+
         public static QueueTotals fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueTotals(in.required("acked", Fields.LONG), in.required("dead", Fields.LONG),
-                    in.required("failed", Fields.LONG), in.required("sent", Fields.LONG),
-                    in.required("since", Fields.INSTANT));
+            return new QueueTotals(in);
         }
+
+        /** The number of messages acknowledged. */
+        public long acked() { return acked; }
+
+        /** The number of messages moved to the dead-letter queue. */
+        public long dead() { return dead; }
+
+        /**
+         * The number of failed deliveries: nacks, visibility timeouts and expired sessions. A message can fail
+         * many times.
+         */
+        public long failed() { return failed; }
+
+        /** The number of messages added, including redriven messages and arriving dead letters, but not duplicates. */
+        public long sent() { return sent; }
+
+        /** When counting began. */
+        public Instant since() { return since; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("acked", acked(), "dead", dead(), "failed", failed(), "sent", sent(),
                     "since", since());
         }
+
+        @Override public String toString() {
+            return "QueueTotals[" + String.join(", ", "acked=" + acked(), "dead=" + dead(), "failed=" + failed(),
+                    "sent=" + sent(), "since=" + since()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /v1/rates/{name}</code>: a token bucket that is in use.
-     * @param burst The number of tokens in a full bucket.
-     * @param fullAt When the bucket is full again, unless more tokens are taken.
-     * @param name The rate limit's name.
-     * @param rate The rate of the last allowed take, such as <code>100/1m</code>.
-     * @param remaining The number of tokens that can be taken now.
-     */
-    public record RateLimit(long burst, Instant fullAt, String name, String rate, long remaining) implements JsonResponse {
+    /** Response of <code>GET /v1/rates/{name}</code>: a token bucket that is in use. */
+    public static final class RateLimit implements JsonResponse {
+        private final long burst;
+        private final Instant fullAt;
+        private final String name;
+        private final String rate;
+        private final long remaining;
+
+        private RateLimit(Fields in) {
+            this.burst = in.required("burst", Fields.LONG);
+            this.fullAt = in.required("full_at", Fields.INSTANT);
+            this.name = in.required("name", Fields.STRING);
+            this.rate = in.required("rate", Fields.STRING);
+            this.remaining = in.required("remaining", Fields.LONG);
+        }
+
         public static RateLimit fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new RateLimit(in.required("burst", Fields.LONG), in.required("full_at", Fields.INSTANT),
-                    in.required("name", Fields.STRING), in.required("rate", Fields.STRING),
-                    in.required("remaining", Fields.LONG));
+            return new RateLimit(in);
         }
+
+        /** The number of tokens in a full bucket. */
+        public long burst() { return burst; }
+
+        /** When the bucket is full again, unless more tokens are taken. */
+        public Instant fullAt() { return fullAt; }
+
+        /** The rate limit's name. */
+        public String name() { return name; }
+
+        /** The rate of the last allowed take, such as <code>100/1m</code>. */
+        public String rate() { return rate; }
+
+        /** The number of tokens that can be taken now. */
+        public long remaining() { return remaining; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("burst", burst(), "full_at", fullAt(), "name", name(), "rate", rate(),
                     "remaining", remaining());
         }
+
+        @Override public String toString() {
+            return "RateLimit[" + String.join(", ", "burst=" + burst(), "fullAt=" + fullAt(), "name=" + name(),
+                    "rate=" + rate(), "remaining=" + remaining()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record RateLimitPage(List<RateLimit> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class RateLimitPage implements JsonResponse {
+        private final List<RateLimit> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private RateLimitPage(Fields in) {
+            this.items = in.list("items", Fields.struct(RateLimit::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static RateLimitPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new RateLimitPage(in.list("items", Fields.struct(RateLimit::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new RateLimitPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<RateLimit> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "RateLimitPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>POST /v1/rates/{name}/take</code>.
-     * @param allowed Whether the caller got the tokens and may proceed now. If not, nothing was taken.
-     * @param remaining The number of tokens that were left after the take.
-     * @param retryAfter The time until the same take would be allowed, if nobody else takes tokens. It is
-     * <code>0s</code> if <code>allowed</code> is true.
-     * @param revision The revision at which the request was applied or read.
-     */
-    public record RateTaken(boolean allowed, long remaining, Duration retryAfter, long revision) implements JsonResponse {
+    /** Response of <code>POST /v1/rates/{name}/take</code>. */
+    public static final class RateTaken implements JsonResponse {
+        private final boolean allowed;
+        private final long remaining;
+        private final Duration retryAfter;
+        private final long revision;
+
+        private RateTaken(Fields in) {
+            this.allowed = in.required("allowed", Fields.BOOLEAN);
+            this.remaining = in.required("remaining", Fields.LONG);
+            this.retryAfter = in.required("retry_after", Fields.DURATION);
+            this.revision = in.required("revision", Fields.LONG);
+        }
+
         public static RateTaken fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new RateTaken(in.required("allowed", Fields.BOOLEAN), in.required("remaining", Fields.LONG),
-                    in.required("retry_after", Fields.DURATION), in.required("revision", Fields.LONG));
+            return new RateTaken(in);
         }
+
+        /** Whether the caller got the tokens and may proceed now. If not, nothing was taken. */
+        public boolean allowed() { return allowed; }
+
+        /** The number of tokens that were left after the take. */
+        public long remaining() { return remaining; }
+
+        /**
+         * The time until the same take would be allowed, if nobody else takes tokens. It is <code>0s</code> if
+         * <code>allowed</code> is true.
+         */
+        public Duration retryAfter() { return retryAfter; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("allowed", allowed(), "remaining", remaining(), "retry_after", retryAfter(),
                     "revision", revision());
+        }
+
+        @Override public String toString() {
+            return "RateTaken[" + String.join(", ", "allowed=" + allowed(), "remaining=" + remaining(),
+                    "retryAfter=" + retryAfter(), "revision=" + revision()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * A list of receipts: the body of <code>ack</code>, <code>nack</code> and <code>renew</code>, and the
      * response of <code>receipts</code>.
-     * @param receipts The receipts of the deliveries.
      */
-    public record Receipts(List<String> receipts) implements JsonResponse {
+    public static final class Receipts implements JsonResponse {
+        private final List<String> receipts;
+
+        private Receipts(Fields in) {
+            this.receipts = in.list("receipts", Fields.STRING);
+        }
+
         public static Receipts fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Receipts(in.list("receipts", Fields.STRING));
+            return new Receipts(in);
         }
+
+        /** The receipts of the deliveries. */
+        public List<String> receipts() { return receipts; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("receipts", receipts());
+        }
+
+        @Override public String toString() {
+            return "Receipts[" + String.join(", ", "receipts=" + receipts()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * A lock request that was rejected with <code>would_deadlock</code> because it would have completed a
      * cycle of waiters.
-     * @param locks The locks in the cycle that the caller may read.
-     * @param message Full sentences that describe the cycle.
-     * @param time When the request was last rejected.
      */
-    public record RejectedDeadlock(List<String> locks, String message, Instant time) implements JsonResponse {
+    public static final class RejectedDeadlock implements JsonResponse {
+        private final List<String> locks;
+        private final String message;
+        private final Instant time;
+
+        private RejectedDeadlock(Fields in) {
+            this.locks = in.list("locks", Fields.STRING);
+            this.message = in.required("message", Fields.STRING);
+            this.time = in.required("time", Fields.INSTANT);
+        }
+
         public static RejectedDeadlock fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new RejectedDeadlock(in.list("locks", Fields.STRING), in.required("message", Fields.STRING),
-                    in.required("time", Fields.INSTANT));
+            return new RejectedDeadlock(in);
         }
+
+        /** The locks in the cycle that the caller may read. */
+        public List<String> locks() { return locks; }
+
+        /** Full sentences that describe the cycle. */
+        public String message() { return message; }
+
+        /** When the request was last rejected. */
+        public Instant time() { return time; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("locks", locks(), "message", message(), "time", time());
         }
+
+        @Override public String toString() {
+            return "RejectedDeadlock[" + String.join(", ", "locks=" + locks(), "message=" + message(),
+                    "time=" + time()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to a release.
-     * @param releasedTo The sessions that were granted the lock as a result.
-     * @param revision The revision at which the request was applied or read.
-     * @param count The number of releases still needed. Only present if the lock remains held.
-     */
-    public record Released(List<String> releasedTo, long revision, @Nullable Long count) implements JsonResponse {
+    /** Response to a release. */
+    public static final class Released implements JsonResponse {
+        private final List<String> releasedTo;
+        private final long revision;
+        private final @Nullable Long count;
+
+        private Released(Fields in) {
+            this.releasedTo = in.list("released_to", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+        }
+
         public static Released fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Released(in.list("released_to", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.optional("count", Fields.LONG));
+            return new Released(in);
         }
+
+        /** The sessions that were granted the lock as a result. */
+        public List<String> releasedTo() { return releasedTo; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The number of releases still needed. Only present if the lock remains held. */
+        public @Nullable Long count() { return count; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("released_to", releasedTo(), "revision", revision(), "count", count());
         }
+
+        @Override public String toString() {
+            return "Released[" + String.join(", ", "releasedTo=" + releasedTo(), "revision=" + revision(),
+                    "count=" + count()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to renewing or transferring a lock.
-     * @param token The fencing token of the hold.
-     * @param validFor Time until the session expires unless it is renewed, counted from when the request was
-     * sent.
-     */
-    public record Renewed(long token, Duration validFor) implements JsonResponse {
+    /** Response to renewing or transferring a lock. */
+    public static final class Renewed implements JsonResponse {
+        private final long token;
+        private final Duration validFor;
+
+        private Renewed(Fields in) {
+            this.token = in.required("token", Fields.LONG);
+            this.validFor = in.required("valid_for", Fields.DURATION);
+        }
+
         public static Renewed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Renewed(in.required("token", Fields.LONG), in.required("valid_for", Fields.DURATION));
+            return new Renewed(in);
         }
+
+        /** The fencing token of the hold. */
+        public long token() { return token; }
+
+        /** Time until the session expires unless it is renewed, counted from when the request was sent. */
+        public Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("token", token(), "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "Renewed[" + String.join(", ", "token=" + token(), "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to a resignation.
-     * @param revision The revision at which the request was applied or read.
-     * @param leader The new leader's session, or null if there is no leader.
-     */
-    public record Resigned(long revision, @Nullable String leader) implements JsonResponse {
+    /** Response to a resignation. */
+    public static final class Resigned implements JsonResponse {
+        private final long revision;
+        private final @Nullable String leader;
+
+        private Resigned(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.leader = in.optional("leader", Fields.STRING);
+        }
+
         public static Resigned fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Resigned(in.required("revision", Fields.LONG), in.optional("leader", Fields.STRING));
+            return new Resigned(in);
         }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The new leader's session, or null if there is no leader. */
+        public @Nullable String leader() { return leader; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "leader", leader());
         }
+
+        @Override public String toString() {
+            return "Resigned[" + String.join(", ", "revision=" + revision(), "leader=" + leader()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>DELETE /v1/auth/roles/{name}</code>.
-     * @param deleted The number of roles deleted.
-     * @param revision The revision at which the request was applied or read.
-     * @param removedFrom The principals that had the role, such as <code>token:ci</code>. They remain valid,
-     * without the role's rules and limits.
-     */
-    public record RoleDeleted(long deleted, long revision, List<String> removedFrom) implements JsonResponse {
+    /** Response of <code>DELETE /v1/auth/roles/{name}</code>. */
+    public static final class RoleDeleted implements JsonResponse {
+        private final long deleted;
+        private final long revision;
+        private final List<String> removedFrom;
+
+        private RoleDeleted(Fields in) {
+            this.deleted = in.required("deleted", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+            this.removedFrom = in.list("removed_from", Fields.STRING);
+        }
+
         public static RoleDeleted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new RoleDeleted(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
-                    in.list("removed_from", Fields.STRING));
+            return new RoleDeleted(in);
         }
+
+        /** The number of roles deleted. */
+        public long deleted() { return deleted; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /**
+         * The principals that had the role, such as <code>token:ci</code>. They remain valid, without the role's
+         * rules and limits.
+         */
+        public List<String> removedFrom() { return removedFrom; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deleted", deleted(), "revision", revision(),
                     "removed_from", Trees.unlessEmpty(removedFrom()));
+        }
+
+        @Override public String toString() {
+            return "RoleDeleted[" + String.join(", ", "deleted=" + deleted(), "revision=" + revision(),
+                    "removedFrom=" + removedFrom()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * Resource limits for each principal that has a role. An absent field means no limit. If a principal has
      * several roles, the highest limit applies.
-     * @param bytes Maximum bytes stored under the names that this role may write. Each role's usage is counted
-     * separately.
-     * @param rate Maximum requests per second, per node.
-     * @param sessions Maximum open sessions.
-     * @param streams Maximum open streams, per node.
-     * @param waits Maximum concurrently waiting requests, per node.
      */
-    public record RoleLimits(@Nullable Long bytes, @Nullable Long rate, @Nullable Long sessions,
-            @Nullable Long streams, @Nullable Long waits) implements JsonResponse {
+    public static final class RoleLimits implements JsonResponse {
+        private final @Nullable Long bytes;
+        private final @Nullable Long rate;
+        private final @Nullable Long sessions;
+        private final @Nullable Long streams;
+        private final @Nullable Long waits;
+
+        private RoleLimits(Fields in) {
+            this.bytes = in.optional("bytes", Fields.LONG);
+            this.rate = in.optional("rate", Fields.LONG);
+            this.sessions = in.optional("sessions", Fields.LONG);
+            this.streams = in.optional("streams", Fields.LONG);
+            this.waits = in.optional("waits", Fields.LONG);
+        }
+
         public static RoleLimits fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new RoleLimits(in.optional("bytes", Fields.LONG), in.optional("rate", Fields.LONG),
-                    in.optional("sessions", Fields.LONG), in.optional("streams", Fields.LONG),
-                    in.optional("waits", Fields.LONG));
+            return new RoleLimits(in);
         }
+
+        /** Maximum bytes stored under the names that this role may write. Each role's usage is counted separately. */
+        public @Nullable Long bytes() { return bytes; }
+
+        /** Maximum requests per second, per node. */
+        public @Nullable Long rate() { return rate; }
+
+        /** Maximum open sessions. */
+        public @Nullable Long sessions() { return sessions; }
+
+        /** Maximum open streams, per node. */
+        public @Nullable Long streams() { return streams; }
+
+        /** Maximum concurrently waiting requests, per node. */
+        public @Nullable Long waits() { return waits; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("bytes", bytes(), "rate", rate(), "sessions", sessions(), "streams", streams(),
                     "waits", waits());
         }
+
+        @Override public String toString() {
+            return "RoleLimits[" + String.join(", ", "bytes=" + bytes(), "rate=" + rate(),
+                    "sessions=" + sessions(), "streams=" + streams(), "waits=" + waits()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to a rollback.
-     * @param deleted The number of keys that were deleted because they did not exist then, or their deadline
-     * has passed.
-     * @param revision The revision at which the request was applied or read.
-     * @param skipped The number of keys that differ, but were left alone because they are or were attached to
-     * a session.
-     * @param written The number of keys that got their old value back.
-     */
-    public record RolledBack(long deleted, long revision, long skipped, long written) implements JsonResponse {
+    /** Response to a rollback. */
+    public static final class RolledBack implements JsonResponse {
+        private final long deleted;
+        private final long revision;
+        private final long skipped;
+        private final long written;
+
+        private RolledBack(Fields in) {
+            this.deleted = in.required("deleted", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+            this.skipped = in.required("skipped", Fields.LONG);
+            this.written = in.required("written", Fields.LONG);
+        }
+
         public static RolledBack fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new RolledBack(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
-                    in.required("skipped", Fields.LONG), in.required("written", Fields.LONG));
+            return new RolledBack(in);
         }
+
+        /** The number of keys that were deleted because they did not exist then, or their deadline has passed. */
+        public long deleted() { return deleted; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The number of keys that differ, but were left alone because they are or were attached to a session. */
+        public long skipped() { return skipped; }
+
+        /** The number of keys that got their old value back. */
+        public long written() { return written; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deleted", deleted(), "revision", revision(), "skipped", skipped(),
                     "written", written());
         }
+
+        @Override public String toString() {
+            return "RolledBack[" + String.join(", ", "deleted=" + deleted(), "revision=" + revision(),
+                    "skipped=" + skipped(), "written=" + written()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /v1/schedules/{name}</code>.
-     * @param config The effective configuration, including defaults.
-     * @param name The schedule's name.
-     * @param next The next five due times, without jitter. Empty while the schedule is paused, and after its
-     * last time.
-     * @param paused Whether the schedule is paused.
-     * @param runs The last ten runs, newest first.
-     * @param totals The counts since the schedule was created.
-     * @param blocked Why the first of <code>next</code> could not fire, such as a full queue. The schedule
-     * keeps trying.
-     */
-    public record Schedule(ScheduleConfig config, String name, List<Instant> next, boolean paused,
-            List<ScheduleRun> runs, ScheduleTotals totals, @Nullable String blocked) implements JsonResponse {
+    /** Response of <code>GET /v1/schedules/{name}</code>. */
+    public static final class Schedule implements JsonResponse {
+        private final ScheduleConfig config;
+        private final String name;
+        private final List<Instant> next;
+        private final boolean paused;
+        private final List<ScheduleRun> runs;
+        private final ScheduleTotals totals;
+        private final @Nullable String blocked;
+
+        private Schedule(Fields in) {
+            this.config = in.required("config", Fields.struct(ScheduleConfig::fromJson));
+            this.name = in.required("name", Fields.STRING);
+            this.next = in.list("next", Fields.INSTANT);
+            this.paused = in.required("paused", Fields.BOOLEAN);
+            this.runs = in.list("runs", Fields.struct(ScheduleRun::fromJson));
+            this.totals = in.required("totals", Fields.struct(ScheduleTotals::fromJson));
+            this.blocked = in.optional("blocked", Fields.STRING);
+        }
+
         public static Schedule fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Schedule(in.required("config", Fields.struct(ScheduleConfig::fromJson)),
-                    in.required("name", Fields.STRING), in.list("next", Fields.INSTANT),
-                    in.required("paused", Fields.BOOLEAN), in.list("runs", Fields.struct(ScheduleRun::fromJson)),
-                    in.required("totals", Fields.struct(ScheduleTotals::fromJson)),
-                    in.optional("blocked", Fields.STRING));
+            return new Schedule(in);
         }
+
+        /** The effective configuration, including defaults. */
+        public ScheduleConfig config() { return config; }
+
+        /** The schedule's name. */
+        public String name() { return name; }
+
+        /** The next five due times, without jitter. Empty while the schedule is paused, and after its last time. */
+        public List<Instant> next() { return next; }
+
+        /** Whether the schedule is paused. */
+        public boolean paused() { return paused; }
+
+        /** The last ten runs, newest first. */
+        public List<ScheduleRun> runs() { return runs; }
+
+        /** The counts since the schedule was created. */
+        public ScheduleTotals totals() { return totals; }
+
+        /** Why the first of <code>next</code> could not fire, such as a full queue. The schedule keeps trying. */
+        public @Nullable String blocked() { return blocked; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("config", config(), "name", name(), "next", next(), "paused", paused(),
                     "runs", runs(), "totals", totals(), "blocked", blocked());
+        }
+
+        @Override public String toString() {
+            return "Schedule[" + String.join(", ", "config=" + config(), "name=" + name(), "next=" + next(),
+                    "paused=" + paused(), "runs=" + runs(), "totals=" + totals(), "blocked=" + blocked()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * Body of <code>PUT /v1/schedules/{name}</code>. It needs exactly one of <code>cron</code>,
      * <code>every</code> and <code>at</code>. Absent fields take their defaults.
-     * @param at A single time.
-     * @param catchUp Which of the times that could not fire within <code>grace</code> still fire. The default
-     * is <code>last</code>. Known values: <code>last</code>, <code>all</code>, <code>none</code>.
-     * @param catchUpLimit The most times that <code>catch_up=all</code> fires: 1 to 100, default 10.
-     * @param cron A cron expression with five fields, or with six that start with the second, or a name such
-     * as <code>&#64;daily</code>.
-     * @param every An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix
-     * epoch.
-     * @param grace How late a time can be and still fire regardless of <code>catch_up</code>: 1 second to 24
-     * hours, default 1 minute.
-     * @param jitter Each time fires later by a pseudo-random duration below this: up to 24 hours and the time
-     * between two runs, default 0.
-     * @param message The message to send, of at most 64 KiB. It is empty by default.
-     * @param onOverlap What happens while the previous run is still active. The default is <code>skip</code>.
-     * A topic supports only <code>allow</code>. Known values: <code>skip</code>, <code>queue</code>,
-     * <code>allow</code>.
-     * @param queue The queue that gets the messages. Without <code>queue</code> and <code>topic</code>, it is
-     * the schedule's name followed by <code>.runs</code>.
-     * @param topic The topic that gets the messages, instead of a queue.
-     * @param zone The IANA time zone of <code>cron</code>, such as <code>Europe/Berlin</code>. The default is
-     * <code>UTC</code>.
      */
-    public record ScheduleConfig(@Nullable Instant at, @Nullable String catchUp,
-            @Nullable Long catchUpLimit, @Nullable String cron, @Nullable Duration every,
-            @Nullable Duration grace, @Nullable Duration jitter, @Nullable ScheduleMessage message,
-            @Nullable String onOverlap, @Nullable String queue, @Nullable String topic,
-            @Nullable String zone) implements JsonResponse {
-        public static ScheduleConfig fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new ScheduleConfig(in.optional("at", Fields.INSTANT),
-                    in.optional("catch_up", Fields.STRING), in.optional("catch_up_limit", Fields.LONG),
-                    in.optional("cron", Fields.STRING), in.optional("every", Fields.DURATION),
-                    in.optional("grace", Fields.DURATION), in.optional("jitter", Fields.DURATION),
-                    in.optional("message", Fields.struct(ScheduleMessage::fromJson)),
-                    in.optional("on_overlap", Fields.STRING), in.optional("queue", Fields.STRING),
-                    in.optional("topic", Fields.STRING), in.optional("zone", Fields.STRING));
-            MAX_ATTEMPTS.set(decoded, in.optional("max_attempts", Fields.LONG));
-            PRIORITY.set(decoded, in.optional("priority", Fields.LONG));
-            STARTING_DEADLINE.set(decoded, in.optional("starting_deadline", Fields.DURATION));
-            return decoded;
+    public static final class ScheduleConfig implements JsonResponse {
+        private final @Nullable Instant at;
+        private final @Nullable String catchUp;
+        private final @Nullable Long catchUpLimit;
+        private final @Nullable String cron;
+        private final @Nullable Duration every;
+        private final @Nullable Duration grace;
+        private final @Nullable Duration jitter;
+        private final @Nullable Long maxAttempts;
+        private final @Nullable ScheduleMessage message;
+        private final @Nullable String onOverlap;
+        private final @Nullable Long priority;
+        private final @Nullable String queue;
+        private final @Nullable Duration startingDeadline;
+        private final @Nullable String topic;
+        private final @Nullable String zone;
+
+        private ScheduleConfig(Fields in) {
+            this.at = in.optional("at", Fields.INSTANT);
+            this.catchUp = in.optional("catch_up", Fields.STRING);
+            this.catchUpLimit = in.optional("catch_up_limit", Fields.LONG);
+            this.cron = in.optional("cron", Fields.STRING);
+            this.every = in.optional("every", Fields.DURATION);
+            this.grace = in.optional("grace", Fields.DURATION);
+            this.jitter = in.optional("jitter", Fields.DURATION);
+            this.maxAttempts = in.optional("max_attempts", Fields.LONG);
+            this.message = in.optional("message", Fields.struct(ScheduleMessage::fromJson));
+            this.onOverlap = in.optional("on_overlap", Fields.STRING);
+            this.priority = in.optional("priority", Fields.LONG);
+            this.queue = in.optional("queue", Fields.STRING);
+            this.startingDeadline = in.optional("starting_deadline", Fields.DURATION);
+            this.topic = in.optional("topic", Fields.STRING);
+            this.zone = in.optional("zone", Fields.STRING);
         }
 
-        private static final AddedField<@Nullable Long> MAX_ATTEMPTS = new AddedField<>(null);
+        public static ScheduleConfig fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ScheduleConfig(in);
+        }
+
+        /** A single time. */
+        public @Nullable Instant at() { return at; }
+
+        /**
+         * Which of the times that could not fire within <code>grace</code> still fire. The default is
+         * <code>last</code>. Known values: <code>last</code>, <code>all</code>, <code>none</code>.
+         */
+        public @Nullable String catchUp() { return catchUp; }
+
+        /** The most times that <code>catch_up=all</code> fires: 1 to 100, default 10. */
+        public @Nullable Long catchUpLimit() { return catchUpLimit; }
+
+        /**
+         * A cron expression with five fields, or with six that start with the second, or a name such as
+         * <code>&#64;daily</code>.
+         */
+        public @Nullable String cron() { return cron; }
+
+        /** An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix epoch. */
+        public @Nullable Duration every() { return every; }
+
+        /**
+         * How late a time can be and still fire regardless of <code>catch_up</code>: 1 second to 24 hours, default
+         * 1 minute.
+         */
+        public @Nullable Duration grace() { return grace; }
+
+        /**
+         * Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two
+         * runs, default 0.
+         */
+        public @Nullable Duration jitter() { return jitter; }
 
         /**
          * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
          * queue's <code>max_deliveries</code>.
-         * It is not a component of this record.
          */
-        public @Nullable Long maxAttempts() { return MAX_ATTEMPTS.get(this); }
+        public @Nullable Long maxAttempts() { return maxAttempts; }
 
-        private static final AddedField<@Nullable Long> PRIORITY = new AddedField<>(null);
+        /** The message to send, of at most 64 KiB. It is empty by default. */
+        public @Nullable ScheduleMessage message() { return message; }
 
         /**
-         * The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue.
-         * It is not a component of this record.
+         * What happens while the previous run is still active. The default is <code>skip</code>. A topic supports
+         * only <code>allow</code>. Known values: <code>skip</code>, <code>queue</code>, <code>allow</code>.
          */
-        public @Nullable Long priority() { return PRIORITY.get(this); }
+        public @Nullable String onOverlap() { return onOverlap; }
 
-        private static final AddedField<@Nullable Duration> STARTING_DEADLINE = new AddedField<>(null);
+        /** The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue. */
+        public @Nullable Long priority() { return priority; }
+
+        /**
+         * The queue that gets the messages. Without <code>queue</code> and <code>topic</code>, it is the
+         * schedule's name followed by <code>.runs</code>.
+         */
+        public @Nullable String queue() { return queue; }
 
         /**
          * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It
          * needs a queue. By default, a run waits for as long as the queue retains it.
-         * It is not a component of this record.
          */
-        public @Nullable Duration startingDeadline() { return STARTING_DEADLINE.get(this); }
+        public @Nullable Duration startingDeadline() { return startingDeadline; }
+
+        /** The topic that gets the messages, instead of a queue. */
+        public @Nullable String topic() { return topic; }
+
+        /**
+         * The IANA time zone of <code>cron</code>, such as <code>Europe/Berlin</code>. The default is
+         * <code>UTC</code>.
+         */
+        public @Nullable String zone() { return zone; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("at", at(), "catch_up", catchUp(), "catch_up_limit", catchUpLimit(),
-                    "cron", cron(), "every", every(), "grace", grace(), "jitter", jitter(), "message", message(),
-                    "on_overlap", onOverlap(), "queue", queue(), "topic", topic(), "zone", zone(),
-                    "max_attempts", maxAttempts(), "priority", priority(),
-                    "starting_deadline", startingDeadline());
+                    "cron", cron(), "every", every(), "grace", grace(), "jitter", jitter(),
+                    "max_attempts", maxAttempts(), "message", message(), "on_overlap", onOverlap(),
+                    "priority", priority(), "queue", queue(), "starting_deadline", startingDeadline(),
+                    "topic", topic(), "zone", zone());
         }
 
         @Override public String toString() {
             return "ScheduleConfig[" + String.join(", ", "at=" + at(), "catchUp=" + catchUp(),
                     "catchUpLimit=" + catchUpLimit(), "cron=" + cron(), "every=" + every(), "grace=" + grace(),
-                    "jitter=" + jitter(), "message=" + message(), "onOverlap=" + onOverlap(), "queue=" + queue(),
-                    "topic=" + topic(), "zone=" + zone(), "maxAttempts=" + maxAttempts(),
-                    "priority=" + priority(), "startingDeadline=" + startingDeadline()) + "]";
+                    "jitter=" + jitter(), "maxAttempts=" + maxAttempts(), "message=" + message(),
+                    "onOverlap=" + onOverlap(), "priority=" + priority(), "queue=" + queue(),
+                    "startingDeadline=" + startingDeadline(), "topic=" + topic(), "zone=" + zone()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * The message that a schedule sends.
-     * @param value The stored value and its content type.
-     */
-    public record ScheduleMessage(@Nullable Value value) implements JsonResponse {
+    /** The message that a schedule sends. */
+    public static final class ScheduleMessage implements JsonResponse {
+        private final @Nullable Value value;
+
+        private ScheduleMessage(Fields in) {
+            this.value = in.value();
+        }
+
         public static ScheduleMessage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ScheduleMessage(in.value());
+            return new ScheduleMessage(in);
         }
+
+        /** The stored value and its content type. */
+        public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("value", value());
         }
+
+        @Override public String toString() {
+            return "ScheduleMessage[" + String.join(", ", "value=" + value()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record SchedulePage(List<Schedule> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class SchedulePage implements JsonResponse {
+        private final List<Schedule> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private SchedulePage(Fields in) {
+            this.items = in.list("items", Fields.struct(Schedule::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static SchedulePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SchedulePage(in.list("items", Fields.struct(Schedule::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new SchedulePage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Schedule> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
-    }
 
-    /**
-     * What became of one due time or trigger, or of several consecutive times that were skipped or missed.
-     * @param count The number of times that were skipped or missed. Otherwise 1.
-     * @param id The run's stable ID, such as <code>nightly&#64;2026-11-22T02:12:00Z</code>. Its message has it
-     * as the header <code>schedule-run</code>.
-     * @param state What became of the run. Known values: <code>active</code>, <code>succeeded</code>,
-     * <code>failed</code>, <code>cancelled</code>, <code>published</code>, <code>skipped</code>,
-     * <code>missed</code>, <code>other</code>.
-     * @param time The due time, or the time of the trigger. Of several times, the last.
-     * @param ended When the message left the queue.
-     * @param messageId The ID of the message in the queue.
-     */
-    public record ScheduleRun(long count, String id, String state, Instant time, @Nullable Instant ended,
-            @Nullable String messageId) implements JsonResponse {
-        public static ScheduleRun fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new ScheduleRun(in.required("count", Fields.LONG), in.required("id", Fields.STRING),
-                    in.required("state", Fields.STRING), in.required("time", Fields.INSTANT),
-                    in.optional("ended", Fields.INSTANT), in.optional("message_id", Fields.STRING));
-            ATTEMPTS.set(decoded, in.optional("attempts", Fields.LONG));
-            REASON.set(decoded, in.optional("reason", Fields.STRING));
-            STARTED.set(decoded, in.optional("started", Fields.INSTANT));
-            WORKER.set(decoded, in.optional("worker", Fields.STRING));
-            return decoded;
+        @Override public String toString() {
+            return "SchedulePage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
         }
 
-        private static final AddedField<@Nullable Long> ATTEMPTS = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** What became of one due time or trigger, or of several consecutive times that were skipped or missed. */
+    public static final class ScheduleRun implements JsonResponse {
+        private final long count;
+        private final String id;
+        private final String state;
+        private final Instant time;
+        private final @Nullable Long attempts;
+        private final @Nullable Instant ended;
+        private final @Nullable String messageId;
+        private final @Nullable String reason;
+        private final @Nullable Instant started;
+        private final @Nullable String worker;
+
+        private ScheduleRun(Fields in) {
+            this.count = in.required("count", Fields.LONG);
+            this.id = in.required("id", Fields.STRING);
+            this.state = in.required("state", Fields.STRING);
+            this.time = in.required("time", Fields.INSTANT);
+            this.attempts = in.optional("attempts", Fields.LONG);
+            this.ended = in.optional("ended", Fields.INSTANT);
+            this.messageId = in.optional("message_id", Fields.STRING);
+            this.reason = in.optional("reason", Fields.STRING);
+            this.started = in.optional("started", Fields.INSTANT);
+            this.worker = in.optional("worker", Fields.STRING);
+        }
+
+        public static ScheduleRun fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ScheduleRun(in);
+        }
+
+        /** The number of times that were skipped or missed. Otherwise 1. */
+        public long count() { return count; }
 
         /**
-         * The number of attempts that count towards <code>max_attempts</code>, including a running one.
-         * It is not a component of this record.
+         * The run's stable ID, such as <code>nightly&#64;2026-11-22T02:12:00Z</code>. Its message has it as the
+         * header <code>schedule-run</code>.
          */
-        public @Nullable Long attempts() { return ATTEMPTS.get(this); }
+        public String id() { return id; }
 
-        private static final AddedField<@Nullable String> REASON = new AddedField<>(null);
+        /**
+         * What became of the run. Known values: <code>active</code>, <code>succeeded</code>, <code>failed</code>,
+         * <code>cancelled</code>, <code>published</code>, <code>skipped</code>, <code>missed</code>,
+         * <code>other</code>.
+         */
+        public String state() { return state; }
+
+        /** The due time, or the time of the trigger. Of several times, the last. */
+        public Instant time() { return time; }
+
+        /** The number of attempts that count towards <code>max_attempts</code>, including a running one. */
+        public @Nullable Long attempts() { return attempts; }
+
+        /** When the message left the queue. */
+        public @Nullable Instant ended() { return ended; }
+
+        /** The ID of the message in the queue. */
+        public @Nullable String messageId() { return messageId; }
 
         /**
          * Why the run or its latest failed attempt did not succeed, such as <code>exit code 1</code>. At most 200
          * bytes are kept.
-         * It is not a component of this record.
          */
-        public @Nullable String reason() { return REASON.get(this); }
+        public @Nullable String reason() { return reason; }
 
-        private static final AddedField<@Nullable Instant> STARTED = new AddedField<>(null);
-
-        /**
-         * When the latest attempt started.
-         * It is not a component of this record.
-         */
-        public @Nullable Instant started() { return STARTED.get(this); }
-
-        private static final AddedField<@Nullable String> WORKER = new AddedField<>(null);
+        /** When the latest attempt started. */
+        public @Nullable Instant started() { return started; }
 
         /**
          * The <code>owner</code> of the latest attempt's receive, or else the name of its session. At most 200
          * bytes are kept.
-         * It is not a component of this record.
          */
-        public @Nullable String worker() { return WORKER.get(this); }
+        public @Nullable String worker() { return worker; }
 
         @Override public Map<String, Object> toJson() {
-            return Trees.object("count", count(), "id", id(), "state", state(), "time", time(), "ended", ended(),
-                    "message_id", messageId(), "attempts", attempts(), "reason", reason(), "started", started(),
-                    "worker", worker());
+            return Trees.object("count", count(), "id", id(), "state", state(), "time", time(),
+                    "attempts", attempts(), "ended", ended(), "message_id", messageId(), "reason", reason(),
+                    "started", started(), "worker", worker());
         }
 
         @Override public String toString() {
             return "ScheduleRun[" + String.join(", ", "count=" + count(), "id=" + id(), "state=" + state(),
-                    "time=" + time(), "ended=" + ended(), "messageId=" + messageId(), "attempts=" + attempts(),
+                    "time=" + time(), "attempts=" + attempts(), "ended=" + ended(), "messageId=" + messageId(),
                     "reason=" + reason(), "started=" + started(), "worker=" + worker()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * The counts of a schedule's runs.
-     * @param cancelled The number of messages that were deleted.
-     * @param failed The number of messages that became dead letters or expired.
-     * @param fired The number of messages that were sent or published, including triggered ones.
-     * @param missed The number of times that could not fire within <code>grace</code> and were not caught up,
-     * or did not start within <code>starting_deadline</code>.
-     * @param skipped The number of times at which the previous run was still active.
-     * @param succeeded The number of messages that were acknowledged.
-     */
-    public record ScheduleTotals(long cancelled, long failed, long fired, long missed, long skipped,
-            long succeeded) implements JsonResponse {
+    /** The counts of a schedule's runs. */
+    public static final class ScheduleTotals implements JsonResponse {
+        private final long cancelled;
+        private final long failed;
+        private final long fired;
+        private final long missed;
+        private final long skipped;
+        private final long succeeded;
+
+        private ScheduleTotals(Fields in) {
+            this.cancelled = in.required("cancelled", Fields.LONG);
+            this.failed = in.required("failed", Fields.LONG);
+            this.fired = in.required("fired", Fields.LONG);
+            this.missed = in.required("missed", Fields.LONG);
+            this.skipped = in.required("skipped", Fields.LONG);
+            this.succeeded = in.required("succeeded", Fields.LONG);
+        }
+
         public static ScheduleTotals fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ScheduleTotals(in.required("cancelled", Fields.LONG), in.required("failed", Fields.LONG),
-                    in.required("fired", Fields.LONG), in.required("missed", Fields.LONG),
-                    in.required("skipped", Fields.LONG), in.required("succeeded", Fields.LONG));
+            return new ScheduleTotals(in);
         }
+
+        /** The number of messages that were deleted. */
+        public long cancelled() { return cancelled; }
+
+        /** The number of messages that became dead letters or expired. */
+        public long failed() { return failed; }
+
+        /** The number of messages that were sent or published, including triggered ones. */
+        public long fired() { return fired; }
+
+        /**
+         * The number of times that could not fire within <code>grace</code> and were not caught up, or did not
+         * start within <code>starting_deadline</code>.
+         */
+        public long missed() { return missed; }
+
+        /** The number of times at which the previous run was still active. */
+        public long skipped() { return skipped; }
+
+        /** The number of messages that were acknowledged. */
+        public long succeeded() { return succeeded; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("cancelled", cancelled(), "failed", failed(), "fired", fired(),
                     "missed", missed(), "skipped", skipped(), "succeeded", succeeded());
         }
+
+        @Override public String toString() {
+            return "ScheduleTotals[" + String.join(", ", "cancelled=" + cancelled(), "failed=" + failed(),
+                    "fired=" + fired(), "missed=" + missed(), "skipped=" + skipped(), "succeeded=" + succeeded()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>POST /v1/schedules/{name}/trigger</code>.
-     * @param revision The revision at which the request was applied or read.
-     * @param run The new run.
-     */
-    public record ScheduleTriggered(long revision, ScheduleRun run) implements JsonResponse {
+    /** Response of <code>POST /v1/schedules/{name}/trigger</code>. */
+    public static final class ScheduleTriggered implements JsonResponse {
+        private final long revision;
+        private final ScheduleRun run;
+
+        private ScheduleTriggered(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.run = in.required("run", Fields.struct(ScheduleRun::fromJson));
+        }
+
         public static ScheduleTriggered fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ScheduleTriggered(in.required("revision", Fields.LONG),
-                    in.required("run", Fields.struct(ScheduleRun::fromJson)));
+            return new ScheduleTriggered(in);
         }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The new run. */
+        public ScheduleRun run() { return run; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "run", run());
         }
+
+        @Override public String toString() {
+            return "ScheduleTriggered[" + String.join(", ", "revision=" + revision(), "run=" + run()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /v1/semaphores/{name}</code>: the current state of a semaphore.
-     * @param free The number of available permits. It is 0 if the limit was lowered below the number held.
-     * @param holders The current holders, at most 1000.
-     * @param limit The total number of permits.
-     * @param name The semaphore's name.
-     * @param waiters The waiters, in the order in which they will be granted permits.
-     * @param moreHolders True if <code>holders</code> is truncated.
-     * @param waiting The total number of waiters. Only present if <code>waiters</code> is truncated.
-     */
-    public record Semaphore(long free, List<PermitHolder> holders, long limit, String name,
-            List<PermitWaiter> waiters, boolean moreHolders, @Nullable Long waiting) implements JsonResponse {
+    /** Response of <code>GET /v1/semaphores/{name}</code>: the current state of a semaphore. */
+    public static final class Semaphore implements JsonResponse {
+        private final long free;
+        private final List<PermitHolder> holders;
+        private final long limit;
+        private final String name;
+        private final List<PermitWaiter> waiters;
+        private final boolean moreHolders;
+        private final @Nullable Long waiting;
+
+        private Semaphore(Fields in) {
+            this.free = in.required("free", Fields.LONG);
+            this.holders = in.list("holders", Fields.struct(PermitHolder::fromJson));
+            this.limit = in.required("limit", Fields.LONG);
+            this.name = in.required("name", Fields.STRING);
+            this.waiters = in.list("waiters", Fields.struct(PermitWaiter::fromJson));
+            this.moreHolders = in.flag("more_holders");
+            this.waiting = in.optional("waiting", Fields.LONG);
+        }
+
         public static Semaphore fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Semaphore(in.required("free", Fields.LONG),
-                    in.list("holders", Fields.struct(PermitHolder::fromJson)), in.required("limit", Fields.LONG),
-                    in.required("name", Fields.STRING),
-                    in.list("waiters", Fields.struct(PermitWaiter::fromJson)), in.flag("more_holders"),
-                    in.optional("waiting", Fields.LONG));
+            return new Semaphore(in);
         }
+
+        /** The number of available permits. It is 0 if the limit was lowered below the number held. */
+        public long free() { return free; }
+
+        /** The current holders, at most 1000. */
+        public List<PermitHolder> holders() { return holders; }
+
+        /** The total number of permits. */
+        public long limit() { return limit; }
+
+        /** The semaphore's name. */
+        public String name() { return name; }
+
+        /** The waiters, in the order in which they will be granted permits. */
+        public List<PermitWaiter> waiters() { return waiters; }
+
+        /** True if <code>holders</code> is truncated. */
+        public boolean moreHolders() { return moreHolders; }
+
+        /** The total number of waiters. Only present if <code>waiters</code> is truncated. */
+        public @Nullable Long waiting() { return waiting; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("free", free(), "holders", holders(), "limit", limit(), "name", name(),
                     "waiters", waiters(), "more_holders", moreHolders(), "waiting", waiting());
         }
+
+        @Override public String toString() {
+            return "Semaphore[" + String.join(", ", "free=" + free(), "holders=" + holders(), "limit=" + limit(),
+                    "name=" + name(), "waiters=" + waiters(), "moreHolders=" + moreHolders(),
+                    "waiting=" + waiting()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record SemaphorePage(List<Semaphore> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class SemaphorePage implements JsonResponse {
+        private final List<Semaphore> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private SemaphorePage(Fields in) {
+            this.items = in.list("items", Fields.struct(Semaphore::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static SemaphorePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SemaphorePage(in.list("items", Fields.struct(Semaphore::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new SemaphorePage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Semaphore> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "SemaphorePage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>GET /version</code>.
-     * @param api The API version: <code>v1</code>.
-     * @param version The software version, such as <code>0.1.0</code>.
-     * @param etcdcluster The same version, in the field from which etcd clients read the cluster version.
-     * @param etcdserver The etcd version whose protocols the node implements.
-     */
-    public record ServerVersion(String api, String version, @Nullable String etcdcluster,
-            @Nullable String etcdserver) implements JsonResponse {
+    /** Response of <code>GET /version</code>. */
+    public static final class ServerVersion implements JsonResponse {
+        private final String api;
+        private final String version;
+        private final @Nullable String etcdcluster;
+        private final @Nullable String etcdserver;
+
+        private ServerVersion(Fields in) {
+            this.api = in.required("api", Fields.STRING);
+            this.version = in.required("version", Fields.STRING);
+            this.etcdcluster = in.optional("etcdcluster", Fields.STRING);
+            this.etcdserver = in.optional("etcdserver", Fields.STRING);
+        }
+
         public static ServerVersion fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ServerVersion(in.required("api", Fields.STRING), in.required("version", Fields.STRING),
-                    in.optional("etcdcluster", Fields.STRING), in.optional("etcdserver", Fields.STRING));
+            return new ServerVersion(in);
         }
+
+        /** The API version: <code>v1</code>. */
+        public String api() { return api; }
+
+        /** The software version, such as <code>0.1.0</code>. */
+        public String version() { return version; }
+
+        /** The same version, in the field from which etcd clients read the cluster version. */
+        public @Nullable String etcdcluster() { return etcdcluster; }
+
+        /** The etcd version whose protocols the node implements. */
+        public @Nullable String etcdserver() { return etcdserver; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("api", api(), "version", version(), "etcdcluster", etcdcluster(),
                     "etcdserver", etcdserver());
         }
-    }
 
-    /**
-     * A summary of a service, as returned in a list of services.
-     * @param ejected The number of ejected instances.
-     * @param healthy The number of instances that are passing or warning, and not ejected.
-     * @param instances The number of registered instances.
-     * @param name The service's name.
-     * @param config The service's configuration, if one was set.
-     * @param permanent The number of permanent instances, which keep their status even if their process has
-     * died. Absent if 0.
-     */
-    public record Service(long ejected, long healthy, long instances, String name,
-            @Nullable ServiceConfig config, @Nullable Long permanent) implements JsonResponse {
-        public static Service fromJson(Map<?, ?> json) {
-            var in = new Fields(json).withInConfig("strategy");
-            var decoded = new Service(in.required("ejected", Fields.LONG), in.required("healthy", Fields.LONG),
-                    in.required("instances", Fields.LONG), in.required("name", Fields.STRING),
-                    in.optional("config", Fields.struct(ServiceConfig::fromJson)),
-                    in.optional("permanent", Fields.LONG));
-            STRATEGY.set(decoded, in.optional("strategy", Fields.STRING));
-            return decoded;
+        @Override public String toString() {
+            return "ServerVersion[" + String.join(", ", "api=" + api(), "version=" + version(),
+                    "etcdcluster=" + etcdcluster(), "etcdserver=" + etcdserver()) + "]";
         }
 
-        private static final AddedField<@Nullable String> STRATEGY = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** A summary of a service, as returned in a list of services. */
+    public static final class Service implements JsonResponse {
+        private final long ejected;
+        private final long healthy;
+        private final long instances;
+        private final String name;
+        private final @Nullable ServiceConfig config;
+        private final @Nullable Long permanent;
+        private final @Nullable String strategy;
+
+        private Service(Fields in) {
+            this.ejected = in.required("ejected", Fields.LONG);
+            this.healthy = in.required("healthy", Fields.LONG);
+            this.instances = in.required("instances", Fields.LONG);
+            this.name = in.required("name", Fields.STRING);
+            this.config = in.optional("config", Fields.struct(ServiceConfig::fromJson));
+            this.permanent = in.optional("permanent", Fields.LONG);
+            this.strategy = in.optional("strategy", Fields.STRING);
+        }
+
+        public static Service fromJson(Map<?, ?> json) {
+            var in = new Fields(json).withInConfig("strategy");
+            return new Service(in);
+        }
+
+        /** The number of ejected instances. */
+        public long ejected() { return ejected; }
+
+        /** The number of instances that are passing or warning, and not ejected. */
+        public long healthy() { return healthy; }
+
+        /** The number of registered instances. */
+        public long instances() { return instances; }
+
+        /** The service's name. */
+        public String name() { return name; }
+
+        /** The service's configuration, if one was set. */
+        public @Nullable ServiceConfig config() { return config; }
+
+        /** The number of permanent instances, which keep their status even if their process has died. Absent if 0. */
+        public @Nullable Long permanent() { return permanent; }
 
         /**
          * The strategy of picks that name none, if one was set. Known values: <code>round_robin</code>,
          * <code>random</code>, <code>weighted</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String strategy() { return STRATEGY.get(this); }
+        public @Nullable String strategy() { return strategy; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("ejected", ejected(), "healthy", healthy(), "instances", instances(),
@@ -4549,40 +9119,71 @@ public final class Model {
                     "instances=" + instances(), "name=" + name(), "config=" + config(),
                     "permanent=" + permanent(), "strategy=" + strategy()) + "]";
         }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
     /**
      * A service's configuration, and the body of <code>PUT /v1/services/{service}</code>. An omitted setting
      * keeps its value, and <code>null</code> returns it to its default.
-     * @param deregisterAfter How long an instance whose session or TTL expired is listed as critical before it
-     * is removed. The default is 60 seconds.
-     * @param ejectErrors The number of consecutive reported errors that eject an instance. The default is 2,
-     * and 0 disables ejection.
-     * @param ejectFor How long an ejection lasts. The default is 30 seconds.
-     * @param protect If the healthy fraction of the instances is below this threshold, all instances are
-     * returned. The default of 0 disables this.
-     * @param slowStart The time until a new instance gets its full share of traffic. The default is 0
-     * (immediately).
      */
-    public record ServiceConfig(@Nullable Duration deregisterAfter, @Nullable Long ejectErrors,
-            @Nullable Duration ejectFor, @Nullable Double protect, @Nullable Duration slowStart) implements JsonResponse {
-        public static ServiceConfig fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new ServiceConfig(in.optional("deregister_after", Fields.DURATION),
-                    in.optional("eject_errors", Fields.LONG), in.optional("eject_for", Fields.DURATION),
-                    in.optional("protect", Fields.DOUBLE), in.optional("slow_start", Fields.DURATION));
-            STRATEGY.set(decoded, in.optional("strategy", Fields.STRING));
-            return decoded;
+    public static final class ServiceConfig implements JsonResponse {
+        private final @Nullable Duration deregisterAfter;
+        private final @Nullable Long ejectErrors;
+        private final @Nullable Duration ejectFor;
+        private final @Nullable Double protect;
+        private final @Nullable Duration slowStart;
+        private final @Nullable String strategy;
+
+        private ServiceConfig(Fields in) {
+            this.deregisterAfter = in.optional("deregister_after", Fields.DURATION);
+            this.ejectErrors = in.optional("eject_errors", Fields.LONG);
+            this.ejectFor = in.optional("eject_for", Fields.DURATION);
+            this.protect = in.optional("protect", Fields.DOUBLE);
+            this.slowStart = in.optional("slow_start", Fields.DURATION);
+            this.strategy = in.optional("strategy", Fields.STRING);
         }
 
-        private static final AddedField<@Nullable String> STRATEGY = new AddedField<>(null);
+        public static ServiceConfig fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ServiceConfig(in);
+        }
+
+        /**
+         * How long an instance whose session or TTL expired is listed as critical before it is removed. The
+         * default is 60 seconds.
+         */
+        public @Nullable Duration deregisterAfter() { return deregisterAfter; }
+
+        /**
+         * The number of consecutive reported errors that eject an instance. The default is 2, and 0 disables
+         * ejection.
+         */
+        public @Nullable Long ejectErrors() { return ejectErrors; }
+
+        /** How long an ejection lasts. The default is 30 seconds. */
+        public @Nullable Duration ejectFor() { return ejectFor; }
+
+        /**
+         * If the healthy fraction of the instances is below this threshold, all instances are returned. The
+         * default of 0 disables this.
+         */
+        public @Nullable Double protect() { return protect; }
+
+        /** The time until a new instance gets its full share of traffic. The default is 0 (immediately). */
+        public @Nullable Duration slowStart() { return slowStart; }
 
         /**
          * The strategy of picks that name none. Known values: <code>round_robin</code>, <code>random</code>,
          * <code>weighted</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String strategy() { return STRATEGY.get(this); }
+        public @Nullable String strategy() { return strategy; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deregister_after", deregisterAfter(), "eject_errors", ejectErrors(),
@@ -4595,149 +9196,288 @@ public final class Model {
                     "ejectErrors=" + ejectErrors(), "ejectFor=" + ejectFor(), "protect=" + protect(),
                     "slowStart=" + slowStart(), "strategy=" + strategy()) + "]";
         }
-    }
 
-    /**
-     * Response of <code>GET /v1/services/{service}</code>: the instances of a service.
-     * @param degraded True if so few instances are healthy (none, or see <code>protect</code>) that others are
-     * returned too, even if only healthy ones were requested.
-     * @param healthy The number of healthy instances among those that match the other filters.
-     * @param items The instances that match the filters.
-     * @param name The service's name.
-     * @param revision The revision at which the request was applied or read.
-     * @param config The service's configuration, if one was set.
-     * @param warning A human-readable warning, present if some instances are permanent, or if the filters
-     * match none.
-     */
-    public record ServiceInstances(boolean degraded, long healthy, List<Instance> items, String name,
-            long revision, @Nullable ServiceConfig config, @Nullable String warning) implements JsonResponse {
-        public static ServiceInstances fromJson(Map<?, ?> json) {
-            var in = new Fields(json).withInConfig("strategy");
-            var decoded = new ServiceInstances(in.required("degraded", Fields.BOOLEAN),
-                    in.required("healthy", Fields.LONG), in.list("items", Fields.struct(Instance::fromJson)),
-                    in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.optional("config", Fields.struct(ServiceConfig::fromJson)),
-                    in.optional("warning", Fields.STRING));
-            DNS_NAME.set(decoded, in.optional("dns_name", Fields.STRING));
-            KEPT_OVERRIDES.set(decoded, in.list("kept_overrides", Fields.struct(Instance::fromJson)));
-            STRATEGY.set(decoded, in.optional("strategy", Fields.STRING));
-            return decoded;
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
         }
 
-        private static final AddedField<@Nullable String> DNS_NAME = new AddedField<>(null);
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** Response of <code>GET /v1/services/{service}</code>: the instances of a service. */
+    public static final class ServiceInstances implements JsonResponse {
+        private final boolean degraded;
+        private final long healthy;
+        private final List<Instance> items;
+        private final String name;
+        private final long revision;
+        private final @Nullable ServiceConfig config;
+        private final @Nullable String dnsName;
+        private final List<Instance> keptOverrides;
+        private final @Nullable String strategy;
+        private final @Nullable String warning;
+
+        private ServiceInstances(Fields in) {
+            this.degraded = in.required("degraded", Fields.BOOLEAN);
+            this.healthy = in.required("healthy", Fields.LONG);
+            this.items = in.list("items", Fields.struct(Instance::fromJson));
+            this.name = in.required("name", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.config = in.optional("config", Fields.struct(ServiceConfig::fromJson));
+            this.dnsName = in.optional("dns_name", Fields.STRING);
+            this.keptOverrides = in.list("kept_overrides", Fields.struct(Instance::fromJson));
+            this.strategy = in.optional("strategy", Fields.STRING);
+            this.warning = in.optional("warning", Fields.STRING);
+        }
+
+        public static ServiceInstances fromJson(Map<?, ?> json) {
+            var in = new Fields(json).withInConfig("strategy");
+            return new ServiceInstances(in);
+        }
+
+        /**
+         * True if so few instances are healthy (none, or see <code>protect</code>) that others are returned too,
+         * even if only healthy ones were requested.
+         */
+        public boolean degraded() { return degraded; }
+
+        /** The number of healthy instances among those that match the other filters. */
+        public long healthy() { return healthy; }
+
+        /** The instances that match the filters. */
+        public List<Instance> items() { return items; }
+
+        /** The service's name. */
+        public String name() { return name; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The service's configuration, if one was set. */
+        public @Nullable ServiceConfig config() { return config; }
 
         /**
          * The service's name in DNS, such as <code>web.service.coracle</code>. Absent if the responding node does
          * not serve DNS, or if DNS cannot serve the name.
-         * It is not a component of this record.
          */
-        public @Nullable String dnsName() { return DNS_NAME.get(this); }
-
-        private static final AddedField<List<Instance>> KEPT_OVERRIDES = new AddedField<>(List.of());
+        public @Nullable String dnsName() { return dnsName; }
 
         /**
          * The removed instances whose maintenance or weight applies again when their IDs register. Absent if there
          * are none, or if the request has a filter.
-         * It is not a component of this record.
          */
-        public List<Instance> keptOverrides() { return KEPT_OVERRIDES.get(this); }
-
-        private static final AddedField<@Nullable String> STRATEGY = new AddedField<>(null);
+        public List<Instance> keptOverrides() { return keptOverrides; }
 
         /**
          * The strategy of picks that name none, if one was set. Known values: <code>round_robin</code>,
          * <code>random</code>, <code>weighted</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String strategy() { return STRATEGY.get(this); }
+        public @Nullable String strategy() { return strategy; }
+
+        /** A human-readable warning, present if some instances are permanent, or if the filters match none. */
+        public @Nullable String warning() { return warning; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("degraded", degraded(), "healthy", healthy(), "items", items(), "name", name(),
-                    "revision", revision(), "config", config(), "warning", warning(), "dns_name", dnsName(),
-                    "kept_overrides", Trees.unlessEmpty(keptOverrides()), "strategy", strategy());
+                    "revision", revision(), "config", config(), "dns_name", dnsName(),
+                    "kept_overrides", Trees.unlessEmpty(keptOverrides()), "strategy", strategy(),
+                    "warning", warning());
         }
 
         @Override public String toString() {
             return "ServiceInstances[" + String.join(", ", "degraded=" + degraded(), "healthy=" + healthy(),
                     "items=" + items(), "name=" + name(), "revision=" + revision(), "config=" + config(),
-                    "warning=" + warning(), "dnsName=" + dnsName(), "keptOverrides=" + keptOverrides(),
-                    "strategy=" + strategy()) + "]";
+                    "dnsName=" + dnsName(), "keptOverrides=" + keptOverrides(), "strategy=" + strategy(),
+                    "warning=" + warning()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record ServicePage(List<Service> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class ServicePage implements JsonResponse {
+        private final List<Service> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private ServicePage(Fields in) {
+            this.items = in.list("items", Fields.struct(Service::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static ServicePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ServicePage(in.list("items", Fields.struct(Service::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new ServicePage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Service> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "ServicePage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The current state of a session, as returned by <code>GET /v1/sessions</code>.
-     * @param createRevision The revision at which the session was created.
-     * @param holds The claims that the session holds.
-     * @param id The session's ID.
-     * @param keys The keys attached to the session. Keys that are not valid UTF-8 are percent-encoded.
-     * @param onExpire What happens to the session's keys when it ends. The default is <code>delete</code>.
-     * Known values: <code>release</code>, <code>delete</code>.
-     * @param state The session's liveness state. Known values: <code>active</code>, <code>expired</code>,
-     * <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
-     * @param ttl The session's time to live.
-     * @param waits The claims with which the session is waiting.
-     * @param created When the session was created.
-     * @param items Service instances, group memberships and other items attached to the session.
-     * @param lockDelay How long a lock is unavailable after this session expires while holding it: 0 to 60
-     * seconds.
-     * @param meta Application-defined metadata.
-     * @param name A descriptive name for the session.
-     * @param owner The principal that opened the session, such as the name in a client certificate, or
-     * <code>anonymous</code>.
-     * @param progress The progress that the session last reported, if any.
-     * @param stallAfter The session is stalled if its progress does not change for this long: 1 second to 24
-     * hours. If absent, it never stalls.
-     * @param stalledSince Since when the progress has not changed. Only present for a stalled session.
-     * @param validFor Time until the session expires, according to the Raft leader. Absent if unknown.
-     */
-    public record Session(long createRevision, List<SessionHold> holds, String id, List<String> keys,
-            String onExpire, String state, Duration ttl, List<SessionWait> waits,
-            @Nullable Instant created, List<Attached> items, @Nullable Duration lockDelay,
-            Map<String, String> meta, @Nullable String name, @Nullable String owner,
-            @Nullable Progress progress, @Nullable Duration stallAfter, @Nullable Instant stalledSince,
-            @Nullable Duration validFor) implements JsonResponse {
+    /** The current state of a session, as returned by <code>GET /v1/sessions</code>. */
+    public static final class Session implements JsonResponse {
+        private final long createRevision;
+        private final List<SessionHold> holds;
+        private final String id;
+        private final List<String> keys;
+        private final String onExpire;
+        private final String state;
+        private final Duration ttl;
+        private final List<SessionWait> waits;
+        private final @Nullable Instant created;
+        private final List<Attached> items;
+        private final @Nullable Duration lockDelay;
+        private final Map<String, String> meta;
+        private final @Nullable String name;
+        private final @Nullable String owner;
+        private final @Nullable Progress progress;
+        private final @Nullable Duration stallAfter;
+        private final @Nullable Instant stalledSince;
+        private final @Nullable Duration validFor;
+
+        private Session(Fields in) {
+            this.createRevision = in.required("create_revision", Fields.LONG);
+            this.holds = in.list("holds", Fields.struct(SessionHold::fromJson));
+            this.id = in.required("id", Fields.STRING);
+            this.keys = in.list("keys", Fields.STRING);
+            this.onExpire = in.required("on_expire", Fields.STRING);
+            this.state = in.required("state", Fields.STRING);
+            this.ttl = in.required("ttl", Fields.DURATION);
+            this.waits = in.list("waits", Fields.struct(SessionWait::fromJson));
+            this.created = in.optional("created", Fields.INSTANT);
+            this.items = in.list("items", Fields.struct(Attached::fromJson));
+            this.lockDelay = in.optional("lock_delay", Fields.DURATION);
+            this.meta = in.map("meta", Fields.STRING);
+            this.name = in.optional("name", Fields.STRING);
+            this.owner = in.optional("owner", Fields.STRING);
+            this.progress = in.optional("progress", Fields.struct(Progress::fromJson));
+            this.stallAfter = in.optional("stall_after", Fields.DURATION);
+            this.stalledSince = in.optional("stalled_since", Fields.INSTANT);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static Session fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Session(in.required("create_revision", Fields.LONG),
-                    in.list("holds", Fields.struct(SessionHold::fromJson)), in.required("id", Fields.STRING),
-                    in.list("keys", Fields.STRING), in.required("on_expire", Fields.STRING),
-                    in.required("state", Fields.STRING), in.required("ttl", Fields.DURATION),
-                    in.list("waits", Fields.struct(SessionWait::fromJson)),
-                    in.optional("created", Fields.INSTANT), in.list("items", Fields.struct(Attached::fromJson)),
-                    in.optional("lock_delay", Fields.DURATION), in.map("meta", Fields.STRING),
-                    in.optional("name", Fields.STRING), in.optional("owner", Fields.STRING),
-                    in.optional("progress", Fields.struct(Progress::fromJson)),
-                    in.optional("stall_after", Fields.DURATION), in.optional("stalled_since", Fields.INSTANT),
-                    in.optional("valid_for", Fields.DURATION));
+            return new Session(in);
         }
+
+        /** The revision at which the session was created. */
+        public long createRevision() { return createRevision; }
+
+        /** The claims that the session holds. */
+        public List<SessionHold> holds() { return holds; }
+
+        /** The session's ID. */
+        public String id() { return id; }
+
+        /** The keys attached to the session. Keys that are not valid UTF-8 are percent-encoded. */
+        public List<String> keys() { return keys; }
+
+        /**
+         * What happens to the session's keys when it ends. The default is <code>delete</code>. Known values:
+         * <code>release</code>, <code>delete</code>.
+         */
+        public String onExpire() { return onExpire; }
+
+        /**
+         * The session's liveness state. Known values: <code>active</code>, <code>expired</code>,
+         * <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
+         */
+        public String state() { return state; }
+
+        /** The session's time to live. */
+        public Duration ttl() { return ttl; }
+
+        /** The claims with which the session is waiting. */
+        public List<SessionWait> waits() { return waits; }
+
+        /** When the session was created. */
+        public @Nullable Instant created() { return created; }
+
+        /** Service instances, group memberships and other items attached to the session. */
+        public List<Attached> items() { return items; }
+
+        /** How long a lock is unavailable after this session expires while holding it: 0 to 60 seconds. */
+        public @Nullable Duration lockDelay() { return lockDelay; }
+
+        /** Application-defined metadata. */
+        public Map<String, String> meta() { return meta; }
+
+        /** A descriptive name for the session. */
+        public @Nullable String name() { return name; }
+
+        /**
+         * The principal that opened the session, such as the name in a client certificate, or
+         * <code>anonymous</code>.
+         */
+        public @Nullable String owner() { return owner; }
+
+        /** The progress that the session last reported, if any. */
+        public @Nullable Progress progress() { return progress; }
+
+        /**
+         * The session is stalled if its progress does not change for this long: 1 second to 24 hours. If absent,
+         * it never stalls.
+         */
+        public @Nullable Duration stallAfter() { return stallAfter; }
+
+        /** Since when the progress has not changed. Only present for a stalled session. */
+        public @Nullable Instant stalledSince() { return stalledSince; }
+
+        /** Time until the session expires, according to the Raft leader. Absent if unknown. */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("create_revision", createRevision(), "holds", holds(), "id", id(),
@@ -4746,49 +9486,124 @@ public final class Model {
                     "meta", meta(), "name", name(), "owner", owner(), "progress", progress(),
                     "stall_after", stallAfter(), "stalled_since", stalledSince(), "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "Session[" + String.join(", ", "createRevision=" + createRevision(), "holds=" + holds(),
+                    "id=" + id(), "keys=" + keys(), "onExpire=" + onExpire(), "state=" + state(), "ttl=" + ttl(),
+                    "waits=" + waits(), "created=" + created(), "items=" + items(), "lockDelay=" + lockDelay(),
+                    "meta=" + meta(), "name=" + name(), "owner=" + owner(), "progress=" + progress(),
+                    "stallAfter=" + stallAfter(), "stalledSince=" + stalledSince(), "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
     /**
      * A session in a list with <code>brief=true</code>, which counts what is attached to it instead of listing
      * it.
-     * @param counts How much is attached to the session.
-     * @param createRevision The revision at which the session was created.
-     * @param id The session's ID.
-     * @param onExpire What happens to the session's keys when it ends. The default is <code>delete</code>.
-     * Known values: <code>release</code>, <code>delete</code>.
-     * @param state The session's liveness state. Known values: <code>active</code>, <code>expired</code>,
-     * <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
-     * @param ttl The session's time to live.
-     * @param created When the session was created.
-     * @param lockDelay How long a lock is unavailable after this session expires while holding it: 0 to 60
-     * seconds.
-     * @param meta Application-defined metadata.
-     * @param name A descriptive name for the session.
-     * @param owner The principal that opened the session, such as the name in a client certificate, or
-     * <code>anonymous</code>.
-     * @param progress The progress that the session last reported, if any.
-     * @param stallAfter The session is stalled if its progress does not change for this long: 1 second to 24
-     * hours. If absent, it never stalls.
-     * @param stalledSince Since when the progress has not changed. Only present for a stalled session.
-     * @param validFor Time until the session expires, according to the Raft leader. Absent if unknown.
      */
-    public record SessionBrief(SessionCounts counts, long createRevision, String id, String onExpire,
-            String state, Duration ttl, @Nullable Instant created, @Nullable Duration lockDelay,
-            Map<String, String> meta, @Nullable String name, @Nullable String owner,
-            @Nullable Progress progress, @Nullable Duration stallAfter, @Nullable Instant stalledSince,
-            @Nullable Duration validFor) implements JsonResponse {
+    public static final class SessionBrief implements JsonResponse {
+        private final SessionCounts counts;
+        private final long createRevision;
+        private final String id;
+        private final String onExpire;
+        private final String state;
+        private final Duration ttl;
+        private final @Nullable Instant created;
+        private final @Nullable Duration lockDelay;
+        private final Map<String, String> meta;
+        private final @Nullable String name;
+        private final @Nullable String owner;
+        private final @Nullable Progress progress;
+        private final @Nullable Duration stallAfter;
+        private final @Nullable Instant stalledSince;
+        private final @Nullable Duration validFor;
+
+        private SessionBrief(Fields in) {
+            this.counts = in.required("counts", Fields.struct(SessionCounts::fromJson));
+            this.createRevision = in.required("create_revision", Fields.LONG);
+            this.id = in.required("id", Fields.STRING);
+            this.onExpire = in.required("on_expire", Fields.STRING);
+            this.state = in.required("state", Fields.STRING);
+            this.ttl = in.required("ttl", Fields.DURATION);
+            this.created = in.optional("created", Fields.INSTANT);
+            this.lockDelay = in.optional("lock_delay", Fields.DURATION);
+            this.meta = in.map("meta", Fields.STRING);
+            this.name = in.optional("name", Fields.STRING);
+            this.owner = in.optional("owner", Fields.STRING);
+            this.progress = in.optional("progress", Fields.struct(Progress::fromJson));
+            this.stallAfter = in.optional("stall_after", Fields.DURATION);
+            this.stalledSince = in.optional("stalled_since", Fields.INSTANT);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static SessionBrief fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionBrief(in.required("counts", Fields.struct(SessionCounts::fromJson)),
-                    in.required("create_revision", Fields.LONG), in.required("id", Fields.STRING),
-                    in.required("on_expire", Fields.STRING), in.required("state", Fields.STRING),
-                    in.required("ttl", Fields.DURATION), in.optional("created", Fields.INSTANT),
-                    in.optional("lock_delay", Fields.DURATION), in.map("meta", Fields.STRING),
-                    in.optional("name", Fields.STRING), in.optional("owner", Fields.STRING),
-                    in.optional("progress", Fields.struct(Progress::fromJson)),
-                    in.optional("stall_after", Fields.DURATION), in.optional("stalled_since", Fields.INSTANT),
-                    in.optional("valid_for", Fields.DURATION));
+            return new SessionBrief(in);
         }
+
+        /** How much is attached to the session. */
+        public SessionCounts counts() { return counts; }
+
+        /** The revision at which the session was created. */
+        public long createRevision() { return createRevision; }
+
+        /** The session's ID. */
+        public String id() { return id; }
+
+        /**
+         * What happens to the session's keys when it ends. The default is <code>delete</code>. Known values:
+         * <code>release</code>, <code>delete</code>.
+         */
+        public String onExpire() { return onExpire; }
+
+        /**
+         * The session's liveness state. Known values: <code>active</code>, <code>expired</code>,
+         * <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
+         */
+        public String state() { return state; }
+
+        /** The session's time to live. */
+        public Duration ttl() { return ttl; }
+
+        /** When the session was created. */
+        public @Nullable Instant created() { return created; }
+
+        /** How long a lock is unavailable after this session expires while holding it: 0 to 60 seconds. */
+        public @Nullable Duration lockDelay() { return lockDelay; }
+
+        /** Application-defined metadata. */
+        public Map<String, String> meta() { return meta; }
+
+        /** A descriptive name for the session. */
+        public @Nullable String name() { return name; }
+
+        /**
+         * The principal that opened the session, such as the name in a client certificate, or
+         * <code>anonymous</code>.
+         */
+        public @Nullable String owner() { return owner; }
+
+        /** The progress that the session last reported, if any. */
+        public @Nullable Progress progress() { return progress; }
+
+        /**
+         * The session is stalled if its progress does not change for this long: 1 second to 24 hours. If absent,
+         * it never stalls.
+         */
+        public @Nullable Duration stallAfter() { return stallAfter; }
+
+        /** Since when the progress has not changed. Only present for a stalled session. */
+        public @Nullable Instant stalledSince() { return stalledSince; }
+
+        /** Time until the session expires, according to the Raft leader. Absent if unknown. */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("counts", counts(), "create_revision", createRevision(), "id", id(),
@@ -4797,376 +9612,834 @@ public final class Model {
                     "progress", progress(), "stall_after", stallAfter(), "stalled_since", stalledSince(),
                     "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "SessionBrief[" + String.join(", ", "counts=" + counts(),
+                    "createRevision=" + createRevision(), "id=" + id(), "onExpire=" + onExpire(),
+                    "state=" + state(), "ttl=" + ttl(), "created=" + created(), "lockDelay=" + lockDelay(),
+                    "meta=" + meta(), "name=" + name(), "owner=" + owner(), "progress=" + progress(),
+                    "stallAfter=" + stallAfter(), "stalledSince=" + stalledSince(), "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record SessionBriefPage(List<SessionBrief> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class SessionBriefPage implements JsonResponse {
+        private final List<SessionBrief> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private SessionBriefPage(Fields in) {
+            this.items = in.list("items", Fields.struct(SessionBrief::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static SessionBriefPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionBriefPage(in.list("items", Fields.struct(SessionBrief::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new SessionBriefPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<SessionBrief> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "SessionBriefPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Identifies something that a session holds or held.
-     * @param family The resource type, such as <code>locks</code> or <code>kv</code>.
-     * @param name The object's name.
-     * @param item The part of the object, if any: the ID of a service instance, group member or message.
-     * @param token The fencing token of the grant, if there was one.
-     */
-    public record SessionClaim(String family, String name, @Nullable String item, @Nullable Long token) implements JsonResponse {
+    /** Identifies something that a session holds or held. */
+    public static final class SessionClaim implements JsonResponse {
+        private final String family;
+        private final String name;
+        private final @Nullable String item;
+        private final @Nullable Long token;
+
+        private SessionClaim(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.name = in.required("name", Fields.STRING);
+            this.item = in.optional("item", Fields.STRING);
+            this.token = in.optional("token", Fields.LONG);
+        }
+
         public static SessionClaim fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionClaim(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
-                    in.optional("item", Fields.STRING), in.optional("token", Fields.LONG));
+            return new SessionClaim(in);
         }
+
+        /** The resource type, such as <code>locks</code> or <code>kv</code>. */
+        public String family() { return family; }
+
+        /** The object's name. */
+        public String name() { return name; }
+
+        /** The part of the object, if any: the ID of a service instance, group member or message. */
+        public @Nullable String item() { return item; }
+
+        /** The fencing token of the grant, if there was one. */
+        public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "item", item(), "token", token());
         }
+
+        @Override public String toString() {
+            return "SessionClaim[" + String.join(", ", "family=" + family(), "name=" + name(), "item=" + item(),
+                    "token=" + token()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>DELETE /v1/sessions/{id}</code>.
-     * @param released What was released by closing the session.
-     * @param revision The revision at which the request was applied or read.
-     */
-    public record SessionClosed(List<SessionClaim> released, long revision) implements JsonResponse {
+    /** Response of <code>DELETE /v1/sessions/{id}</code>. */
+    public static final class SessionClosed implements JsonResponse {
+        private final List<SessionClaim> released;
+        private final long revision;
+
+        private SessionClosed(Fields in) {
+            this.released = in.list("released", Fields.struct(SessionClaim::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+        }
+
         public static SessionClosed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionClosed(in.list("released", Fields.struct(SessionClaim::fromJson)),
-                    in.required("revision", Fields.LONG));
+            return new SessionClosed(in);
         }
+
+        /** What was released by closing the session. */
+        public List<SessionClaim> released() { return released; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("released", released(), "revision", revision());
         }
+
+        @Override public String toString() {
+            return "SessionClosed[" + String.join(", ", "released=" + released(), "revision=" + revision()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The lengths of the lists in a full session.
-     * @param holds The number of claims that the session holds.
-     * @param items The number of service instances, group memberships and other items.
-     * @param keys The number of keys.
-     * @param waits The number of claims with which the session is waiting.
-     */
-    public record SessionCounts(long holds, long items, long keys, long waits) implements JsonResponse {
+    /** The lengths of the lists in a full session. */
+    public static final class SessionCounts implements JsonResponse {
+        private final long holds;
+        private final long items;
+        private final long keys;
+        private final long waits;
+
+        private SessionCounts(Fields in) {
+            this.holds = in.required("holds", Fields.LONG);
+            this.items = in.required("items", Fields.LONG);
+            this.keys = in.required("keys", Fields.LONG);
+            this.waits = in.required("waits", Fields.LONG);
+        }
+
         public static SessionCounts fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionCounts(in.required("holds", Fields.LONG), in.required("items", Fields.LONG),
-                    in.required("keys", Fields.LONG), in.required("waits", Fields.LONG));
+            return new SessionCounts(in);
         }
+
+        /** The number of claims that the session holds. */
+        public long holds() { return holds; }
+
+        /** The number of service instances, group memberships and other items. */
+        public long items() { return items; }
+
+        /** The number of keys. */
+        public long keys() { return keys; }
+
+        /** The number of claims with which the session is waiting. */
+        public long waits() { return waits; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("holds", holds(), "items", items(), "keys", keys(), "waits", waits());
         }
+
+        @Override public String toString() {
+            return "SessionCounts[" + String.join(", ", "holds=" + holds(), "items=" + items(), "keys=" + keys(),
+                    "waits=" + waits()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>POST /v1/sessions</code>.
-     * @param id The session's ID.
-     * @param revision The revision at which the request was applied or read.
-     * @param ttl The session's time to live.
-     * @param validFor Time until the session expires unless it is renewed, counted from when the request was
-     * sent.
-     */
-    public record SessionCreated(String id, long revision, Duration ttl, Duration validFor) implements JsonResponse {
+    /** Response of <code>POST /v1/sessions</code>. */
+    public static final class SessionCreated implements JsonResponse {
+        private final String id;
+        private final long revision;
+        private final Duration ttl;
+        private final Duration validFor;
+
+        private SessionCreated(Fields in) {
+            this.id = in.required("id", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.ttl = in.required("ttl", Fields.DURATION);
+            this.validFor = in.required("valid_for", Fields.DURATION);
+        }
+
         public static SessionCreated fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionCreated(in.required("id", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.required("ttl", Fields.DURATION), in.required("valid_for", Fields.DURATION));
+            return new SessionCreated(in);
         }
+
+        /** The session's ID. */
+        public String id() { return id; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The session's time to live. */
+        public Duration ttl() { return ttl; }
+
+        /** Time until the session expires unless it is renewed, counted from when the request was sent. */
+        public Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "revision", revision(), "ttl", ttl(), "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "SessionCreated[" + String.join(", ", "id=" + id(), "revision=" + revision(), "ttl=" + ttl(),
+                    "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A claim that a session holds.
-     * @param family The resource type, such as <code>locks</code> or <code>kv</code>.
-     * @param name The object's name.
-     * @param token The fencing token. It is greater than those of all earlier grants.
-     * @param mode The lock mode. Absent for resource types that have none. Known values:
-     * <code>exclusive</code>, <code>shared</code>.
-     */
-    public record SessionHold(String family, String name, long token, @Nullable String mode) implements JsonResponse {
+    /** A claim that a session holds. */
+    public static final class SessionHold implements JsonResponse {
+        private final String family;
+        private final String name;
+        private final long token;
+        private final @Nullable String mode;
+
+        private SessionHold(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.name = in.required("name", Fields.STRING);
+            this.token = in.required("token", Fields.LONG);
+            this.mode = in.optional("mode", Fields.STRING);
+        }
+
         public static SessionHold fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionHold(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
-                    in.required("token", Fields.LONG), in.optional("mode", Fields.STRING));
+            return new SessionHold(in);
         }
+
+        /** The resource type, such as <code>locks</code> or <code>kv</code>. */
+        public String family() { return family; }
+
+        /** The object's name. */
+        public String name() { return name; }
+
+        /** The fencing token. It is greater than those of all earlier grants. */
+        public long token() { return token; }
+
+        /**
+         * The lock mode. Absent for resource types that have none. Known values: <code>exclusive</code>,
+         * <code>shared</code>.
+         */
+        public @Nullable String mode() { return mode; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "token", token(), "mode", mode());
         }
+
+        @Override public String toString() {
+            return "SessionHold[" + String.join(", ", "family=" + family(), "name=" + name(), "token=" + token(),
+                    "mode=" + mode()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record SessionPage(List<Session> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class SessionPage implements JsonResponse {
+        private final List<Session> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private SessionPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Session::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static SessionPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionPage(in.list("items", Fields.struct(Session::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new SessionPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Session> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "SessionPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to renewing a session.
-     * @param holds The claims that the session holds.
-     * @param lost What the session has lost since the revision <code>lost_after</code>, oldest first.
-     * @param lostAfter The request's <code>after</code> or the oldest revision still in history, whichever is
-     * later.
-     * @param revision <code>lost</code> is complete up to this revision. Pass it as <code>after</code> in the
-     * next renewal.
-     * @param validFor Time until the session expires unless it is renewed, counted from when the request was
-     * sent.
-     * @param stalled True if the session's progress has not changed for its <code>stall_after</code>.
-     */
-    public record SessionRenewed(List<SessionHold> holds, List<Lost> lost, long lostAfter, long revision,
-            Duration validFor, boolean stalled) implements JsonResponse {
+    /** Response to renewing a session. */
+    public static final class SessionRenewed implements JsonResponse {
+        private final List<SessionHold> holds;
+        private final List<Lost> lost;
+        private final long lostAfter;
+        private final long revision;
+        private final Duration validFor;
+        private final boolean stalled;
+
+        private SessionRenewed(Fields in) {
+            this.holds = in.list("holds", Fields.struct(SessionHold::fromJson));
+            this.lost = in.list("lost", Fields.struct(Lost::fromJson));
+            this.lostAfter = in.required("lost_after", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+            this.validFor = in.required("valid_for", Fields.DURATION);
+            this.stalled = in.flag("stalled");
+        }
+
         public static SessionRenewed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionRenewed(in.list("holds", Fields.struct(SessionHold::fromJson)),
-                    in.list("lost", Fields.struct(Lost::fromJson)), in.required("lost_after", Fields.LONG),
-                    in.required("revision", Fields.LONG), in.required("valid_for", Fields.DURATION),
-                    in.flag("stalled"));
+            return new SessionRenewed(in);
         }
+
+        /** The claims that the session holds. */
+        public List<SessionHold> holds() { return holds; }
+
+        /** What the session has lost since the revision <code>lost_after</code>, oldest first. */
+        public List<Lost> lost() { return lost; }
+
+        /** The request's <code>after</code> or the oldest revision still in history, whichever is later. */
+        public long lostAfter() { return lostAfter; }
+
+        /** <code>lost</code> is complete up to this revision. Pass it as <code>after</code> in the next renewal. */
+        public long revision() { return revision; }
+
+        /** Time until the session expires unless it is renewed, counted from when the request was sent. */
+        public Duration validFor() { return validFor; }
+
+        /** True if the session's progress has not changed for its <code>stall_after</code>. */
+        public boolean stalled() { return stalled; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("holds", holds(), "lost", lost(), "lost_after", lostAfter(),
                     "revision", revision(), "valid_for", validFor(), "stalled", stalled());
         }
+
+        @Override public String toString() {
+            return "SessionRenewed[" + String.join(", ", "holds=" + holds(), "lost=" + lost(),
+                    "lostAfter=" + lostAfter(), "revision=" + revision(), "validFor=" + validFor(),
+                    "stalled=" + stalled()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A claim with which a session is waiting in a wait queue.
-     * @param family The resource type, such as <code>locks</code> or <code>kv</code>.
-     * @param name The object's name.
-     * @param position The position in the wait queue. Position 1 is next.
-     */
-    public record SessionWait(String family, String name, long position) implements JsonResponse {
+    /** A claim with which a session is waiting in a wait queue. */
+    public static final class SessionWait implements JsonResponse {
+        private final String family;
+        private final String name;
+        private final long position;
+
+        private SessionWait(Fields in) {
+            this.family = in.required("family", Fields.STRING);
+            this.name = in.required("name", Fields.STRING);
+            this.position = in.required("position", Fields.LONG);
+        }
+
         public static SessionWait fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SessionWait(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
-                    in.required("position", Fields.LONG));
+            return new SessionWait(in);
         }
+
+        /** The resource type, such as <code>locks</code> or <code>kv</code>. */
+        public String family() { return family; }
+
+        /** The object's name. */
+        public String name() { return name; }
+
+        /** The position in the wait queue. Position 1 is next. */
+        public long position() { return position; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "position", position());
         }
+
+        @Override public String toString() {
+            return "SessionWait[" + String.join(", ", "family=" + family(), "name=" + name(),
+                    "position=" + position()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The result of <code>ack</code>, <code>nack</code> or <code>renew</code> for one receipt.
-     * @param ok False if nothing was done because the receipt is stale: the delivery was already acknowledged
-     * or rejected, or the message was redelivered.
-     * @param receipt The receipt from the request.
-     * @param validFor Only for <code>renew</code>: time until the visibility timeout ends, counted from when
-     * the response was built. Absent if the delivery has none. A delivery with a session ends with the session
-     * or after <code>valid_for</code>, whichever is first.
-     */
-    public record Settled(boolean ok, String receipt, @Nullable Duration validFor) implements JsonResponse {
+    /** The result of <code>ack</code>, <code>nack</code> or <code>renew</code> for one receipt. */
+    public static final class Settled implements JsonResponse {
+        private final boolean ok;
+        private final String receipt;
+        private final @Nullable Duration validFor;
+
+        private Settled(Fields in) {
+            this.ok = in.required("ok", Fields.BOOLEAN);
+            this.receipt = in.required("receipt", Fields.STRING);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static Settled fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Settled(in.required("ok", Fields.BOOLEAN), in.required("receipt", Fields.STRING),
-                    in.optional("valid_for", Fields.DURATION));
+            return new Settled(in);
         }
+
+        /**
+         * False if nothing was done because the receipt is stale: the delivery was already acknowledged or
+         * rejected, or the message was redelivered.
+         */
+        public boolean ok() { return ok; }
+
+        /** The receipt from the request. */
+        public String receipt() { return receipt; }
+
+        /**
+         * Only for <code>renew</code>: time until the visibility timeout ends, counted from when the response was
+         * built. Absent if the delivery has none. A delivery with a session ends with the session or after
+         * <code>valid_for</code>, whichever is first.
+         */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("ok", ok(), "receipt", receipt(), "valid_for", validFor());
         }
+
+        @Override public String toString() {
+            return "Settled[" + String.join(", ", "ok=" + ok(), "receipt=" + receipt(), "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response of <code>ack</code>, <code>nack</code> and <code>renew</code>.
-     * @param items One result per receipt, in request order.
-     * @param revision The revision at which the request was applied or read.
-     * @param visibility Only for <code>renew</code>: the requested or default visibility timeout. It does not
-     * apply to an item without <code>valid_for</code>, which ends only with its session.
-     */
-    public record SettledMany(List<Settled> items, long revision, @Nullable Duration visibility) implements JsonResponse {
+    /** Response of <code>ack</code>, <code>nack</code> and <code>renew</code>. */
+    public static final class SettledMany implements JsonResponse {
+        private final List<Settled> items;
+        private final long revision;
+        private final @Nullable Duration visibility;
+
+        private SettledMany(Fields in) {
+            this.items = in.list("items", Fields.struct(Settled::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.visibility = in.optional("visibility", Fields.DURATION);
+        }
+
         public static SettledMany fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SettledMany(in.list("items", Fields.struct(Settled::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("visibility", Fields.DURATION));
+            return new SettledMany(in);
         }
+
+        /** One result per receipt, in request order. */
+        public List<Settled> items() { return items; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /**
+         * Only for <code>renew</code>: the requested or default visibility timeout. It does not apply to an item
+         * without <code>valid_for</code>, which ends only with its session.
+         */
+        public @Nullable Duration visibility() { return visibility; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "visibility", visibility());
         }
+
+        @Override public String toString() {
+            return "SettledMany[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "visibility=" + visibility()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A hash of a node's entire state.
-     * @param diverged Whether another replica has a different hash at the same revision.
-     * @param hash The hash, in hex.
-     * @param memberId The member ID of the responding node.
-     * @param revision The revision at which the hash was computed.
-     */
-    public record StateHash(boolean diverged, String hash, String memberId, long revision) implements JsonResponse {
+    /** A hash of a node's entire state. */
+    public static final class StateHash implements JsonResponse {
+        private final boolean diverged;
+        private final String hash;
+        private final String memberId;
+        private final long revision;
+
+        private StateHash(Fields in) {
+            this.diverged = in.required("diverged", Fields.BOOLEAN);
+            this.hash = in.required("hash", Fields.STRING);
+            this.memberId = in.required("member_id", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+        }
+
         public static StateHash fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new StateHash(in.required("diverged", Fields.BOOLEAN), in.required("hash", Fields.STRING),
-                    in.required("member_id", Fields.STRING), in.required("revision", Fields.LONG));
+            return new StateHash(in);
         }
+
+        /** Whether another replica has a different hash at the same revision. */
+        public boolean diverged() { return diverged; }
+
+        /** The hash, in hex. */
+        public String hash() { return hash; }
+
+        /** The member ID of the responding node. */
+        public String memberId() { return memberId; }
+
+        /** The revision at which the hash was computed. */
+        public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("diverged", diverged(), "hash", hash(), "member_id", memberId(),
                     "revision", revision());
         }
+
+        @Override public String toString() {
+            return "StateHash[" + String.join(", ", "diverged=" + diverged(), "hash=" + hash(),
+                    "memberId=" + memberId(), "revision=" + revision()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The use of the storage quota.
-     * @param quotaBytes The quota. Above it, writes that add data are rejected.
-     * @param usedBytes The bytes of live data.
-     */
-    public record StorageUsage(long quotaBytes, long usedBytes) implements JsonResponse {
+    /** The use of the storage quota. */
+    public static final class StorageUsage implements JsonResponse {
+        private final long quotaBytes;
+        private final long usedBytes;
+
+        private StorageUsage(Fields in) {
+            this.quotaBytes = in.required("quota_bytes", Fields.LONG);
+            this.usedBytes = in.required("used_bytes", Fields.LONG);
+        }
+
         public static StorageUsage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new StorageUsage(in.required("quota_bytes", Fields.LONG),
-                    in.required("used_bytes", Fields.LONG));
+            return new StorageUsage(in);
         }
+
+        /** The quota. Above it, writes that add data are rejected. */
+        public long quotaBytes() { return quotaBytes; }
+
+        /** The bytes of live data. */
+        public long usedBytes() { return usedBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("quota_bytes", quotaBytes(), "used_bytes", usedBytes());
         }
-    }
 
-    /**
-     * The current state of a durable subscription.
-     * @param acked The total number of acknowledged deliveries.
-     * @param after All messages up to this sequence number (for a pattern, this revision) have been delivered
-     * once or skipped.
-     * @param created When the subscription was created.
-     * @param dead The total number of messages that became dead letters.
-     * @param deadLetter The name of the dead-letter topic.
-     * @param delivered The total number of deliveries so far.
-     * @param gaps How many times a gap was reported because retention removed undelivered or unacknowledged
-     * messages.
-     * @param inFlight The number of unacknowledged messages that are delivered or delayed.
-     * @param lag The number of messages not yet delivered, or a lower bound of it.
-     * @param maxDeliveries The number of deliveries after which a message becomes a dead letter, or 0 for
-     * never.
-     * @param mode How messages are distributed among receivers. The default is <code>shared</code>. Known
-     * values: <code>shared</code>, <code>exclusive</code>.
-     * @param name The subscription's name.
-     * @param returned The number of messages waiting to be redelivered.
-     * @param topic The topic or pattern that it subscribes to.
-     * @param visibility How long a delivery may stay unacknowledged before it is redelivered.
-     * @param consumer The session that currently receives from an exclusive subscription, if any.
-     * @param filter If set, only messages whose key matches this pattern are delivered. The syntax is that of
-     * topic patterns.
-     * @param lagIsMore True if the actual lag may be greater than <code>lag</code>.
-     * @param lastRead When a client last received from the subscription, to the minute. Absent if none has.
-     * @param oldest When the oldest undelivered message was published. Absent if there is none.
-     */
-    public record Subscription(long acked, long after, Instant created, long dead, String deadLetter,
-            long delivered, long gaps, long inFlight, long lag, long maxDeliveries, String mode,
-            String name, long returned, String topic, Duration visibility, @Nullable String consumer,
-            @Nullable String filter, boolean lagIsMore, @Nullable Instant lastRead,
-            @Nullable Instant oldest) implements JsonResponse {
-        public static Subscription fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Subscription(in.required("acked", Fields.LONG), in.required("after", Fields.LONG),
-                    in.required("created", Fields.INSTANT), in.required("dead", Fields.LONG),
-                    in.required("dead_letter", Fields.STRING), in.required("delivered", Fields.LONG),
-                    in.required("gaps", Fields.LONG), in.required("in_flight", Fields.LONG),
-                    in.required("lag", Fields.LONG), in.required("max_deliveries", Fields.LONG),
-                    in.required("mode", Fields.STRING), in.required("name", Fields.STRING),
-                    in.required("returned", Fields.LONG), in.required("topic", Fields.STRING),
-                    in.required("visibility", Fields.DURATION), in.optional("consumer", Fields.STRING),
-                    in.optional("filter", Fields.STRING), in.flag("lag_is_more"),
-                    in.optional("last_read", Fields.INSTANT), in.optional("oldest", Fields.INSTANT));
-            BUSY_CONSUMERS.set(decoded, in.list("busy_consumers", Fields.STRING));
-            FORWARD_TO.set(decoded, in.optional("forward_to", Fields.STRING));
-            HELD_BACK.set(decoded, in.optional("held_back", Fields.STRING));
-            LOST.set(decoded, in.optional("lost", Fields.LONG));
-            return decoded;
+        @Override public String toString() {
+            return "StorageUsage[" + String.join(", ", "quotaBytes=" + quotaBytes(), "usedBytes=" + usedBytes()) + "]";
         }
 
-        private static final AddedField<List<String>> BUSY_CONSUMERS = new AddedField<>(List.of());
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** The current state of a durable subscription. */
+    public static final class Subscription implements JsonResponse {
+        private final long acked;
+        private final long after;
+        private final Instant created;
+        private final long dead;
+        private final String deadLetter;
+        private final long delivered;
+        private final long gaps;
+        private final long inFlight;
+        private final long lag;
+        private final long maxDeliveries;
+        private final String mode;
+        private final String name;
+        private final long returned;
+        private final String topic;
+        private final Duration visibility;
+        private final List<String> busyConsumers;
+        private final @Nullable String consumer;
+        private final @Nullable String filter;
+        private final @Nullable String forwardTo;
+        private final @Nullable String heldBack;
+        private final boolean lagIsMore;
+        private final @Nullable Instant lastRead;
+        private final @Nullable Long lost;
+        private final @Nullable Instant oldest;
+
+        private Subscription(Fields in) {
+            this.acked = in.required("acked", Fields.LONG);
+            this.after = in.required("after", Fields.LONG);
+            this.created = in.required("created", Fields.INSTANT);
+            this.dead = in.required("dead", Fields.LONG);
+            this.deadLetter = in.required("dead_letter", Fields.STRING);
+            this.delivered = in.required("delivered", Fields.LONG);
+            this.gaps = in.required("gaps", Fields.LONG);
+            this.inFlight = in.required("in_flight", Fields.LONG);
+            this.lag = in.required("lag", Fields.LONG);
+            this.maxDeliveries = in.required("max_deliveries", Fields.LONG);
+            this.mode = in.required("mode", Fields.STRING);
+            this.name = in.required("name", Fields.STRING);
+            this.returned = in.required("returned", Fields.LONG);
+            this.topic = in.required("topic", Fields.STRING);
+            this.visibility = in.required("visibility", Fields.DURATION);
+            this.busyConsumers = in.list("busy_consumers", Fields.STRING);
+            this.consumer = in.optional("consumer", Fields.STRING);
+            this.filter = in.optional("filter", Fields.STRING);
+            this.forwardTo = in.optional("forward_to", Fields.STRING);
+            this.heldBack = in.optional("held_back", Fields.STRING);
+            this.lagIsMore = in.flag("lag_is_more");
+            this.lastRead = in.optional("last_read", Fields.INSTANT);
+            this.lost = in.optional("lost", Fields.LONG);
+            this.oldest = in.optional("oldest", Fields.INSTANT);
+        }
+
+        public static Subscription fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Subscription(in);
+        }
+
+        /** The total number of acknowledged deliveries. */
+        public long acked() { return acked; }
 
         /**
-         * The session names of the consumers that have the 50 oldest messages in flight, the oldest first.
-         * It is not a component of this record.
+         * All messages up to this sequence number (for a pattern, this revision) have been delivered once or
+         * skipped.
          */
-        public List<String> busyConsumers() { return BUSY_CONSUMERS.get(this); }
+        public long after() { return after; }
 
-        private static final AddedField<@Nullable String> FORWARD_TO = new AddedField<>(null);
+        /** When the subscription was created. */
+        public Instant created() { return created; }
+
+        /** The total number of messages that became dead letters. */
+        public long dead() { return dead; }
+
+        /** The name of the dead-letter topic. */
+        public String deadLetter() { return deadLetter; }
+
+        /** The total number of deliveries so far. */
+        public long delivered() { return delivered; }
+
+        /** How many times a gap was reported because retention removed undelivered or unacknowledged messages. */
+        public long gaps() { return gaps; }
+
+        /** The number of unacknowledged messages that are delivered or delayed. */
+        public long inFlight() { return inFlight; }
+
+        /** The number of messages not yet delivered, or a lower bound of it. */
+        public long lag() { return lag; }
+
+        /** The number of deliveries after which a message becomes a dead letter, or 0 for never. */
+        public long maxDeliveries() { return maxDeliveries; }
+
+        /**
+         * How messages are distributed among receivers. The default is <code>shared</code>. Known values:
+         * <code>shared</code>, <code>exclusive</code>.
+         */
+        public String mode() { return mode; }
+
+        /** The subscription's name. */
+        public String name() { return name; }
+
+        /** The number of messages waiting to be redelivered. */
+        public long returned() { return returned; }
+
+        /** The topic or pattern that it subscribes to. */
+        public String topic() { return topic; }
+
+        /** How long a delivery may stay unacknowledged before it is redelivered. */
+        public Duration visibility() { return visibility; }
+
+        /** The session names of the consumers that have the 50 oldest messages in flight, the oldest first. */
+        public List<String> busyConsumers() { return busyConsumers; }
+
+        /** The session that currently receives from an exclusive subscription, if any. */
+        public @Nullable String consumer() { return consumer; }
+
+        /**
+         * If set, only messages whose key matches this pattern are delivered. The syntax is that of topic
+         * patterns.
+         */
+        public @Nullable String filter() { return filter; }
 
         /**
          * The queue into which the subscription forwards its messages, if any. They count as delivered and
          * acknowledged.
-         * It is not a component of this record.
          */
-        public @Nullable String forwardTo() { return FORWARD_TO.get(this); }
-
-        private static final AddedField<@Nullable String> HELD_BACK = new AddedField<>(null);
+        public @Nullable String forwardTo() { return forwardTo; }
 
         /**
          * Why that queue does not take the next message. Absent while forwarding works. Known values:
          * <code>queue_full</code>, <code>queue_kind_mismatch</code>, <code>limit_reached</code>,
          * <code>quota_exceeded</code>, <code>permission_denied</code>.
-         * It is not a component of this record.
          */
-        public @Nullable String heldBack() { return HELD_BACK.get(this); }
+        public @Nullable String heldBack() { return heldBack; }
 
-        private static final AddedField<@Nullable Long> LOST = new AddedField<>(null);
+        /** True if the actual lag may be greater than <code>lag</code>. */
+        public boolean lagIsMore() { return lagIsMore; }
 
-        /**
-         * The number of messages that expired unconsumed since that problem was last dismissed. Absent if 0.
-         * It is not a component of this record.
-         */
-        public @Nullable Long lost() { return LOST.get(this); }
+        /** When a client last received from the subscription, to the minute. Absent if none has. */
+        public @Nullable Instant lastRead() { return lastRead; }
+
+        /** The number of messages that expired unconsumed since that problem was last dismissed. Absent if 0. */
+        public @Nullable Long lost() { return lost; }
+
+        /** When the oldest undelivered message was published. Absent if there is none. */
+        public @Nullable Instant oldest() { return oldest; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("acked", acked(), "after", after(), "created", created(), "dead", dead(),
                     "dead_letter", deadLetter(), "delivered", delivered(), "gaps", gaps(),
                     "in_flight", inFlight(), "lag", lag(), "max_deliveries", maxDeliveries(), "mode", mode(),
                     "name", name(), "returned", returned(), "topic", topic(), "visibility", visibility(),
-                    "consumer", consumer(), "filter", filter(), "lag_is_more", lagIsMore(),
-                    "last_read", lastRead(), "oldest", oldest(),
-                    "busy_consumers", Trees.unlessEmpty(busyConsumers()), "forward_to", forwardTo(),
-                    "held_back", heldBack(), "lost", lost());
+                    "busy_consumers", Trees.unlessEmpty(busyConsumers()), "consumer", consumer(),
+                    "filter", filter(), "forward_to", forwardTo(), "held_back", heldBack(),
+                    "lag_is_more", lagIsMore(), "last_read", lastRead(), "lost", lost(), "oldest", oldest());
         }
 
         @Override public String toString() {
@@ -5175,96 +10448,182 @@ public final class Model {
                     "delivered=" + delivered(), "gaps=" + gaps(), "inFlight=" + inFlight(), "lag=" + lag(),
                     "maxDeliveries=" + maxDeliveries(), "mode=" + mode(), "name=" + name(),
                     "returned=" + returned(), "topic=" + topic(), "visibility=" + visibility(),
-                    "consumer=" + consumer(), "filter=" + filter(), "lagIsMore=" + lagIsMore(),
-                    "lastRead=" + lastRead(), "oldest=" + oldest(), "busyConsumers=" + busyConsumers(),
-                    "forwardTo=" + forwardTo(), "heldBack=" + heldBack(), "lost=" + lost()) + "]";
+                    "busyConsumers=" + busyConsumers(), "consumer=" + consumer(), "filter=" + filter(),
+                    "forwardTo=" + forwardTo(), "heldBack=" + heldBack(), "lagIsMore=" + lagIsMore(),
+                    "lastRead=" + lastRead(), "lost=" + lost(), "oldest=" + oldest()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page.
-     * @param revision The revision at which all pages of this list are read.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     */
-    public record SubscriptionPage(List<Subscription> items, long revision, @Nullable String nextCursor) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class SubscriptionPage implements JsonResponse {
+        private final List<Subscription> items;
+        private final long revision;
+        private final @Nullable String nextCursor;
+
+        private SubscriptionPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Subscription::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static SubscriptionPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new SubscriptionPage(in.list("items", Fields.struct(Subscription::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+            return new SubscriptionPage(in);
         }
+
+        /** The items of this page. */
+        public List<Subscription> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
-    }
 
-    /**
-     * Response of <code>GET /v1/summary</code>: the cluster's health, and what needs attention.
-     * @param attention What needs attention, ranked by harm and then by age. Only objects that the caller may
-     * read are named.
-     * @param clusterId The cluster's ID.
-     * @param counts The number of objects of each resource type. A resource type is missing until its first
-     * count has finished.
-     * @param deadlocks The last deadlocks that the responding node has rejected, the newest first.
-     * @param faultTolerance How many healthy voters may fail or be restarted right now without losing the
-     * quorum.
-     * @param healthyVoters The number of voters that have no <code>problem</code>: they are up, caught up and
-     * connected, and have disk space.
-     * @param members All voters and learners.
-     * @param node The name of the responding node.
-     * @param revision The revision that the responding node has applied.
-     * @param storage The use of the storage quota.
-     * @param time When the members were queried, by the clock of the responding node.
-     * @param voters The number of voters.
-     * @param countedAt When the oldest of the counts was taken. Absent while a resource type is missing from
-     * <code>counts</code>.
-     * @param leader The name of the Raft leader. If it is absent, there is none, and the figures may be out of
-     * date.
-     * @param samples The responding node's last hour, the oldest first, with one sample every 10 seconds. A
-     * frame of a stream omits them if they have not changed since the previous frame.
-     * @param tokenExpiry The next access token to expire. Absent if there is none, or if the caller may not
-     * list tokens.
-     */
-    public record Summary(List<AttentionItem> attention, String clusterId, List<FamilyCount> counts,
-            List<RejectedDeadlock> deadlocks, long faultTolerance, long healthyVoters,
-            List<MemberSummary> members, String node, long revision, StorageUsage storage, Instant time,
-            long voters, @Nullable Instant countedAt, @Nullable String leader,
-            List<ActivitySample> samples, @Nullable TokenExpiry tokenExpiry) implements JsonResponse {
-        public static Summary fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new Summary(in.list("attention", Fields.struct(AttentionItem::fromJson)),
-                    in.required("cluster_id", Fields.STRING),
-                    in.list("counts", Fields.struct(FamilyCount::fromJson)),
-                    in.list("deadlocks", Fields.struct(RejectedDeadlock::fromJson)),
-                    in.required("fault_tolerance", Fields.LONG), in.required("healthy_voters", Fields.LONG),
-                    in.list("members", Fields.struct(MemberSummary::fromJson)),
-                    in.required("node", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.required("storage", Fields.struct(StorageUsage::fromJson)),
-                    in.required("time", Fields.INSTANT), in.required("voters", Fields.LONG),
-                    in.optional("counted_at", Fields.INSTANT), in.optional("leader", Fields.STRING),
-                    in.list("samples", Fields.struct(ActivitySample::fromJson)),
-                    in.optional("token_expiry", Fields.struct(TokenExpiry::fromJson)));
-            HISTORY.set(decoded, in.optional("history", Fields.struct(HistoryStatus::fromJson)));
-            return decoded;
+        @Override public String toString() {
+            return "SubscriptionPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "nextCursor=" + nextCursor()) + "]";
         }
 
-        private static final AddedField<@Nullable HistoryStatus> HISTORY = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** Response of <code>GET /v1/summary</code>: the cluster's health, and what needs attention. */
+    public static final class Summary implements JsonResponse {
+        private final List<AttentionItem> attention;
+        private final String clusterId;
+        private final List<FamilyCount> counts;
+        private final List<RejectedDeadlock> deadlocks;
+        private final long faultTolerance;
+        private final long healthyVoters;
+        private final List<MemberSummary> members;
+        private final String node;
+        private final long revision;
+        private final StorageUsage storage;
+        private final Instant time;
+        private final long voters;
+        private final @Nullable Instant countedAt;
+        private final @Nullable HistoryStatus history;
+        private final @Nullable String leader;
+        private final List<ActivitySample> samples;
+        private final @Nullable TokenExpiry tokenExpiry;
+
+        private Summary(Fields in) {
+            this.attention = in.list("attention", Fields.struct(AttentionItem::fromJson));
+            this.clusterId = in.required("cluster_id", Fields.STRING);
+            this.counts = in.list("counts", Fields.struct(FamilyCount::fromJson));
+            this.deadlocks = in.list("deadlocks", Fields.struct(RejectedDeadlock::fromJson));
+            this.faultTolerance = in.required("fault_tolerance", Fields.LONG);
+            this.healthyVoters = in.required("healthy_voters", Fields.LONG);
+            this.members = in.list("members", Fields.struct(MemberSummary::fromJson));
+            this.node = in.required("node", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.storage = in.required("storage", Fields.struct(StorageUsage::fromJson));
+            this.time = in.required("time", Fields.INSTANT);
+            this.voters = in.required("voters", Fields.LONG);
+            this.countedAt = in.optional("counted_at", Fields.INSTANT);
+            this.history = in.optional("history", Fields.struct(HistoryStatus::fromJson));
+            this.leader = in.optional("leader", Fields.STRING);
+            this.samples = in.list("samples", Fields.struct(ActivitySample::fromJson));
+            this.tokenExpiry = in.optional("token_expiry", Fields.struct(TokenExpiry::fromJson));
+        }
+
+        public static Summary fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Summary(in);
+        }
+
+        /** What needs attention, ranked by harm and then by age. Only objects that the caller may read are named. */
+        public List<AttentionItem> attention() { return attention; }
+
+        /** The cluster's ID. */
+        public String clusterId() { return clusterId; }
 
         /**
-         * The retained history on the responding node.
-         * It is not a component of this record.
+         * The number of objects of each resource type. A resource type is missing until its first count has
+         * finished.
          */
-        public @Nullable HistoryStatus history() { return HISTORY.get(this); }
+        public List<FamilyCount> counts() { return counts; }
+
+        /** The last deadlocks that the responding node has rejected, the newest first. */
+        public List<RejectedDeadlock> deadlocks() { return deadlocks; }
+
+        /** How many healthy voters may fail or be restarted right now without losing the quorum. */
+        public long faultTolerance() { return faultTolerance; }
+
+        /**
+         * The number of voters that have no <code>problem</code>: they are up, caught up and connected, and have
+         * disk space.
+         */
+        public long healthyVoters() { return healthyVoters; }
+
+        /** All voters and learners. */
+        public List<MemberSummary> members() { return members; }
+
+        /** The name of the responding node. */
+        public String node() { return node; }
+
+        /** The revision that the responding node has applied. */
+        public long revision() { return revision; }
+
+        /** The use of the storage quota. */
+        public StorageUsage storage() { return storage; }
+
+        /** When the members were queried, by the clock of the responding node. */
+        public Instant time() { return time; }
+
+        /** The number of voters. */
+        public long voters() { return voters; }
+
+        /**
+         * When the oldest of the counts was taken. Absent while a resource type is missing from
+         * <code>counts</code>.
+         */
+        public @Nullable Instant countedAt() { return countedAt; }
+
+        /** The retained history on the responding node. */
+        public @Nullable HistoryStatus history() { return history; }
+
+        /** The name of the Raft leader. If it is absent, there is none, and the figures may be out of date. */
+        public @Nullable String leader() { return leader; }
+
+        /**
+         * The responding node's last hour, the oldest first, with one sample every 10 seconds. A frame of a stream
+         * omits them if they have not changed since the previous frame.
+         */
+        public List<ActivitySample> samples() { return samples; }
+
+        /** The next access token to expire. Absent if there is none, or if the caller may not list tokens. */
+        public @Nullable TokenExpiry tokenExpiry() { return tokenExpiry; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("attention", attention(), "cluster_id", clusterId(), "counts", counts(),
                     "deadlocks", deadlocks(), "fault_tolerance", faultTolerance(),
                     "healthy_voters", healthyVoters(), "members", members(), "node", node(),
                     "revision", revision(), "storage", storage(), "time", time(), "voters", voters(),
-                    "counted_at", countedAt(), "leader", leader(), "samples", Trees.unlessEmpty(samples()),
-                    "token_expiry", tokenExpiry(), "history", history());
+                    "counted_at", countedAt(), "history", history(), "leader", leader(),
+                    "samples", Trees.unlessEmpty(samples()), "token_expiry", tokenExpiry());
         }
 
         @Override public String toString() {
@@ -5272,39 +10631,79 @@ public final class Model {
                     "counts=" + counts(), "deadlocks=" + deadlocks(), "faultTolerance=" + faultTolerance(),
                     "healthyVoters=" + healthyVoters(), "members=" + members(), "node=" + node(),
                     "revision=" + revision(), "storage=" + storage(), "time=" + time(), "voters=" + voters(),
-                    "countedAt=" + countedAt(), "leader=" + leader(), "samples=" + samples(),
-                    "tokenExpiry=" + tokenExpiry(), "history=" + history()) + "]";
+                    "countedAt=" + countedAt(), "history=" + history(), "leader=" + leader(),
+                    "samples=" + samples(), "tokenExpiry=" + tokenExpiry()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * An access token.
-     * @param made When the token's lifetime started.
-     * @param name The token's name.
-     * @param revision The revision at which the token was last changed.
-     * @param roles The names of the token's own roles.
-     * @param expires When the token expires. Absent for a permanent token.
-     * @param lastUsed The time of the last request with this token that the responding node has seen since it
-     * started.
-     * @param previousExpires During the overlap after a rotation: when the previous secret stops being
-     * accepted.
-     * @param selfIssued Whether its user created it for itself. Changing the user's password revokes such a
-     * token.
-     * @param token The secret. Only the response that creates or rotates the token has it: the cluster stores
-     * a hash.
-     * @param user The user that the token acts as. Absent if the token has its own roles.
-     */
-    public record Token(Instant made, String name, long revision, List<String> roles,
-            @Nullable Instant expires, @Nullable Instant lastUsed, @Nullable Instant previousExpires,
-            boolean selfIssued, @Nullable String token, @Nullable String user) implements JsonResponse {
+    /** An access token. */
+    public static final class Token implements JsonResponse {
+        private final Instant made;
+        private final String name;
+        private final long revision;
+        private final List<String> roles;
+        private final @Nullable Instant expires;
+        private final @Nullable Instant lastUsed;
+        private final @Nullable Instant previousExpires;
+        private final boolean selfIssued;
+        private final @Nullable String token;
+        private final @Nullable String user;
+
+        private Token(Fields in) {
+            this.made = in.required("made", Fields.INSTANT);
+            this.name = in.required("name", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.roles = in.list("roles", Fields.STRING);
+            this.expires = in.optional("expires", Fields.INSTANT);
+            this.lastUsed = in.optional("last_used", Fields.INSTANT);
+            this.previousExpires = in.optional("previous_expires", Fields.INSTANT);
+            this.selfIssued = in.flag("self_issued");
+            this.token = in.optional("token", Fields.STRING);
+            this.user = in.optional("user", Fields.STRING);
+        }
+
         public static Token fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Token(in.required("made", Fields.INSTANT), in.required("name", Fields.STRING),
-                    in.required("revision", Fields.LONG), in.list("roles", Fields.STRING),
-                    in.optional("expires", Fields.INSTANT), in.optional("last_used", Fields.INSTANT),
-                    in.optional("previous_expires", Fields.INSTANT), in.flag("self_issued"),
-                    in.optional("token", Fields.STRING), in.optional("user", Fields.STRING));
+            return new Token(in);
         }
+
+        /** When the token's lifetime started. */
+        public Instant made() { return made; }
+
+        /** The token's name. */
+        public String name() { return name; }
+
+        /** The revision at which the token was last changed. */
+        public long revision() { return revision; }
+
+        /** The names of the token's own roles. */
+        public List<String> roles() { return roles; }
+
+        /** When the token expires. Absent for a permanent token. */
+        public @Nullable Instant expires() { return expires; }
+
+        /** The time of the last request with this token that the responding node has seen since it started. */
+        public @Nullable Instant lastUsed() { return lastUsed; }
+
+        /** During the overlap after a rotation: when the previous secret stops being accepted. */
+        public @Nullable Instant previousExpires() { return previousExpires; }
+
+        /** Whether its user created it for itself. Changing the user's password revokes such a token. */
+        public boolean selfIssued() { return selfIssued; }
+
+        /** The secret. Only the response that creates or rotates the token has it: the cluster stores a hash. */
+        public @Nullable String token() { return token; }
+
+        /** The user that the token acts as. Absent if the token has its own roles. */
+        public @Nullable String user() { return user; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("made", made(), "name", name(), "revision", revision(), "roles", roles(),
@@ -5318,72 +10717,179 @@ public final class Model {
                     "previousExpires=" + previousExpires(), "selfIssued=" + selfIssued(), "user=" + user(),
                     "secret redacted") + "]";
         }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * An access token and its expiry.
-     * @param expires When the token expires.
-     * @param name The token's name.
-     */
-    public record TokenExpiry(Instant expires, String name) implements JsonResponse {
+    /** An access token and its expiry. */
+    public static final class TokenExpiry implements JsonResponse {
+        private final Instant expires;
+        private final String name;
+
+        private TokenExpiry(Fields in) {
+            this.expires = in.required("expires", Fields.INSTANT);
+            this.name = in.required("name", Fields.STRING);
+        }
+
         public static TokenExpiry fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TokenExpiry(in.required("expires", Fields.INSTANT), in.required("name", Fields.STRING));
+            return new TokenExpiry(in);
         }
+
+        /** When the token expires. */
+        public Instant expires() { return expires; }
+
+        /** The token's name. */
+        public String name() { return name; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("expires", expires(), "name", name());
         }
+
+        @Override public String toString() {
+            return "TokenExpiry[" + String.join(", ", "expires=" + expires(), "name=" + name()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page.
-     * @param revision The revision at which all pages of this list are read.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     */
-    public record TokenPage(List<Token> items, long revision, @Nullable String nextCursor) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class TokenPage implements JsonResponse {
+        private final List<Token> items;
+        private final long revision;
+        private final @Nullable String nextCursor;
+
+        private TokenPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Token::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static TokenPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TokenPage(in.list("items", Fields.struct(Token::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+            return new TokenPage(in);
         }
+
+        /** The items of this page. */
+        public List<Token> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
+
+        @Override public String toString() {
+            return "TokenPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "nextCursor=" + nextCursor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The current state of a topic, or of a pattern that has subscriptions.
-     * @param bytes The size of the retained messages, in bytes.
-     * @param configured Whether the limits were set explicitly rather than being the defaults.
-     * @param lastSeq The sequence number of the last message published, even if it is no longer retained, or 0
-     * if there was none.
-     * @param messages The number of retained messages.
-     * @param name The topic's name, or the pattern.
-     * @param subscriptions The number of subscriptions.
-     * @param config The retention limits. One that has its default is omitted. Absent for a pattern.
-     * @param firstSeq The sequence number of the oldest retained message. Absent if there is none.
-     * @param firstTime When the oldest retained message was published. Absent if there is none.
-     */
-    public record Topic(long bytes, boolean configured, long lastSeq, long messages, String name,
-            long subscriptions, @Nullable TopicConfig config, @Nullable Long firstSeq,
-            @Nullable Instant firstTime) implements JsonResponse {
+    /** The current state of a topic, or of a pattern that has subscriptions. */
+    public static final class Topic implements JsonResponse {
+        private final long bytes;
+        private final boolean configured;
+        private final long lastSeq;
+        private final long messages;
+        private final String name;
+        private final long subscriptions;
+        private final @Nullable TopicConfig config;
+        private final @Nullable Long firstSeq;
+        private final @Nullable Instant firstTime;
+
+        private Topic(Fields in) {
+            this.bytes = in.required("bytes", Fields.LONG);
+            this.configured = in.required("configured", Fields.BOOLEAN);
+            this.lastSeq = in.required("last_seq", Fields.LONG);
+            this.messages = in.required("messages", Fields.LONG);
+            this.name = in.required("name", Fields.STRING);
+            this.subscriptions = in.required("subscriptions", Fields.LONG);
+            this.config = in.optional("config", Fields.struct(TopicConfig::fromJson));
+            this.firstSeq = in.optional("first_seq", Fields.LONG);
+            this.firstTime = in.optional("first_time", Fields.INSTANT);
+        }
+
         public static Topic fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Topic(in.required("bytes", Fields.LONG), in.required("configured", Fields.BOOLEAN),
-                    in.required("last_seq", Fields.LONG), in.required("messages", Fields.LONG),
-                    in.required("name", Fields.STRING), in.required("subscriptions", Fields.LONG),
-                    in.optional("config", Fields.struct(TopicConfig::fromJson)),
-                    in.optional("first_seq", Fields.LONG), in.optional("first_time", Fields.INSTANT));
+            return new Topic(in);
         }
+
+        /** The size of the retained messages, in bytes. */
+        public long bytes() { return bytes; }
+
+        /** Whether the limits were set explicitly rather than being the defaults. */
+        public boolean configured() { return configured; }
+
+        /**
+         * The sequence number of the last message published, even if it is no longer retained, or 0 if there was
+         * none.
+         */
+        public long lastSeq() { return lastSeq; }
+
+        /** The number of retained messages. */
+        public long messages() { return messages; }
+
+        /** The topic's name, or the pattern. */
+        public String name() { return name; }
+
+        /** The number of subscriptions. */
+        public long subscriptions() { return subscriptions; }
+
+        /** The retention limits. One that has its default is omitted. Absent for a pattern. */
+        public @Nullable TopicConfig config() { return config; }
+
+        /** The sequence number of the oldest retained message. Absent if there is none. */
+        public @Nullable Long firstSeq() { return firstSeq; }
+
+        /** When the oldest retained message was published. Absent if there is none. */
+        public @Nullable Instant firstTime() { return firstTime; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("bytes", bytes(), "configured", configured(), "last_seq", lastSeq(),
                     "messages", messages(), "name", name(), "subscriptions", subscriptions(), "config", config(),
                     "first_seq", firstSeq(), "first_time", firstTime());
+        }
+
+        @Override public String toString() {
+            return "Topic[" + String.join(", ", "bytes=" + bytes(), "configured=" + configured(),
+                    "lastSeq=" + lastSeq(), "messages=" + messages(), "name=" + name(),
+                    "subscriptions=" + subscriptions(), "config=" + config(), "firstSeq=" + firstSeq(),
+                    "firstTime=" + firstTime()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
@@ -5391,416 +10897,890 @@ public final class Model {
      * A topic's retention limits (<code>PUT /v1/topics/{topic}</code>). An omitted setting keeps its value,
      * <code>null</code> returns it to its default, and 0 means no limit. A limit that you set removes even
      * messages that a subscription still needs. A default limit never does.
-     * @param maxAge The maximum age of a message. The default is 24 hours, or no limit if
-     * <code>max_per_key</code> is set.
-     * @param maxBytes The maximum total size in bytes, default 64 MiB. A message counts as its body, key and
-     * headers plus 256 bytes.
-     * @param maxMessages The maximum number of retained messages.
-     * @param maxPerKey How many of each key's newest messages are retained, at most 100. With 1, the topic is
-     * a table of current values.
-     * @param overflow What happens when <code>max_bytes</code> or <code>max_messages</code> is reached. The
-     * default is <code>drop_oldest</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
      */
-    public record TopicConfig(@Nullable Duration maxAge, @Nullable Long maxBytes,
-            @Nullable Long maxMessages, @Nullable Long maxPerKey, @Nullable String overflow) implements JsonResponse {
-        public static TopicConfig fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new TopicConfig(in.optional("max_age", Fields.DURATION),
-                    in.optional("max_bytes", Fields.LONG), in.optional("max_messages", Fields.LONG),
-                    in.optional("max_per_key", Fields.LONG), in.optional("overflow", Fields.STRING));
-            KEEP_HANDLED.set(decoded, in.flag("keep_handled"));
-            return decoded;
+    public static final class TopicConfig implements JsonResponse {
+        private final boolean keepHandled;
+        private final @Nullable Duration maxAge;
+        private final @Nullable Long maxBytes;
+        private final @Nullable Long maxMessages;
+        private final @Nullable Long maxPerKey;
+        private final @Nullable String overflow;
+
+        private TopicConfig(Fields in) {
+            this.keepHandled = in.flag("keep_handled");
+            this.maxAge = in.optional("max_age", Fields.DURATION);
+            this.maxBytes = in.optional("max_bytes", Fields.LONG);
+            this.maxMessages = in.optional("max_messages", Fields.LONG);
+            this.maxPerKey = in.optional("max_per_key", Fields.LONG);
+            this.overflow = in.optional("overflow", Fields.STRING);
         }
 
-        private static final AddedField<Boolean> KEEP_HANDLED = new AddedField<>(false);
+        public static TopicConfig fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new TopicConfig(in);
+        }
 
         /**
          * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages.
          * By default, it removes those messages to make room. It requires <code>overflow=reject</code>.
-         * It is not a component of this record.
          */
-        public boolean keepHandled() { return KEEP_HANDLED.get(this); }
+        public boolean keepHandled() { return keepHandled; }
+
+        /** The maximum age of a message. The default is 24 hours, or no limit if <code>max_per_key</code> is set. */
+        public @Nullable Duration maxAge() { return maxAge; }
+
+        /**
+         * The maximum total size in bytes, default 64 MiB. A message counts as its body, key and headers plus 256
+         * bytes.
+         */
+        public @Nullable Long maxBytes() { return maxBytes; }
+
+        /** The maximum number of retained messages. */
+        public @Nullable Long maxMessages() { return maxMessages; }
+
+        /**
+         * How many of each key's newest messages are retained, at most 100. With 1, the topic is a table of
+         * current values.
+         */
+        public @Nullable Long maxPerKey() { return maxPerKey; }
+
+        /**
+         * What happens when <code>max_bytes</code> or <code>max_messages</code> is reached. The default is
+         * <code>drop_oldest</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
+         */
+        public @Nullable String overflow() { return overflow; }
 
         @Override public Map<String, Object> toJson() {
-            return Trees.object("max_age", maxAge(), "max_bytes", maxBytes(), "max_messages", maxMessages(),
-                    "max_per_key", maxPerKey(), "overflow", overflow(), "keep_handled", keepHandled());
+            return Trees.object("keep_handled", keepHandled(), "max_age", maxAge(), "max_bytes", maxBytes(),
+                    "max_messages", maxMessages(), "max_per_key", maxPerKey(), "overflow", overflow());
         }
 
         @Override public String toString() {
-            return "TopicConfig[" + String.join(", ", "maxAge=" + maxAge(), "maxBytes=" + maxBytes(),
-                    "maxMessages=" + maxMessages(), "maxPerKey=" + maxPerKey(), "overflow=" + overflow(),
-                    "keepHandled=" + keepHandled()) + "]";
+            return "TopicConfig[" + String.join(", ", "keepHandled=" + keepHandled(), "maxAge=" + maxAge(),
+                    "maxBytes=" + maxBytes(), "maxMessages=" + maxMessages(), "maxPerKey=" + maxPerKey(),
+                    "overflow=" + overflow()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * The origin of a dead letter: the subscription that failed to process the message, and why.
-     * @param deliveries The number of times that the message was delivered.
-     * @param seq The message's sequence number in the original topic.
-     * @param subject The topic or pattern of the subscription.
-     * @param subscription The subscription's name.
-     * @param topic The topic that the message was originally published to.
-     * @param reason Why the message became a dead letter.
-     */
-    public record TopicDeadLetter(long deliveries, long seq, String subject, String subscription,
-            String topic, @Nullable String reason) implements JsonResponse {
+    /** The origin of a dead letter: the subscription that failed to process the message, and why. */
+    public static final class TopicDeadLetter implements JsonResponse {
+        private final long deliveries;
+        private final long seq;
+        private final String subject;
+        private final String subscription;
+        private final String topic;
+        private final @Nullable String reason;
+
+        private TopicDeadLetter(Fields in) {
+            this.deliveries = in.required("deliveries", Fields.LONG);
+            this.seq = in.required("seq", Fields.LONG);
+            this.subject = in.required("subject", Fields.STRING);
+            this.subscription = in.required("subscription", Fields.STRING);
+            this.topic = in.required("topic", Fields.STRING);
+            this.reason = in.optional("reason", Fields.STRING);
+        }
+
         public static TopicDeadLetter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TopicDeadLetter(in.required("deliveries", Fields.LONG), in.required("seq", Fields.LONG),
-                    in.required("subject", Fields.STRING), in.required("subscription", Fields.STRING),
-                    in.required("topic", Fields.STRING), in.optional("reason", Fields.STRING));
+            return new TopicDeadLetter(in);
         }
+
+        /** The number of times that the message was delivered. */
+        public long deliveries() { return deliveries; }
+
+        /** The message's sequence number in the original topic. */
+        public long seq() { return seq; }
+
+        /** The topic or pattern of the subscription. */
+        public String subject() { return subject; }
+
+        /** The subscription's name. */
+        public String subscription() { return subscription; }
+
+        /** The topic that the message was originally published to. */
+        public String topic() { return topic; }
+
+        /** Why the message became a dead letter. */
+        public @Nullable String reason() { return reason; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deliveries", deliveries(), "seq", seq(), "subject", subject(),
                     "subscription", subscription(), "topic", topic(), "reason", reason());
         }
+
+        @Override public String toString() {
+            return "TopicDeadLetter[" + String.join(", ", "deliveries=" + deliveries(), "seq=" + seq(),
+                    "subject=" + subject(), "subscription=" + subscription(), "topic=" + topic(),
+                    "reason=" + reason()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to deleting a topic.
-     * @param messages The number of messages deleted.
-     * @param revision The revision at which the request was applied or read.
-     * @param subscriptions The number of subscriptions deleted.
-     */
-    public record TopicDeleted(long messages, long revision, long subscriptions) implements JsonResponse {
+    /** Response to deleting a topic. */
+    public static final class TopicDeleted implements JsonResponse {
+        private final long messages;
+        private final long revision;
+        private final long subscriptions;
+
+        private TopicDeleted(Fields in) {
+            this.messages = in.required("messages", Fields.LONG);
+            this.revision = in.required("revision", Fields.LONG);
+            this.subscriptions = in.required("subscriptions", Fields.LONG);
+        }
+
         public static TopicDeleted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TopicDeleted(in.required("messages", Fields.LONG), in.required("revision", Fields.LONG),
-                    in.required("subscriptions", Fields.LONG));
+            return new TopicDeleted(in);
         }
+
+        /** The number of messages deleted. */
+        public long messages() { return messages; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The number of subscriptions deleted. */
+        public long subscriptions() { return subscriptions; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("messages", messages(), "revision", revision(), "subscriptions", subscriptions());
         }
-    }
 
-    /**
-     * A message that a subscription has delivered to a receiver.
-     * @param revision The revision at which the message was published.
-     * @param seq The message's sequence number in its topic.
-     * @param time When the message was published.
-     * @param topic The name of the topic that the message was published to.
-     * @param dead The message's origin. Only present for a dead letter from a subscription.
-     * @param deliveries The number of times that the subscription has delivered the message, starting at 1.
-     * @param expires When the message expires. Absent if it has no TTL.
-     * @param headers Application-defined message headers.
-     * @param key The message key, if any. It is used by <code>max_per_key</code> and by subscription filters.
-     * @param receipt Identifies a subscription's delivery for <code>ack</code>, <code>nack</code> and
-     * <code>renew</code>.
-     * @param until When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery
-     * ends only with its session. A receiver should use <code>valid_for</code>, which does not depend on its
-     * own clock.
-     * @param validFor Time until the visibility timeout ends, counted from when the response was built. Absent
-     * if the delivery has none. A delivery with a session ends with the session or after
-     * <code>valid_for</code>, whichever is first.
-     * @param value The stored value and its content type.
-     */
-    public record TopicDelivery(long revision, long seq, Instant time, String topic,
-            @Nullable TopicDeadLetter dead, @Nullable Long deliveries, @Nullable Instant expires,
-            Map<String, String> headers, @Nullable String key, @Nullable String receipt,
-            @Nullable Instant until, @Nullable Duration validFor, @Nullable Value value) implements JsonResponse {
-        public static TopicDelivery fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new TopicDelivery(in.required("revision", Fields.LONG),
-                    in.required("seq", Fields.LONG), in.required("time", Fields.INSTANT),
-                    in.required("topic", Fields.STRING),
-                    in.optional("dead", Fields.struct(TopicDeadLetter::fromJson)),
-                    in.optional("deliveries", Fields.LONG), in.optional("expires", Fields.INSTANT),
-                    in.map("headers", Fields.STRING), in.optional("key", Fields.STRING),
-                    in.optional("receipt", Fields.STRING), in.optional("until", Fields.INSTANT),
-                    in.optional("valid_for", Fields.DURATION), in.value());
-            TRACEPARENT.set(decoded, in.optional("traceparent", Fields.STRING));
-            return decoded;
+        @Override public String toString() {
+            return "TopicDeleted[" + String.join(", ", "messages=" + messages(), "revision=" + revision(),
+                    "subscriptions=" + subscriptions()) + "]";
         }
 
-        private static final AddedField<@Nullable String> TRACEPARENT = new AddedField<>(null);
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** A message that a subscription has delivered to a receiver. */
+    public static final class TopicDelivery implements JsonResponse {
+        private final long revision;
+        private final long seq;
+        private final Instant time;
+        private final String topic;
+        private final @Nullable TopicDeadLetter dead;
+        private final @Nullable Long deliveries;
+        private final @Nullable Instant expires;
+        private final Map<String, String> headers;
+        private final @Nullable String key;
+        private final @Nullable String receipt;
+        private final @Nullable String traceparent;
+        private final @Nullable Instant until;
+        private final @Nullable Duration validFor;
+        private final @Nullable Value value;
+
+        private TopicDelivery(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.seq = in.required("seq", Fields.LONG);
+            this.time = in.required("time", Fields.INSTANT);
+            this.topic = in.required("topic", Fields.STRING);
+            this.dead = in.optional("dead", Fields.struct(TopicDeadLetter::fromJson));
+            this.deliveries = in.optional("deliveries", Fields.LONG);
+            this.expires = in.optional("expires", Fields.INSTANT);
+            this.headers = in.map("headers", Fields.STRING);
+            this.key = in.optional("key", Fields.STRING);
+            this.receipt = in.optional("receipt", Fields.STRING);
+            this.traceparent = in.optional("traceparent", Fields.STRING);
+            this.until = in.optional("until", Fields.INSTANT);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+            this.value = in.value();
+        }
+
+        public static TopicDelivery fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new TopicDelivery(in);
+        }
+
+        /** The revision at which the message was published. */
+        public long revision() { return revision; }
+
+        /** The message's sequence number in its topic. */
+        public long seq() { return seq; }
+
+        /** When the message was published. */
+        public Instant time() { return time; }
+
+        /** The name of the topic that the message was published to. */
+        public String topic() { return topic; }
+
+        /** The message's origin. Only present for a dead letter from a subscription. */
+        public @Nullable TopicDeadLetter dead() { return dead; }
+
+        /** The number of times that the subscription has delivered the message, starting at 1. */
+        public @Nullable Long deliveries() { return deliveries; }
+
+        /** When the message expires. Absent if it has no TTL. */
+        public @Nullable Instant expires() { return expires; }
+
+        /** Application-defined message headers. */
+        public Map<String, String> headers() { return headers; }
+
+        /** The message key, if any. It is used by <code>max_per_key</code> and by subscription filters. */
+        public @Nullable String key() { return key; }
+
+        /** Identifies a subscription's delivery for <code>ack</code>, <code>nack</code> and <code>renew</code>. */
+        public @Nullable String receipt() { return receipt; }
 
         /**
          * For a subscription's delivery, the W3C <code>traceparent</code> of the call that published the message,
          * if it was traced.
-         * It is not a component of this record.
          */
-        public @Nullable String traceparent() { return TRACEPARENT.get(this); }
+        public @Nullable String traceparent() { return traceparent; }
+
+        /**
+         * When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery ends only
+         * with its session. A receiver should use <code>valid_for</code>, which does not depend on its own clock.
+         */
+        public @Nullable Instant until() { return until; }
+
+        /**
+         * Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery
+         * has none. A delivery with a session ends with the session or after <code>valid_for</code>, whichever is
+         * first.
+         */
+        public @Nullable Duration validFor() { return validFor; }
+
+        /** The stored value and its content type. */
+        public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "seq", seq(), "time", time(), "topic", topic(),
                     "dead", dead(), "deliveries", deliveries(), "expires", expires(), "headers", headers(),
-                    "key", key(), "receipt", receipt(), "until", until(), "valid_for", validFor(),
-                    "value", value(), "traceparent", traceparent());
+                    "key", key(), "receipt", receipt(), "traceparent", traceparent(), "until", until(),
+                    "valid_for", validFor(), "value", value());
         }
 
         @Override public String toString() {
             return "TopicDelivery[" + String.join(", ", "revision=" + revision(), "seq=" + seq(),
                     "time=" + time(), "topic=" + topic(), "dead=" + dead(), "deliveries=" + deliveries(),
                     "expires=" + expires(), "headers=" + headers(), "key=" + key(), "receipt=" + receipt(),
-                    "until=" + until(), "validFor=" + validFor(), "value=" + value(),
-                    "traceparent=" + traceparent()) + "]";
+                    "traceparent=" + traceparent(), "until=" + until(), "validFor=" + validFor(),
+                    "value=" + value()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * A message of a topic.
-     * @param revision The revision at which the message was published.
-     * @param seq The message's sequence number in its topic.
-     * @param time When the message was published.
-     * @param topic The name of the topic that the message was published to.
-     * @param dead The message's origin. Only present for a dead letter from a subscription.
-     * @param deliveries The number of times that the subscription has delivered the message, starting at 1.
-     * @param expires When the message expires. Absent if it has no TTL.
-     * @param headers Application-defined message headers.
-     * @param key The message key, if any. It is used by <code>max_per_key</code> and by subscription filters.
-     * @param receipt Identifies a subscription's delivery for <code>ack</code>, <code>nack</code> and
-     * <code>renew</code>.
-     * @param until When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery
-     * ends only with its session. A receiver should use <code>valid_for</code>, which does not depend on its
-     * own clock.
-     * @param validFor Time until the visibility timeout ends, counted from when the response was built. Absent
-     * if the delivery has none. A delivery with a session ends with the session or after
-     * <code>valid_for</code>, whichever is first.
-     * @param value The stored value and its content type.
-     */
-    public record TopicMessage(long revision, long seq, Instant time, String topic,
-            @Nullable TopicDeadLetter dead, @Nullable Long deliveries, @Nullable Instant expires,
-            Map<String, String> headers, @Nullable String key, @Nullable String receipt,
-            @Nullable Instant until, @Nullable Duration validFor, @Nullable Value value) implements JsonResponse {
-        public static TopicMessage fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
-            var decoded = new TopicMessage(in.required("revision", Fields.LONG), in.required("seq", Fields.LONG),
-                    in.required("time", Fields.INSTANT), in.required("topic", Fields.STRING),
-                    in.optional("dead", Fields.struct(TopicDeadLetter::fromJson)),
-                    in.optional("deliveries", Fields.LONG), in.optional("expires", Fields.INSTANT),
-                    in.map("headers", Fields.STRING), in.optional("key", Fields.STRING),
-                    in.optional("receipt", Fields.STRING), in.optional("until", Fields.INSTANT),
-                    in.optional("valid_for", Fields.DURATION), in.value());
-            TRACEPARENT.set(decoded, in.optional("traceparent", Fields.STRING));
-            return decoded;
+    /** A message of a topic. */
+    public static final class TopicMessage implements JsonResponse {
+        private final long revision;
+        private final long seq;
+        private final Instant time;
+        private final String topic;
+        private final @Nullable TopicDeadLetter dead;
+        private final @Nullable Long deliveries;
+        private final @Nullable Instant expires;
+        private final Map<String, String> headers;
+        private final @Nullable String key;
+        private final @Nullable String receipt;
+        private final @Nullable String traceparent;
+        private final @Nullable Instant until;
+        private final @Nullable Duration validFor;
+        private final @Nullable Value value;
+
+        private TopicMessage(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.seq = in.required("seq", Fields.LONG);
+            this.time = in.required("time", Fields.INSTANT);
+            this.topic = in.required("topic", Fields.STRING);
+            this.dead = in.optional("dead", Fields.struct(TopicDeadLetter::fromJson));
+            this.deliveries = in.optional("deliveries", Fields.LONG);
+            this.expires = in.optional("expires", Fields.INSTANT);
+            this.headers = in.map("headers", Fields.STRING);
+            this.key = in.optional("key", Fields.STRING);
+            this.receipt = in.optional("receipt", Fields.STRING);
+            this.traceparent = in.optional("traceparent", Fields.STRING);
+            this.until = in.optional("until", Fields.INSTANT);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+            this.value = in.value();
         }
 
-        private static final AddedField<@Nullable String> TRACEPARENT = new AddedField<>(null);
+        public static TopicMessage fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new TopicMessage(in);
+        }
+
+        /** The revision at which the message was published. */
+        public long revision() { return revision; }
+
+        /** The message's sequence number in its topic. */
+        public long seq() { return seq; }
+
+        /** When the message was published. */
+        public Instant time() { return time; }
+
+        /** The name of the topic that the message was published to. */
+        public String topic() { return topic; }
+
+        /** The message's origin. Only present for a dead letter from a subscription. */
+        public @Nullable TopicDeadLetter dead() { return dead; }
+
+        /** The number of times that the subscription has delivered the message, starting at 1. */
+        public @Nullable Long deliveries() { return deliveries; }
+
+        /** When the message expires. Absent if it has no TTL. */
+        public @Nullable Instant expires() { return expires; }
+
+        /** Application-defined message headers. */
+        public Map<String, String> headers() { return headers; }
+
+        /** The message key, if any. It is used by <code>max_per_key</code> and by subscription filters. */
+        public @Nullable String key() { return key; }
+
+        /** Identifies a subscription's delivery for <code>ack</code>, <code>nack</code> and <code>renew</code>. */
+        public @Nullable String receipt() { return receipt; }
 
         /**
          * For a subscription's delivery, the W3C <code>traceparent</code> of the call that published the message,
          * if it was traced.
-         * It is not a component of this record.
          */
-        public @Nullable String traceparent() { return TRACEPARENT.get(this); }
+        public @Nullable String traceparent() { return traceparent; }
+
+        /**
+         * When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery ends only
+         * with its session. A receiver should use <code>valid_for</code>, which does not depend on its own clock.
+         */
+        public @Nullable Instant until() { return until; }
+
+        /**
+         * Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery
+         * has none. A delivery with a session ends with the session or after <code>valid_for</code>, whichever is
+         * first.
+         */
+        public @Nullable Duration validFor() { return validFor; }
+
+        /** The stored value and its content type. */
+        public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "seq", seq(), "time", time(), "topic", topic(),
                     "dead", dead(), "deliveries", deliveries(), "expires", expires(), "headers", headers(),
-                    "key", key(), "receipt", receipt(), "until", until(), "valid_for", validFor(),
-                    "value", value(), "traceparent", traceparent());
+                    "key", key(), "receipt", receipt(), "traceparent", traceparent(), "until", until(),
+                    "valid_for", validFor(), "value", value());
         }
 
         @Override public String toString() {
             return "TopicMessage[" + String.join(", ", "revision=" + revision(), "seq=" + seq(),
                     "time=" + time(), "topic=" + topic(), "dead=" + dead(), "deliveries=" + deliveries(),
                     "expires=" + expires(), "headers=" + headers(), "key=" + key(), "receipt=" + receipt(),
-                    "until=" + until(), "validFor=" + validFor(), "value=" + value(),
-                    "traceparent=" + traceparent()) + "]";
+                    "traceparent=" + traceparent(), "until=" + until(), "validFor=" + validFor(),
+                    "value=" + value()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
-    /**
-     * A page of <code>GET /v1/topics/{topic}/messages</code>.
-     * @param after Pass this as <code>after</code> to read the next page. It is a sequence number for a topic,
-     * or a revision for a pattern.
-     * @param items The messages of this page.
-     * @param more Whether more messages are already available.
-     * @param revision The revision at which the request was applied or read.
-     * @param gap The range of messages that retention removed before they could be read, if any.
-     */
-    public record TopicMessages(long after, List<TopicMessage> items, boolean more, long revision,
-            @Nullable Gap gap) implements JsonResponse {
+    /** A page of <code>GET /v1/topics/{topic}/messages</code>. */
+    public static final class TopicMessages implements JsonResponse {
+        private final long after;
+        private final List<TopicMessage> items;
+        private final boolean more;
+        private final long revision;
+        private final @Nullable Gap gap;
+
+        private TopicMessages(Fields in) {
+            this.after = in.required("after", Fields.LONG);
+            this.items = in.list("items", Fields.struct(TopicMessage::fromJson));
+            this.more = in.required("more", Fields.BOOLEAN);
+            this.revision = in.required("revision", Fields.LONG);
+            this.gap = in.optional("gap", Fields.struct(Gap::fromJson));
+        }
+
         public static TopicMessages fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TopicMessages(in.required("after", Fields.LONG),
-                    in.list("items", Fields.struct(TopicMessage::fromJson)), in.required("more", Fields.BOOLEAN),
-                    in.required("revision", Fields.LONG), in.optional("gap", Fields.struct(Gap::fromJson)));
+            return new TopicMessages(in);
         }
+
+        /**
+         * Pass this as <code>after</code> to read the next page. It is a sequence number for a topic, or a
+         * revision for a pattern.
+         */
+        public long after() { return after; }
+
+        /** The messages of this page. */
+        public List<TopicMessage> items() { return items; }
+
+        /** Whether more messages are already available. */
+        public boolean more() { return more; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The range of messages that retention removed before they could be read, if any. */
+        public @Nullable Gap gap() { return gap; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("after", after(), "items", items(), "more", more(), "revision", revision(),
                     "gap", gap());
         }
+
+        @Override public String toString() {
+            return "TopicMessages[" + String.join(", ", "after=" + after(), "items=" + items(), "more=" + more(),
+                    "revision=" + revision(), "gap=" + gap()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
-     * one.
-     * @param revision The revision at which all pages of this list are read.
-     * @param count The number of matching objects among those scanned. Only present with
-     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     * @param scanned The number of objects that were examined for this page. Only present with a filter or
-     * <code>count_only</code>.
-     */
-    public record TopicPage(List<Topic> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class TopicPage implements JsonResponse {
+        private final List<Topic> items;
+        private final long revision;
+        private final @Nullable Long count;
+        private final @Nullable String nextCursor;
+        private final @Nullable Long scanned;
+
+        private TopicPage(Fields in) {
+            this.items = in.list("items", Fields.struct(Topic::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.count = in.optional("count", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+            this.scanned = in.optional("scanned", Fields.LONG);
+        }
+
         public static TopicPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TopicPage(in.list("items", Fields.struct(Topic::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
-                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+            return new TopicPage(in);
         }
+
+        /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+        public List<Topic> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
+         * is a <code>next_cursor</code>, add the counts of the following pages.
+         */
+        public @Nullable Long count() { return count; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
+
+        /**
+         * The number of objects that were examined for this page. Only present with a filter or
+         * <code>count_only</code>.
+         */
+        public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
                     "next_cursor", nextCursor(), "scanned", scanned());
         }
+
+        @Override public String toString() {
+            return "TopicPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "count=" + count(), "nextCursor=" + nextCursor(), "scanned=" + scanned()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * Response to receiving from a subscription.
-     * @param items The delivered messages. Empty if none arrived before the wait ended.
-     * @param revision The revision at which the request was applied or read.
-     * @param acks The results for the request's <code>acks</code>.
-     * @param gap The range of messages that retention removed before they could be read, if any.
-     * @param session The session that the deliveries are attached to, if any.
-     * @param validFor Time until <code>session</code> expires unless it is renewed. Absent if there is no
-     * session.
-     */
-    public record TopicReceived(List<TopicDelivery> items, long revision, List<Settled> acks,
-            @Nullable Gap gap, @Nullable String session, @Nullable Duration validFor) implements JsonResponse {
+    /** Response to receiving from a subscription. */
+    public static final class TopicReceived implements JsonResponse {
+        private final List<TopicDelivery> items;
+        private final long revision;
+        private final List<Settled> acks;
+        private final @Nullable Gap gap;
+        private final @Nullable String session;
+        private final @Nullable Duration validFor;
+
+        private TopicReceived(Fields in) {
+            this.items = in.list("items", Fields.struct(TopicDelivery::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.acks = in.list("acks", Fields.struct(Settled::fromJson));
+            this.gap = in.optional("gap", Fields.struct(Gap::fromJson));
+            this.session = in.optional("session", Fields.STRING);
+            this.validFor = in.optional("valid_for", Fields.DURATION);
+        }
+
         public static TopicReceived fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TopicReceived(in.list("items", Fields.struct(TopicDelivery::fromJson)),
-                    in.required("revision", Fields.LONG), in.list("acks", Fields.struct(Settled::fromJson)),
-                    in.optional("gap", Fields.struct(Gap::fromJson)), in.optional("session", Fields.STRING),
-                    in.optional("valid_for", Fields.DURATION));
+            return new TopicReceived(in);
         }
+
+        /** The delivered messages. Empty if none arrived before the wait ended. */
+        public List<TopicDelivery> items() { return items; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The results for the request's <code>acks</code>. */
+        public List<Settled> acks() { return acks; }
+
+        /** The range of messages that retention removed before they could be read, if any. */
+        public @Nullable Gap gap() { return gap; }
+
+        /** The session that the deliveries are attached to, if any. */
+        public @Nullable String session() { return session; }
+
+        /** Time until <code>session</code> expires unless it is renewed. Absent if there is no session. */
+        public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "acks", Trees.unlessEmpty(acks()),
                     "gap", gap(), "session", session(), "valid_for", validFor());
+        }
+
+        @Override public String toString() {
+            return "TopicReceived[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "acks=" + acks(), "gap=" + gap(), "session=" + session(), "validFor=" + validFor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 
     /**
      * Response to a transaction. A false comparison is not an error: <code>succeeded</code> is false, and
      * <code>results</code> are those of the <code>else</code> branch.
-     * @param results One result per executed operation, in order.
-     * @param revision The revision at which the request was applied or read.
-     * @param succeeded Whether all comparisons were true.
      */
-    public record TxnResult(List<OperationResult> results, long revision, boolean succeeded) implements JsonResponse {
+    public static final class TxnResult implements JsonResponse {
+        private final List<OperationResult> results;
+        private final long revision;
+        private final boolean succeeded;
+
+        private TxnResult(Fields in) {
+            this.results = in.list("results", Fields.struct(OperationResult::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.succeeded = in.required("succeeded", Fields.BOOLEAN);
+        }
+
         public static TxnResult fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new TxnResult(in.list("results", Fields.struct(OperationResult::fromJson)),
-                    in.required("revision", Fields.LONG), in.required("succeeded", Fields.BOOLEAN));
+            return new TxnResult(in);
         }
+
+        /** One result per executed operation, in order. */
+        public List<OperationResult> results() { return results; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** Whether all comparisons were true. */
+        public boolean succeeded() { return succeeded; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("results", results(), "revision", revision(), "succeeded", succeeded());
         }
+
+        @Override public String toString() {
+            return "TxnResult[" + String.join(", ", "results=" + results(), "revision=" + revision(),
+                    "succeeded=" + succeeded()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A user account.
-     * @param hasPassword Whether the user has a password.
-     * @param name The user's name.
-     * @param revision The revision at which the user was last changed.
-     * @param roles The names of the user's roles.
-     */
-    public record User(boolean hasPassword, String name, long revision, List<String> roles) implements JsonResponse {
+    /** A user account. */
+    public static final class User implements JsonResponse {
+        private final boolean hasPassword;
+        private final String name;
+        private final long revision;
+        private final List<String> roles;
+
+        private User(Fields in) {
+            this.hasPassword = in.required("has_password", Fields.BOOLEAN);
+            this.name = in.required("name", Fields.STRING);
+            this.revision = in.required("revision", Fields.LONG);
+            this.roles = in.list("roles", Fields.STRING);
+        }
+
         public static User fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new User(in.required("has_password", Fields.BOOLEAN), in.required("name", Fields.STRING),
-                    in.required("revision", Fields.LONG), in.list("roles", Fields.STRING));
+            return new User(in);
         }
+
+        /** Whether the user has a password. */
+        public boolean hasPassword() { return hasPassword; }
+
+        /** The user's name. */
+        public String name() { return name; }
+
+        /** The revision at which the user was last changed. */
+        public long revision() { return revision; }
+
+        /** The names of the user's roles. */
+        public List<String> roles() { return roles; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("has_password", hasPassword(), "name", name(), "revision", revision(),
                     "roles", roles());
         }
+
+        @Override public String toString() {
+            return "User[" + String.join(", ", "hasPassword=" + hasPassword(), "name=" + name(),
+                    "revision=" + revision(), "roles=" + roles()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * One page of a list, at one revision.
-     * @param items The items of this page.
-     * @param revision The revision at which all pages of this list are read.
-     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
-     * the first page's revision.
-     */
-    public record UserPage(List<User> items, long revision, @Nullable String nextCursor) implements JsonResponse {
+    /** One page of a list, at one revision. */
+    public static final class UserPage implements JsonResponse {
+        private final List<User> items;
+        private final long revision;
+        private final @Nullable String nextCursor;
+
+        private UserPage(Fields in) {
+            this.items = in.list("items", Fields.struct(User::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+            this.nextCursor = in.optional("next_cursor", Fields.STRING);
+        }
+
         public static UserPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new UserPage(in.list("items", Fields.struct(User::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+            return new UserPage(in);
         }
+
+        /** The items of this page. */
+        public List<User> items() { return items; }
+
+        /** The revision at which all pages of this list are read. */
+        public long revision() { return revision; }
+
+        /**
+         * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
+         * revision.
+         */
+        public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
+
+        @Override public String toString() {
+            return "UserPage[" + String.join(", ", "items=" + items(), "revision=" + revision(),
+                    "nextCursor=" + nextCursor()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * The versioned prefixes that the caller may read.
-     * @param items The policies, in the order of their prefixes.
-     * @param revision The revision at which the request was applied or read.
-     */
-    public record VersionPolicies(List<VersionPolicy> items, long revision) implements JsonResponse {
+    /** The versioned prefixes that the caller may read. */
+    public static final class VersionPolicies implements JsonResponse {
+        private final List<VersionPolicy> items;
+        private final long revision;
+
+        private VersionPolicies(Fields in) {
+            this.items = in.list("items", Fields.struct(VersionPolicy::fromJson));
+            this.revision = in.required("revision", Fields.LONG);
+        }
+
         public static VersionPolicies fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new VersionPolicies(in.list("items", Fields.struct(VersionPolicy::fromJson)),
-                    in.required("revision", Fields.LONG));
+            return new VersionPolicies(in);
         }
+
+        /** The policies, in the order of their prefixes. */
+        public List<VersionPolicy> items() { return items; }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision());
         }
+
+        @Override public String toString() {
+            return "VersionPolicies[" + String.join(", ", "items=" + items(), "revision=" + revision()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * How many versions the keys under a prefix keep.
-     * @param completeSince A prefix cannot be compared with, or rolled back to, a revision before this one. A
-     * single key can.
-     * @param keep The number of versions per key, including the current one.
-     * @param keepDeleted How long a deleted key keeps its versions.
-     * @param prefix The versioned prefix, if it is valid UTF-8.
-     * @param prefixBytes The versioned prefix in base64, instead of <code>prefix</code>, if it is not valid
-     * UTF-8.
-     */
-    public record VersionPolicy(long completeSince, long keep, Duration keepDeleted,
-            @Nullable String prefix, byte @Nullable [] prefixBytes) implements JsonResponse {
+    /** How many versions the keys under a prefix keep. */
+    public static final class VersionPolicy implements JsonResponse {
+        private final long completeSince;
+        private final long keep;
+        private final Duration keepDeleted;
+        private final @Nullable String prefix;
+        private final byte @Nullable [] prefixBytes;
+
+        private VersionPolicy(Fields in) {
+            this.completeSince = in.required("complete_since", Fields.LONG);
+            this.keep = in.required("keep", Fields.LONG);
+            this.keepDeleted = in.required("keep_deleted", Fields.DURATION);
+            this.prefix = in.optional("prefix", Fields.STRING);
+            this.prefixBytes = in.optional("prefix_base64", Fields.BYTES);
+        }
+
         public static VersionPolicy fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new VersionPolicy(in.required("complete_since", Fields.LONG),
-                    in.required("keep", Fields.LONG), in.required("keep_deleted", Fields.DURATION),
-                    in.optional("prefix", Fields.STRING), in.optional("prefix_base64", Fields.BYTES));
+            return new VersionPolicy(in);
         }
+
+        /** A prefix cannot be compared with, or rolled back to, a revision before this one. A single key can. */
+        public long completeSince() { return completeSince; }
+
+        /** The number of versions per key, including the current one. */
+        public long keep() { return keep; }
+
+        /** How long a deleted key keeps its versions. */
+        public Duration keepDeleted() { return keepDeleted; }
+
+        /** The versioned prefix, if it is valid UTF-8. */
+        public @Nullable String prefix() { return prefix; }
+
+        /** The versioned prefix in base64, instead of <code>prefix</code>, if it is not valid UTF-8. */
+        public byte @Nullable [] prefixBytes() { return prefixBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("complete_since", completeSince(), "keep", keep(), "keep_deleted", keepDeleted(),
                     "prefix", prefix(), "prefix_base64", prefixBytes());
         }
+
+        @Override public String toString() {
+            return "VersionPolicy[" + String.join(", ", "completeSince=" + completeSince(), "keep=" + keep(),
+                    "keepDeleted=" + keepDeleted(), "prefix=" + prefix(), "prefixBytes=" + prefixBytes()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
     }
 
-    /**
-     * A claim in a lock's wait queue.
-     * @param mode The lock mode: exclusive or shared. Known values: <code>exclusive</code>,
-     * <code>shared</code>.
-     * @param position The position in the wait queue. Position 1 is next.
-     * @param session The waiting session.
-     * @param since When the claim started waiting.
-     * @param note The claim's free-form description, if any.
-     * @param owner Free-form text with which the client identified itself, if any.
-     */
-    public record Waiter(String mode, long position, String session, Instant since,
-            @Nullable String note, @Nullable String owner) implements JsonResponse {
+    /** A claim in a lock's wait queue. */
+    public static final class Waiter implements JsonResponse {
+        private final String mode;
+        private final long position;
+        private final String session;
+        private final Instant since;
+        private final @Nullable String note;
+        private final @Nullable String owner;
+
+        private Waiter(Fields in) {
+            this.mode = in.required("mode", Fields.STRING);
+            this.position = in.required("position", Fields.LONG);
+            this.session = in.required("session", Fields.STRING);
+            this.since = in.required("since", Fields.INSTANT);
+            this.note = in.optional("note", Fields.STRING);
+            this.owner = in.optional("owner", Fields.STRING);
+        }
+
         public static Waiter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Waiter(in.required("mode", Fields.STRING), in.required("position", Fields.LONG),
-                    in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
-                    in.optional("note", Fields.STRING), in.optional("owner", Fields.STRING));
+            return new Waiter(in);
         }
+
+        /** The lock mode: exclusive or shared. Known values: <code>exclusive</code>, <code>shared</code>. */
+        public String mode() { return mode; }
+
+        /** The position in the wait queue. Position 1 is next. */
+        public long position() { return position; }
+
+        /** The waiting session. */
+        public String session() { return session; }
+
+        /** When the claim started waiting. */
+        public Instant since() { return since; }
+
+        /** The claim's free-form description, if any. */
+        public @Nullable String note() { return note; }
+
+        /** Free-form text with which the client identified itself, if any. */
+        public @Nullable String owner() { return owner; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("mode", mode(), "position", position(), "session", session(), "since", since(),
                     "note", note(), "owner", owner());
+        }
+
+        @Override public String toString() {
+            return "Waiter[" + String.join(", ", "mode=" + mode(), "position=" + position(),
+                    "session=" + session(), "since=" + since(), "note=" + note(), "owner=" + owner()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
         }
     }
 }

@@ -205,10 +205,19 @@ public final class Requests {
         public Operation delta(long delta) { set("delta", delta); return this; }
         /** For <code>release</code>: the name of the election to resign from. */
         public Operation election(@Nullable String election) { set("election", election); return this; }
+        /** For <code>put</code>: delete the key at this time, which must be in the future. */
+        public Operation expiresAt(Instant expiresAt) { set("expires_at", expiresAt); return this; }
+        /** For <code>put</code>: delete the key after this time, from a second to 100 years. */
+        public Operation expiresIn(@Nullable Duration expiresIn) { set("expires_in", expiresIn); return this; }
         /** For <code>send</code>: the message group. */
         public Operation group(@Nullable String group) { set("group", group); return this; }
         /** For <code>send</code> and <code>publish</code>: application-defined message headers. */
         public Operation headers(@Nullable Map<String, String> headers) { set("headers", headers); return this; }
+        /**
+         * For <code>put</code>: keep the key's current deadline or session. If it has neither,
+         * <code>expires_in</code> or <code>expires_at</code> applies.
+         */
+        public Operation keepExpiry(boolean keepExpiry) { set("keep_expiry", keepExpiry); return this; }
         /** For <code>put</code>: keep the key attached to its current session. */
         public Operation keepSession(boolean keepSession) { set("keep_session", keepSession); return this; }
         /** For <code>get</code>, <code>put</code> and <code>delete</code>: the key. */
@@ -255,15 +264,6 @@ public final class Requests {
         public Operation ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
         /** The stored value and its content type. */
         public Operation value(Value value) { set("value", value); return this; }
-        /** For <code>put</code>: delete the key at this time, which must be in the future. */
-        public Operation expiresAt(Instant expiresAt) { set("expires_at", expiresAt); return this; }
-        /** For <code>put</code>: delete the key after this time, from a second to 100 years. */
-        public Operation expiresIn(@Nullable Duration expiresIn) { set("expires_in", expiresIn); return this; }
-        /**
-         * For <code>put</code>: keep the key's current deadline or session. If it has neither,
-         * <code>expires_in</code> or <code>expires_at</code> applies.
-         */
-        public Operation keepExpiry(boolean keepExpiry) { set("keep_expiry", keepExpiry); return this; }
     }
 
     /** Body of <code>PUT /v1/auth/own-tokens/{name}</code>. */
@@ -391,22 +391,46 @@ public final class Requests {
         }
         /** The release condition and delivery mode. Only for a queue of kind <code>barrier</code>. */
         public QueueConfig barrier(Requests.QueueBarrier barrier) { set("barrier", barrier); return this; }
+        /**
+         * How many deliveries an idle queue can make at once. It requires <code>rate</code>, and defaults to its
+         * count.
+         */
+        public QueueConfig burst(long burst) { set("burst", burst); return this; }
         /** The name of the dead-letter queue. The default is this queue's name followed by <code>.dead</code>. */
         public QueueConfig deadLetter(@Nullable String deadLetter) { set("dead_letter", deadLetter); return this; }
+        /**
+         * How long a <code>dedup_id</code> lasts. The default is <code>window</code>. Known values:
+         * <code>window</code>, <code>while_waiting</code>.
+         */
+        public QueueConfig dedup(@Nullable String dedup) { set("dedup", dedup); return this; }
         /** How long a <code>dedup_id</code> is remembered. The default is 5 minutes. */
         public QueueConfig dedupWindow(@Nullable Duration dedupWindow) { set("dedup_window", dedupWindow); return this; }
+        /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
+        public QueueConfig groupConcurrency(long groupConcurrency) { set("group_concurrency", groupConcurrency); return this; }
         /**
          * The delivery order. The default is <code>fifo</code>. Known values: <code>fifo</code>,
          * <code>priority</code>, <code>barrier</code>.
          */
         public QueueConfig kind(@Nullable String kind) { set("kind", kind); return this; }
         /**
+         * The maximum total size of the message values in bytes, including those in flight. If absent, only the
+         * storage quota applies.
+         */
+        public QueueConfig maxBytes(long maxBytes) { set("max_bytes", maxBytes); return this; }
+        /**
          * The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default
          * 5.
          */
         public QueueConfig maxDeliveries(long maxDeliveries) { set("max_deliveries", maxDeliveries); return this; }
+        /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
+        public QueueConfig maxInFlight(long maxInFlight) { set("max_in_flight", maxInFlight); return this; }
         /** The maximum number of messages, including those in flight. If absent, only the storage quota applies. */
         public QueueConfig maxLength(long maxLength) { set("max_length", maxLength); return this; }
+        /**
+         * The order among message groups. The default is <code>arrival</code>. Known values: <code>arrival</code>,
+         * <code>fair</code>.
+         */
+        public QueueConfig order(@Nullable String order) { set("order", order); return this; }
         /**
          * What happens to a new message when <code>max_length</code> or <code>max_bytes</code> is reached. The
          * default is <code>reject</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
@@ -414,6 +438,11 @@ public final class Requests {
         public QueueConfig overflow(@Nullable String overflow) { set("overflow", overflow); return this; }
         /** Whether delivery is paused. <code>reset=all</code> does not resume a queue. */
         public QueueConfig paused(boolean paused) { set("paused", paused); return this; }
+        /**
+         * The rate of deliveries across all receivers, such as <code>100/1m</code>, or <code>unlimited</code> (the
+         * default).
+         */
+        public QueueConfig rate(@Nullable String rate) { set("rate", rate); return this; }
         /**
          * Messages older than this are removed and counted as <code>dropped</code>. By default, they are kept
          * until they are acknowledged. A message's <code>delay</code> must be shorter.
@@ -424,45 +453,16 @@ public final class Requests {
         /** Whether only one consumer session may receive at a time. */
         public QueueConfig singleActive(boolean singleActive) { set("single_active", singleActive); return this; }
         /**
-         * The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to
-         * 366 days, default 30 seconds.
-         */
-        public QueueConfig visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
-        /**
-         * How many deliveries an idle queue can make at once. It requires <code>rate</code>, and defaults to its
-         * count.
-         */
-        public QueueConfig burst(long burst) { set("burst", burst); return this; }
-        /**
-         * How long a <code>dedup_id</code> lasts. The default is <code>window</code>. Known values:
-         * <code>window</code>, <code>while_waiting</code>.
-         */
-        public QueueConfig dedup(@Nullable String dedup) { set("dedup", dedup); return this; }
-        /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
-        public QueueConfig groupConcurrency(long groupConcurrency) { set("group_concurrency", groupConcurrency); return this; }
-        /**
-         * The maximum total size of the message values in bytes, including those in flight. If absent, only the
-         * storage quota applies.
-         */
-        public QueueConfig maxBytes(long maxBytes) { set("max_bytes", maxBytes); return this; }
-        /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
-        public QueueConfig maxInFlight(long maxInFlight) { set("max_in_flight", maxInFlight); return this; }
-        /**
-         * The order among message groups. The default is <code>arrival</code>. Known values: <code>arrival</code>,
-         * <code>fair</code>.
-         */
-        public QueueConfig order(@Nullable String order) { set("order", order); return this; }
-        /**
-         * The rate of deliveries across all receivers, such as <code>100/1m</code>, or <code>unlimited</code> (the
-         * default).
-         */
-        public QueueConfig rate(@Nullable String rate) { set("rate", rate); return this; }
-        /**
          * A barrier queue is deleted after this long without a write, unless it is paused or has messages,
          * signals, waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level
          * 12.
          */
         public QueueConfig ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
+        /**
+         * The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to
+         * 366 days, default 30 seconds.
+         */
+        public QueueConfig visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
     }
 
     /** A message that is delivered after the last item of a generation. */
@@ -552,6 +552,11 @@ public final class Requests {
         public Registration address(@Nullable String address) { set("address", address); return this; }
         /** Application-defined metadata. */
         public Registration meta(@Nullable Map<String, String> meta) { set("meta", meta); return this; }
+        /**
+         * The reason for <code>status</code>, such as <code>connection refused</code>: at most 256 bytes, without
+         * control characters.
+         */
+        public Registration note(@Nullable String note) { set("note", note); return this; }
         /** The main port. */
         public Registration port(long port) { set("port", port); return this; }
         /** Additional ports, by name. */
@@ -566,23 +571,18 @@ public final class Requests {
         public Registration status(@Nullable String status) { set("status", status); return this; }
         /** Application-defined tags. */
         public Registration tags(@Nullable List<String> tags) { set("tags", tags); return this; }
-        /** The instance's application-defined version. */
-        public Registration version(@Nullable String version) { set("version", version); return this; }
-        /** The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic. */
-        public Registration weight(long weight) { set("weight", weight); return this; }
-        /** The instance's zone, which a pick can prefer. */
-        public Registration zone(@Nullable String zone) { set("zone", zone); return this; }
-        /**
-         * The reason for <code>status</code>, such as <code>connection refused</code>: at most 256 bytes, without
-         * control characters.
-         */
-        public Registration note(@Nullable String note) { set("note", note); return this; }
         /**
          * If true, the instance is never picked, not even under <code>protect</code>, until it first reports
          * <code>passing</code> or <code>warning</code>. <code>status</code> then defaults to
          * <code>starting</code>.
          */
         public Registration unverified(boolean unverified) { set("unverified", unverified); return this; }
+        /** The instance's application-defined version. */
+        public Registration version(@Nullable String version) { set("version", version); return this; }
+        /** The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic. */
+        public Registration weight(long weight) { set("weight", weight); return this; }
+        /** The instance's zone, which a pick can prefer. */
+        public Registration zone(@Nullable String zone) { set("zone", zone); return this; }
     }
 
     /** Body of <code>PUT /v1/auth/roles/{name}</code>. */
@@ -655,6 +655,11 @@ public final class Requests {
          * runs, default 0.
          */
         public ScheduleConfig jitter(@Nullable Duration jitter) { set("jitter", jitter); return this; }
+        /**
+         * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
+         * queue's <code>max_deliveries</code>.
+         */
+        public ScheduleConfig maxAttempts(long maxAttempts) { set("max_attempts", maxAttempts); return this; }
         /** The message to send, of at most 64 KiB. It is empty by default. */
         public ScheduleConfig message(Requests.ScheduleMessage message) { set("message", message); return this; }
         /**
@@ -662,11 +667,18 @@ public final class Requests {
          * only <code>allow</code>. Known values: <code>skip</code>, <code>queue</code>, <code>allow</code>.
          */
         public ScheduleConfig onOverlap(@Nullable String onOverlap) { set("on_overlap", onOverlap); return this; }
+        /** The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue. */
+        public ScheduleConfig priority(long priority) { set("priority", priority); return this; }
         /**
          * The queue that gets the messages. Without <code>queue</code> and <code>topic</code>, it is the
          * schedule's name followed by <code>.runs</code>.
          */
         public ScheduleConfig queue(@Nullable String queue) { set("queue", queue); return this; }
+        /**
+         * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It
+         * needs a queue. By default, a run waits for as long as the queue retains it.
+         */
+        public ScheduleConfig startingDeadline(@Nullable Duration startingDeadline) { set("starting_deadline", startingDeadline); return this; }
         /** The topic that gets the messages, instead of a queue. */
         public ScheduleConfig topic(@Nullable String topic) { set("topic", topic); return this; }
         /**
@@ -674,18 +686,6 @@ public final class Requests {
          * <code>UTC</code>.
          */
         public ScheduleConfig zone(@Nullable String zone) { set("zone", zone); return this; }
-        /**
-         * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
-         * queue's <code>max_deliveries</code>.
-         */
-        public ScheduleConfig maxAttempts(long maxAttempts) { set("max_attempts", maxAttempts); return this; }
-        /** The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue. */
-        public ScheduleConfig priority(long priority) { set("priority", priority); return this; }
-        /**
-         * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It
-         * needs a queue. By default, a run waits for as long as the queue retains it.
-         */
-        public ScheduleConfig startingDeadline(@Nullable Duration startingDeadline) { set("starting_deadline", startingDeadline); return this; }
     }
 
     /** The message that a schedule sends. */
@@ -784,10 +784,10 @@ public final class Requests {
         public SettingsChange historyBytes(long historyBytes) { set("history_bytes", historyBytes); return this; }
         /** The maximum number of changes retained in history. 9007199254740991 means unlimited. */
         public SettingsChange historyCount(long historyCount) { set("history_count", historyCount); return this; }
-        /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
-        public SettingsChange quotaBytes(long quotaBytes) { set("quota_bytes", quotaBytes); return this; }
         /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
         public SettingsChange historyMemoryBytes(long historyMemoryBytes) { set("history_memory_bytes", historyMemoryBytes); return this; }
+        /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
+        public SettingsChange quotaBytes(long quotaBytes) { set("quota_bytes", quotaBytes); return this; }
     }
 
     /**
@@ -807,6 +807,11 @@ public final class Requests {
          */
         public SubscriptionConfig filter(@Nullable String filter) { set("filter", filter); return this; }
         /**
+         * The queue that gets each matching message exactly once and in order, with its key as the group. The
+         * subscription then has no receivers. An empty name stops the forwarding.
+         */
+        public SubscriptionConfig forwardTo(@Nullable String forwardTo) { set("forward_to", forwardTo); return this; }
+        /**
          * Where a new subscription starts: <code>new</code> (the default), <code>first</code>, <code>last</code>,
          * a sequence number or a timestamp. An existing subscription keeps its position.
          */
@@ -823,11 +828,6 @@ public final class Requests {
          * seconds.
          */
         public SubscriptionConfig visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
-        /**
-         * The queue that gets each matching message exactly once and in order, with its key as the group. The
-         * subscription then has no receivers. An empty name stops the forwarding.
-         */
-        public SubscriptionConfig forwardTo(@Nullable String forwardTo) { set("forward_to", forwardTo); return this; }
     }
 
     /**
@@ -879,6 +879,11 @@ public final class Requests {
             shown.toJson().forEach(copy::set);
             return copy;
         }
+        /**
+         * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages.
+         * By default, it removes those messages to make room. It requires <code>overflow=reject</code>.
+         */
+        public TopicConfig keepHandled(boolean keepHandled) { set("keep_handled", keepHandled); return this; }
         /** The maximum age of a message. The default is 24 hours, or no limit if <code>max_per_key</code> is set. */
         public TopicConfig maxAge(@Nullable Duration maxAge) { set("max_age", maxAge); return this; }
         /**
@@ -898,11 +903,6 @@ public final class Requests {
          * <code>drop_oldest</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
          */
         public TopicConfig overflow(@Nullable String overflow) { set("overflow", overflow); return this; }
-        /**
-         * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages.
-         * By default, it removes those messages to make room. It requires <code>overflow=reject</code>.
-         */
-        public TopicConfig keepHandled(boolean keepHandled) { set("keep_handled", keepHandled); return this; }
     }
 
     /**
