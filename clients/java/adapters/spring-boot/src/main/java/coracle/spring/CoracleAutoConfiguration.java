@@ -5,7 +5,6 @@ import java.net.InetAddress;
 import java.net.UnknownHostException;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
-import org.springframework.boot.context.properties.ConfigurationPropertiesBindHandlerAdvisor;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.Environment;
@@ -16,11 +15,6 @@ import org.springframework.core.env.Environment;
 @EnableConfigurationProperties(CoracleProperties.class)
 public final class CoracleAutoConfiguration {
     CoracleAutoConfiguration() {}
-
-    @Bean
-    static ConfigurationPropertiesBindHandlerAdvisor coracleTagSettings() {
-        return TagSettings::accept;
-    }
 
     @Bean
     @ConditionalOnMissingBean

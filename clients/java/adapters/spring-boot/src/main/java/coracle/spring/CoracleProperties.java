@@ -3,6 +3,7 @@ package coracle.spring;
 import static java.time.temporal.ChronoUnit.SECONDS;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 import org.springframework.boot.context.properties.ConfigurationProperties;
@@ -52,8 +53,11 @@ public record CoracleProperties(
      * How the application finds services.
      *
      * @param enabled Whether the starter creates discovery clients, and turns off LoadBalancer's cache.
+     * @param tags Tags that an instance must have, by service.
      */
-    public record Discovery(@DefaultValue("true") boolean enabled) {}
+    public record Discovery(
+            @DefaultValue("true") boolean enabled,
+            @DefaultValue Map<String, String[]> tags) {}
 
     /**
      * How the application registers itself.
@@ -65,6 +69,7 @@ public record CoracleProperties(
      * @param port Port that callers use. The default is the web server's.
      * @param secure Whether callers use HTTPS. The default follows server.ssl.
      * @param metadata Metadata of the instance. The entries zone, version and weight set those fields instead.
+     * @param tags Tags of the instance.
      * @param ttl Time for which callers can still pick the instance after a crash.
      * @param linger Time between deregistering and closing the port, in which callers learn of the change.
      */
@@ -76,6 +81,7 @@ public record CoracleProperties(
             @Nullable Integer port,
             @Nullable Boolean secure,
             @DefaultValue Map<String, String> metadata,
+            @DefaultValue List<String> tags,
             @DurationUnit(SECONDS) @DefaultValue("15s") Duration ttl,
             @DurationUnit(SECONDS) @DefaultValue("1s") Duration linger) {
         public Registration {

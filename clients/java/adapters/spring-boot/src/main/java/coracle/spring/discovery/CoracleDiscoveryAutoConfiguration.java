@@ -3,11 +3,10 @@ package coracle.spring.discovery;
 import coracle.client.Coracle;
 import coracle.spring.ConditionalOnEnabled;
 import coracle.spring.CoracleAutoConfiguration;
-import coracle.spring.TagSettings;
+import coracle.spring.CoracleProperties;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
-import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.cloud.client.ConditionalOnBlockingDiscoveryEnabled;
 import org.springframework.cloud.client.ConditionalOnDiscoveryEnabled;
 import org.springframework.cloud.client.ConditionalOnReactiveDiscoveryEnabled;
@@ -16,7 +15,6 @@ import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
-import org.springframework.core.env.Environment;
 import reactor.core.publisher.Flux;
 
 /** Creates the discovery clients, which Spring Cloud combines with any others. */
@@ -36,8 +34,8 @@ public final class CoracleDiscoveryAutoConfiguration {
     CoracleDiscoveryAutoConfiguration() {}
 
     @Bean
-    ServiceDirectory coracleServiceDirectory(Coracle coracle, Environment environment) {
-        return new ServiceDirectory(coracle, TagSettings.required(Binder.get(environment)));
+    ServiceDirectory coracleServiceDirectory(Coracle coracle, CoracleProperties properties) {
+        return new ServiceDirectory(coracle, properties.discovery().tags());
     }
 
     @Bean

@@ -8,7 +8,6 @@ import coracle.client.Coracle;
 import coracle.spring.ConditionalOnEnabled;
 import coracle.spring.CoracleAutoConfiguration;
 import coracle.spring.CoracleProperties;
-import coracle.spring.TagSettings;
 import java.net.InetAddress;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -64,7 +63,7 @@ public final class CoracleRegistrationAutoConfiguration {
                 requireNonNullElse(settings.port(), 0),
                 requireNonNullElseGet(settings.secure(), () -> servesTls(binder)),
                 settings.metadata());
-        instance.setTags(TagSettings.registered(binder));
+        instance.setTags(settings.tags());
         return instance;
     }
 
