@@ -38,27 +38,6 @@
         </dependency>
       </dependencies>
     </profile>
-    <!-- The oldest supported Jackson, and that of Spring Boot 3.2. -->
-    <profile>
-      <id>jackson-2.14</id>
-      <dependencies>
-        <dependency>
-          <groupId>com.fasterxml.jackson.core</groupId>
-          <artifactId>jackson-core</artifactId>
-          <version>2.14.3</version>
-        </dependency>
-      </dependencies>
-    </profile>
-    <profile>
-      <id>jackson-2.15</id>
-      <dependencies>
-        <dependency>
-          <groupId>com.fasterxml.jackson.core</groupId>
-          <artifactId>jackson-core</artifactId>
-          <version>2.15.4</version>
-        </dependency>
-      </dependencies>
-    </profile>
   </profiles>
 
   <build>

@@ -1,7 +1,7 @@
 /** The Java client for Coracle. Start with {@link coracle.client.Coracle}. */
 @org.jspecify.annotations.NullMarked
 module coracle.client {
-    requires com.fasterxml.jackson.core;
+    requires tools.jackson.core;
     requires java.net.http;
     requires transitive org.jspecify;
     requires static org.junit.jupiter.api;

@@ -2,16 +2,9 @@ package coracle.client.internal.json;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.core.JsonFactory;
-import com.fasterxml.jackson.core.JsonGenerator;
-import com.fasterxml.jackson.core.JsonParser;
-import com.fasterxml.jackson.core.JsonToken;
-import com.fasterxml.jackson.core.StreamReadConstraints;
-import com.fasterxml.jackson.core.json.PackageVersion;
 import coracle.client.errors.InvalidException;
 import coracle.client.internal.concurrent.Durations;
 import java.io.ByteArrayOutputStream;
-import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -21,55 +14,55 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
+import tools.jackson.core.JsonGenerator;
+import tools.jackson.core.JsonParser;
+import tools.jackson.core.JsonToken;
+import tools.jackson.core.ObjectReadContext;
+import tools.jackson.core.ObjectWriteContext;
+import tools.jackson.core.StreamReadConstraints;
+import tools.jackson.core.json.JsonFactory;
 
 /** Converts between JSON and trees of maps, lists, strings, longs, doubles, booleans and nulls. */
 public final class Json {
     /** The length of the longest 64-bit integer, with its sign. */
     private static final int LONG_CHARACTERS = 20;
 
-    private static final JsonFactory FACTORY = unlimitedFactory();
+    /** The server bounds its responses, so the parser need not. */
+    private static final JsonFactory FACTORY = JsonFactory.builder()
+            .disable(JsonFactory.Feature.CANONICALIZE_PROPERTY_NAMES)
+            .streamReadConstraints(StreamReadConstraints.builder()
+                    .maxStringLength(Integer.MAX_VALUE)
+                    .maxNumberLength(Integer.MAX_VALUE)
+                    .maxNameLength(Integer.MAX_VALUE)
+                    .build())
+            .build();
 
     private Json() {}
 
-    /** The server bounds its responses. The application selects Jackson's version, and older ones have fewer limits. */
-    private static JsonFactory unlimitedFactory() {
-        var factory = JsonFactory.builder().disable(JsonFactory.Feature.CANONICALIZE_FIELD_NAMES);
-        int version = PackageVersion.VERSION.getMinorVersion();
-        if (version >= 15) {
-            var limits = StreamReadConstraints.builder()
-                    .maxStringLength(Integer.MAX_VALUE)
-                    .maxNumberLength(Integer.MAX_VALUE);
-            if (version >= 16) {
-                limits.maxNameLength(Integer.MAX_VALUE);
-            }
-            factory.streamReadConstraints(limits.build());
-        }
-        return factory.build();
-    }
-
     /** Parses a JSON object. Returns nothing if the bytes are anything else. */
     public static Optional<Map<String, @Nullable Object>> parseObject(byte[] bytes) {
-        try (JsonParser parser = FACTORY.createParser(new String(bytes, UTF_8))) {
+        try (JsonParser parser = FACTORY.createParser(ObjectReadContext.empty(), new String(bytes, UTF_8))) {
             if (parser.nextToken() != JsonToken.START_OBJECT) {
                 return Optional.empty();
             }
             var object = readObject(parser);
             return parser.nextToken() == null ? Optional.of(object) : Optional.empty();
-        } catch (IOException malformed) {
+        } catch (JacksonException malformed) {
             // The parser's message quotes the input, which may contain a secret.
             return Optional.empty();
         }
     }
 
-    private static Map<String, @Nullable Object> readObject(JsonParser parser) throws IOException {
+    private static Map<String, @Nullable Object> readObject(JsonParser parser) {
         var object = new LinkedHashMap<String, @Nullable Object>();
-        while (parser.nextToken() == JsonToken.FIELD_NAME) {
+        while (parser.nextToken() == JsonToken.PROPERTY_NAME) {
             object.put(parser.currentName(), read(parser, parser.nextToken()));
         }
         return object;
     }
 
-    private static List<@Nullable Object> readArray(JsonParser parser) throws IOException {
+    private static List<@Nullable Object> readArray(JsonParser parser) {
         var items = new ArrayList<@Nullable Object>();
         for (JsonToken token = parser.nextToken(); token != JsonToken.END_ARRAY; token = parser.nextToken()) {
             items.add(read(parser, token));
@@ -77,17 +70,18 @@ public final class Json {
         return items;
     }
 
-    private static @Nullable Object read(JsonParser parser, JsonToken token) throws IOException {
+    private static @Nullable Object read(JsonParser parser, JsonToken token) {
         return switch (token) {
             case START_OBJECT -> readObject(parser);
             case START_ARRAY -> readArray(parser);
-            case VALUE_STRING -> parser.getText();
+            case VALUE_STRING -> parser.getString();
             case VALUE_TRUE, VALUE_FALSE -> parser.getBooleanValue();
             // A field that needs a long rejects a double.
             case VALUE_NUMBER_INT ->
-                parser.getTextLength() <= LONG_CHARACTERS && parser.getNumberType() != JsonParser.NumberType.BIG_INTEGER
+                parser.getStringLength() <= LONG_CHARACTERS
+                                && parser.getNumberType() != JsonParser.NumberType.BIG_INTEGER
                         ? (Object) parser.getLongValue()
-                        : (Object) Double.valueOf(parser.getText());
+                        : (Object) Double.valueOf(parser.getString());
             case VALUE_NUMBER_FLOAT -> parser.getDoubleValue();
             default -> null;
         };
@@ -96,15 +90,15 @@ public final class Json {
     /** Serializes a tree, which may also contain durations, instants, byte arrays and request bodies. */
     public static byte[] write(@Nullable Object tree) {
         var bytes = new ByteArrayOutputStream();
-        try (JsonGenerator out = FACTORY.createGenerator(bytes)) {
+        try (JsonGenerator out = FACTORY.createGenerator(ObjectWriteContext.empty(), bytes)) {
             write(out, tree);
-        } catch (IOException error) {
+        } catch (JacksonException error) {
             throw new InvalidException("the request cannot be written as JSON", error);
         }
         return bytes.toByteArray();
     }
 
-    private static void write(JsonGenerator out, @Nullable Object tree) throws IOException {
+    private static void write(JsonGenerator out, @Nullable Object tree) {
         switch (tree) {
             case null -> out.writeNull();
             case Map<?, ?> object -> {
@@ -113,7 +107,7 @@ public final class Json {
                     if (!(field.getKey() instanceof String name)) {
                         throw new InvalidException("a JSON field's name must be a string, but is " + field.getKey());
                     }
-                    out.writeFieldName(Text.checked("a JSON field's name", name));
+                    out.writeName(Text.checked("a JSON field's name", name));
                     write(out, field.getValue());
                 }
                 out.writeEndObject();
@@ -133,7 +127,9 @@ public final class Json {
             case Double _, Float _
             when !Double.isFinite(((Number) tree).doubleValue()) ->
                 throw new InvalidException("a JSON number must be finite, but is " + tree);
-            case Number _, Boolean _, byte[] _ -> out.writeObject(tree);
+            case Number number -> out.writeNumber(number.toString());
+            case Boolean flag -> out.writeBoolean(flag);
+            case byte[] bytes -> out.writeBinary(bytes);
             default -> throw new InvalidException("a " + tree.getClass().getName() + " cannot be written as JSON");
         }
     }
