@@ -237,10 +237,11 @@ mod tests {
 
     #[test]
     fn serializes_all_fields_in_order() {
-        let mut problem = Problem::new(ErrorCode::LockHeld, "lock=deploy held by ci-7 for 41s, 2 waiting")
-            .at_revision(842)
-            .with("position", 3)
-            .with("status", "a standard member cannot be smuggled in");
+        let mut problem =
+            Problem::from_code(ErrorCode::LockHeld, "lock=deploy held by ci-7 for 41s, 2 waiting")
+                .at_revision(842)
+                .with("position", 3)
+                .with("status", "a standard member cannot be smuggled in");
         problem.instance = Some("/requests/01J".into());
         assert_eq!(
             serde_json::to_string(&problem).unwrap(),

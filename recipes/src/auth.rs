@@ -263,8 +263,11 @@ impl TypeAuthorizer<'_> {
     fn queue_config(self, name: &str, config: &queue::Config) -> AuthResult {
         // A change of other settings repeats these, and needs no permission to keep them.
         let view = self.authorizer.view;
-        let kept =
-            view.level().changes_single_settings().then(|| queue::config(view, name)).unwrap_or_default();
+        let kept = if view.level().changes_single_settings() {
+            queue::config(view, name)
+        } else {
+            queue::Config::default()
+        };
 
         let mut dead_letter = config.dead_letter.iter().filter(|_| config.dead_letter != kept.dead_letter);
         dead_letter.try_for_each(|dead| self.require_with_read(Verb::Write, dead))?;

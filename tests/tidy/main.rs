@@ -379,7 +379,7 @@ fn every_crate_inherits_the_workspace_lints_and_versions() {
 
 /// The folders of the workspace's crates. The API compatibility check is a separate workspace.
 fn workspace_members() -> impl Iterator<Item = String> {
-    manifests().into_iter().filter(|folder| !folder.is_empty() && folder != "tests/api-compat")
+    manifests().into_iter().filter(|folder| !folder.is_empty())
 }
 
 /// `lock_held` of the row `LockHeld "lock_held" 409 …`.

@@ -1,9 +1,8 @@
 //! Tests configurations as parts of responses, where they are complete and may have unknown fields.
 
-use coracle_api::queue::{Queue, QueueInfo, QueueSpec};
+use coracle_api::queue::{QueueInfo, QueueSpec};
 use coracle_api::{
-    DefaultStrategy, InstanceList, Lock, LockConfig, Schedule, ScheduleConfig, Service, ServiceInfo,
-    ServiceSpec, auth,
+    DefaultStrategy, InstanceList, Lock, LockConfig, Schedule, ScheduleConfig, ServiceInfo, ServiceSpec, auth,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,17 +21,15 @@ fn unknown_settings_are_skipped_in_responses() {
     let barrier = json!({"new": [1], "size": 2, "finalizer": {"new": {}, "value": {"new": 1}}});
     let queue = json!({"config": {"new": 1, "retry": null, "barrier": barrier}});
     let config = response::<QueueInfo>(QueueInfo::default(), &queue).config;
-    assert_eq!(response::<Queue>(QueueInfo::default(), &queue).config, config);
     let barrier = serde_json::to_value(config.barrier).unwrap();
     assert_eq!((&barrier["size"], &barrier["finalizer"]["value"]), (&json!(2), &json!({"new": 1})));
 
     let schedule = json!({"config": {"new": 1, "message": {"new": 1, "value": "x"}}});
     assert!(response::<Schedule>(Schedule::default(), &schedule).config.message.is_some());
     let role = json!({"limits": {"new": 1, "rate": 5}});
-    assert_eq!(response::<auth::Role>(auth::RoleInfo::default(), &role).limits.rate, Some(5));
     assert_eq!(response::<auth::RoleInfo>(auth::RoleInfo::default(), &role).limits.rate, Some(5));
     let any = json!({"config": {"new": 1}});
-    assert!(response::<Service>(ServiceInfo::default(), &any).config.is_some());
+    assert!(response::<ServiceInfo>(ServiceInfo::default(), &any).config.is_some());
     assert!(response::<InstanceList>(InstanceList::default(), &any).config.is_some());
     assert!(response::<Lock>(json!({"name": "a", "holders": [], "waiters": []}), &any).config.is_some());
 }

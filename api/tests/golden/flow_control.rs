@@ -1,6 +1,6 @@
 //! Golden JSON for the flow control of queues, and for rate limits.
 
-use coracle_api::queue::{Message, MessageInfo, Queue, QueueFlow, QueueInfo, QueueSpec, WaitingFor};
+use coracle_api::queue::{Message, MessageInfo, QueueFlow, QueueInfo, QueueSpec, WaitingFor};
 use coracle_api::{RateLimit, RateTaken};
 
 use super::{golden, rejected};
@@ -16,10 +16,6 @@ fn queue_configuration() {
     rejected::<QueueSpec>(r#"{"oder":"fair"}"#, "unknown field `oder`");
     rejected::<QueueSpec>(r#"{"order":"random"}"#, "unknown variant `random`");
     rejected::<QueueSpec>(r#"{"rate":"100"}"#, "no period");
-
-    // Without flow control, the successor sends what an older server accepts.
-    let released = r#"{"kind":"priority","visibility":"1m","max_deliveries":3,"dead_letter":"lost","retention":"1h","max_length":9,"overflow":"reject","dedup_window":"1m","single_active":true,"paused":true}"#;
-    assert_eq!(golden::<QueueSpec>(released), golden::<QueueSpec>(released).into());
 }
 
 #[test]
@@ -28,7 +24,6 @@ fn reasons_for_waiting() {
         r#"{{"name":"jobs","config":{{{CONFIG}}},"configured":true,"length":1,"ready":1,"blocked":0,"delayed":0,"in_flight":0,"held":0,"dead":0,"dead_letter":"jobs.dead","bytes":1,"waiting":0,{FLOW},"waiting_for":"rate","next_delivery":"2026-11-22T05:40:11Z"}}"#
     );
     golden::<QueueInfo>(&queue);
-    assert_eq!(serde_json::from_str::<Queue>(&queue).unwrap().ready, 1);
 
     let message = |reason: &str| {
         format!(

@@ -25,7 +25,7 @@ fn frames() {
     );
     assert_eq!(error.resume_after(), None);
     let other: WatchFrame = serde_json::from_str(r#"{"type":"of_the_future","x":1}"#).unwrap();
-    assert_eq!(other, WatchFrame::Other { kind: "of_the_future".into() });
+    assert_eq!(other.kind(), "of_the_future");
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn access() {
         r#"{{"name":"ann.ci","roles":[],"user":"ann",{times},"revision":7,"self_issued":true,"previous_expires":"2026-01-01T01:00:00Z","last_used":"2026-01-02T00:00:00Z"}}"#
     );
     golden::<auth::TokenInfo>(&token);
-    assert_eq!(serde_json::from_str::<auth::Token>(&token).unwrap().revision, 7);
+    assert_eq!(serde_json::from_str::<auth::TokenInfo>(&token).unwrap().revision, 7);
     golden::<auth::LoginInfo>(&format!(r#"{{{times},"last_used":"2026-01-02T00:00:00Z"}}"#));
     golden::<auth::CallerInfo>(
         r#"{"principal":"token:ci","closed":true,"roles":["r"],"allow":["read backup"],"token_name":"ci","expires":"2026-04-01T00:00:00Z"}"#,
@@ -134,7 +134,7 @@ fn topics() {
     golden::<SubscriptionInfo>(
         r#"{"name":"mailer","topic":"orders.>","mode":"shared","visibility":"30s","max_deliveries":5,"dead_letter":"mailer.dead","after":41,"lag":2,"in_flight":0,"returned":0,"delivered":3,"acked":3,"dead":0,"gaps":0,"created":"2026-11-22T05:40:11Z","forward_to":"mail","held_back":"queue_full"}"#,
     );
-    golden::<Subscription>(
+    golden::<SubscriptionInfo>(
         r#"{"name":"mailer","topic":"orders.>","mode":"shared","visibility":"30s","max_deliveries":5,"dead_letter":"mailer.dead","after":41,"lag":10000,"lag_is_more":true,"oldest":"2026-11-22T05:40:11Z","in_flight":1,"returned":0,"delivered":3,"acked":2,"dead":0,"gaps":0,"created":"2026-11-22T05:40:11Z","last_read":"2026-11-22T05:40:11Z"}"#,
     );
     for frame in [
@@ -218,28 +218,28 @@ fn groups() {
 
 #[test]
 fn services() {
-    golden::<Registration>(r#"{"address":"10.0.0.7"}"#);
-    golden::<Registration>(
+    golden::<InstanceSpec>(r#"{"address":"10.0.0.7"}"#);
+    golden::<InstanceSpec>(
         r#"{"address":"10.0.0.7","port":8080,"ports":{"admin":9000},"scheme":"http","version":"2","zone":"east","weight":0,"tags":["blue"],"meta":{"owner":"ann"},"status":"starting"}"#,
     );
-    rejected::<Registration>(r#"{"address":"a","prot":80}"#, "unknown field `prot`");
-    rejected::<Registration>(r#"{"address":"a","port":65536}"#, "invalid value");
-    rejected::<Registration>(r#"{"address":"a","status":"fine"}"#, "unknown variant `fine`");
+    rejected::<InstanceSpec>(r#"{"address":"a","prot":80}"#, "unknown field `prot`");
+    rejected::<InstanceSpec>(r#"{"address":"a","port":65536}"#, "invalid value");
+    rejected::<InstanceSpec>(r#"{"address":"a","status":"fine"}"#, "unknown variant `fine`");
     golden::<ServiceSpec>(
         r#"{"protect":0.5,"deregister_after":"1m","slow_start":"10s","eject_errors":2,"eject_for":"30s"}"#,
     );
     golden::<ServiceSpec>("{}");
     rejected::<ServiceSpec>(r#"{"protect":1.5}"#, "a number from 0 to 1");
-    let instance: Instance = golden(
+    let instance: InstanceInfo = golden(
         r#"{"id":"a","generation":41,"address":"::1","port":80,"weight":100,"status":"critical","load":0.25,"liveness":"ttl","session":"7587d8aa00000001","ttl":"15s","valid_for":"8s","registered":"2026-11-22T05:40:11Z","up_since":"2026-11-22T05:40:11Z","ejected_until":"2026-11-22T05:41:11Z","lost":"2026-11-22T05:42:11Z","leaves":"2026-11-22T05:43:11Z"}"#,
     );
     assert_eq!((instance.authority().as_str(), instance.is_healthy()), ("[::1]:80", false));
-    golden::<Service>(r#"{"name":"web","instances":3,"healthy":2,"ejected":1,"config":{"protect":0}}"#);
+    golden::<ServiceInfo>(r#"{"name":"web","instances":3,"healthy":2,"ejected":1,"config":{"protect":0}}"#);
     let plain = r#"{"id":"a","generation":41,"address":"h","weight":100,"status":"passing","liveness":"permanent","registered":"2026-11-22T05:40:11Z"}"#;
     golden::<InstanceList>(&format!(
         r#"{{"name":"web","healthy":1,"degraded":false,"items":[{plain}],"revision":41}}"#
     ));
-    golden::<Picked>(&format!(r#"{{"items":[{plain}],"degraded":true,"revision":41}}"#));
+    golden::<PickedInstances>(&format!(r#"{{"items":[{plain}],"degraded":true,"revision":41}}"#));
     golden::<coracle_api::InstanceSpec>(
         r#"{"address":"10.0.0.7","port":8080,"ports":{"admin":9000},"scheme":"http","version":"2","zone":"east","weight":0,"tags":["blue"],"meta":{"owner":"ann"},"status":"critical","note":"HTTP 503","unverified":true}"#,
     );
@@ -286,8 +286,8 @@ fn queues() {
     golden::<SentMany>(
         r#"{"items":[{"id":"812-0"},{"id":"812-0","duplicate":true,"generation":1}],"revision":812}"#,
     );
-    golden::<Received>(r#"{"items":[],"revision":830}"#);
-    golden::<Received>(
+    golden::<ReceivedBatch>(r#"{"items":[],"revision":830}"#);
+    golden::<ReceivedBatch>(
         r#"{"items":[{"id":"812-0","receipt":"r1:812-0.830","value":"hello","content_type":"text/plain; charset=utf-8","deliveries":1,"sent":"2026-11-22T05:40:11Z","priority":9,"group":"g","headers":{"trace":"x"},"until":"2026-11-22T05:40:41Z"}],"acks":[{"receipt":"r1:811-0.820","ok":true}],"session":"7587d8aa00000001","valid_for":"15s","revision":830}"#,
     );
     golden::<Message>(
@@ -319,7 +319,7 @@ fn queues() {
     golden::<Controlled>(r#"{"paused":false,"revision":831}"#);
     golden::<Controlled>(r#"{"paused":false,"generation":3,"released":true,"count":10,"revision":831}"#);
     golden::<Consuming>(r#"{"consumer":"7587d8aa00000001","valid_for":"15s","revision":831}"#);
-    golden::<Queue>(
+    golden::<QueueInfo>(
         r#"{"name":"gather","config":{"kind":"fifo","overflow":"reject","single_active":false,"paused":false},"configured":true,"length":4,"ready":1,"blocked":1,"delayed":1,"in_flight":1,"held":0,"dead":0,"dead_letter":"gather.dead","bytes":20,"waiting":1,"oldest":"2026-11-22T05:40:11Z","oldest_age":"5s","consumer":"7587d8aa00000001","consumers":[{"session":"7587d8aa00000001","since":"2026-11-22T05:40:11Z","max":1}],"filling":{"generation":4,"items":7,"progress":"7/10","missing":["b"],"signalled":["go"],"since":"2026-11-22T05:40:11Z","age":"5s","deadline":"2026-11-22T06:40:11Z","broken":"deadline"},"draining":{"generation":3,"size":10,"left":4,"acked":5,"dead":1,"dropped":0,"cause":"condition","released":"2026-11-22T05:40:11Z","revision":830,"finalizing":true},"generations_waiting":2}"#,
     );
 }
@@ -445,12 +445,12 @@ fn cluster_and_limits() {
     golden::<ClusterInfo>(
         r#"{"cluster_id":"c0ffee","member_id":"1","name":"n1","role":"voter","leader":"1","term":3,"revision":842,"compact_revision":0,"committed_index":900,"applied_index":900,"epoch":1,"feature_level":1,"newest_level":4,"hold_level":true,"version":"0.1.0","state_hash":"00ff","settings":{"quota_bytes":2147483648,"history_age":"10m","history_count":100000,"history_bytes":67108864}}"#,
     );
-    golden::<SettingsChange>(r#"{"quota_bytes":3221225472,"history_age":"1h"}"#);
+    golden::<SettingsUpdate>(r#"{"quota_bytes":3221225472,"history_age":"1h"}"#);
     golden::<SettingsUpdate>(r#"{"history_count":9007199254740991,"history_memory_bytes":0}"#);
     golden::<ClusterInfo>(
         r#"{"cluster_id":"c0ffee","member_id":"1","name":"n1","role":"voter","leader":"1","term":3,"revision":842,"compact_revision":0,"committed_index":900,"applied_index":900,"epoch":1,"feature_level":7,"version":"0.1.2","settings":{"quota_bytes":2147483648,"history_age":"24h","history_count":9007199254740991,"history_bytes":2147483648,"history_memory_bytes":4194304},"history":{"changes":800,"bytes":9000,"memory_bytes":1000,"disk_bytes":7000,"missing_changes":42},"unoptimized":true}"#,
     );
-    rejected::<SettingsChange>(r#"{"quota":1}"#, "unknown field `quota`");
+    rejected::<SettingsUpdate>(r#"{"quota":1}"#, "unknown field `quota`");
     golden::<Member>(
         r#"{"id":"1","name":"n1","peer":"127.0.0.1:7071","client_url":"http://127.0.0.1:7070","role":"voter","leader":true,"state":"up","matched_index":900}"#,
     );
@@ -461,7 +461,7 @@ fn cluster_and_limits() {
     golden::<HistoryCompacted>(r#"{"compact_revision":7,"revision":9}"#);
     golden::<Version>(r#"{"version":"0.1.0","api":"v1"}"#);
     let limits = r#"{"key_bytes_max":512,"value_bytes_max":262144,"metadata_bytes_max":4096,"body_bytes_max":1048576,"transaction_operations_max":128,"transaction_deletes_max":10000,"list_items_default":100,"list_items_max":1000,"wait_max":"10m","session_ttl_min":"1s","session_ttl_default":"15s","session_ttl_max":"24h","holds_per_session_max":1000,"claims_per_hold_max":1000,"waiters_per_object_max":10000,"waiting_requests_max":10000,"instances_per_service_max":20000,"pick_instances_max":100,"send_messages_max":1000,"receive_messages_max":100,"receive_bytes_max":1048576,"message_headers_max":32,"publish_messages_max":1000,"publish_bytes_max":1048576,"messages_per_key_max":100,"subscriptions_per_topic_max":1000,"deliveries_in_flight_max":10000,"generation_items_max":100000,"generation_ids_max":1000,"parties_per_barrier_max":10000,"count_per_latch_max":1000000000,"declared_members_max":1000,"members_per_group_max":10000,"slots_per_group_max":1000,"locks_together_max":32,"lock_delay_max":"1m","semaphore_permits_max":1000000,"election_value_bytes_max":65536,"idempotency_key_bytes_max":255,"idempotency_retention":"1h","idempotency_bytes_max":536870912,"streams_max":10000,"quota_bytes":2147483648}"#;
-    golden::<Limits>(limits);
+    golden::<ServerLimits>(limits);
     golden::<coracle_api::ServerLimits>(limits);
     let added = r#","body_items_max":131072,"instance_note_bytes_max":256,"transaction_response_bytes_max":33554432,"transaction_scan_keys_max":1000000,"page_bytes_max":8388608}"#;
     golden::<coracle_api::ServerLimits>(&limits.replace('}', added));
@@ -478,7 +478,7 @@ fn deliveries_with_their_time_left() {
         format!(r#"{{"id":"8-0","receipt":"r1:8-0.9",{value},"deliveries":1,"sent":{time},{left}}}"#);
     let received = format!(r#"{{"items":[{message}],"revision":9}}"#);
     golden::<queue::ReceivedBatch>(&received);
-    assert_eq!(serde_json::from_str::<queue::Received>(&received).unwrap().items.len(), 1);
+    assert_eq!(serde_json::from_str::<queue::ReceivedBatch>(&received).unwrap().items.len(), 1);
     golden::<TopicBatch>(&format!(
         r#"{{"items":[{{"receipt":"r1:x","deliveries":1,{left},"topic":"t","seq":1,"revision":8,"time":{time},{value}}}],"revision":9}}"#
     ));

@@ -15,9 +15,7 @@ async fn main() -> anyhow::Result<()> {
     // docs:begin
     // After ten items have arrived, the queue delivers them as one batch message.
     let ten = Barrier { size: Some(10), delivery: Delivery::Batch, ..Barrier::default() };
-    let mut config = QueueSpec::default();
-    config.kind = QueueKind::Barrier;
-    config.barrier = Some(ten);
+    let config = QueueSpec { kind: QueueKind::Barrier, barrier: Some(ten), ..QueueSpec::default() };
     let filling = squares.set_config(&config).await?.filling.context("not a barrier queue")?;
     for n in 1..=10_u64 {
         // This usually runs on ten machines. With its ID and generation, a part is safe to resend.

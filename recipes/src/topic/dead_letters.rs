@@ -220,7 +220,7 @@ fn publish(
 
     let topic = TopicHandle::new(&to);
     let mut log = topic.open(txn);
-    let retention = limits_for(txn, topic.retention(txn.view()).unwrap_or_default(), &draft);
+    let retention = limits_for(txn, &topic.retention(txn.view()).unwrap_or_default(), &draft);
 
     let published = PublishSummary::of(std::slice::from_ref(&draft));
     topic.append(txn, &mut log, vec![draft], trace);
@@ -231,14 +231,14 @@ fn publish(
 }
 
 /// Returns the limits that apply when a dead letter is published, none of which rejects it.
-fn limits_for(txn: &Txn<'_>, stored: Retention, letter: &NewTopicMessage) -> Retention {
+fn limits_for(txn: &Txn<'_>, stored: &Retention, letter: &NewTopicMessage) -> Retention {
     let overflow = Overflow::DropOldest;
     if stored.overflow == Overflow::Reject && txn.level().keeps_owed_messages() {
         // The topic's owner has chosen that its size removes nothing.
-        return Retention { max_bytes: None, max_messages: None, overflow, ..stored };
+        return Retention { max_bytes: None, max_messages: None, overflow, ..*stored };
     }
 
     // A message larger than `max_bytes` is kept until the next one is published.
     let least = if txn.level().keeps_oversized_dead_letter() { letter.size() } else { 0 };
-    Retention { max_bytes: stored.max_bytes.map(|most| most.max(least)), overflow, ..stored }
+    Retention { max_bytes: stored.max_bytes.map(|most| most.max(least)), overflow, ..*stored }
 }

@@ -184,7 +184,7 @@ async fn a_consumer_whose_calls_are_dropped_gets_each_message_once() {
         consume.done(delivery);
     }
     consume.flush().await.unwrap();
-    assert_eq!(subscription.show().await.unwrap().in_flight, 0);
+    assert_eq!(subscription.info().await.unwrap().in_flight, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_client::{Coracle, MessageUpdate, Update};
+use coracle_client::{Coracle, MessageUpdate, WatchUpdate};
 use coracle_test_support::ports;
 use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::cluster::Cluster;
@@ -28,7 +28,7 @@ async fn renewals_bypass_a_saturated_connection() {
     let session = cluster.nodes[0].http().post("/v1/sessions?ttl=1h", "").expect(201).await.string("id");
     let mut watches = Vec::new();
     for _ in 0..256 {
-        let mut watch = client.events(None).from_now();
+        let mut watch = client.events(None).start_now();
         watch.next().await.unwrap().unwrap();
         watches.push(watch);
     }
@@ -71,9 +71,9 @@ async fn readers_of_a_replaced_cluster_get_a_gap_and_the_current_state() {
     let page = http.get("/v1/topics/t/messages?after=50").expect(200).await.json();
     assert!(page["gap"].is_object(), "{page}");
     assert_eq!(page["items"][0]["value"], "new", "{page}");
-    let mut events = client.events(Some("kv")).after(50);
-    assert!(matches!(events.next().await, Some(Ok(Update::Gap { from: 50, .. }))));
-    assert!(matches!(events.next().await, Some(Ok(Update::Change { .. }))));
+    let mut events = client.events(Some("kv")).start_after(50);
+    assert!(matches!(events.next().await, Some(Ok(WatchUpdate::Gap { from: 50, .. }))));
+    assert!(matches!(events.next().await, Some(Ok(WatchUpdate::Change { .. }))));
     let mut messages = client.topic("t").subscribe().after(50);
     assert!(matches!(messages.next().await, Some(Ok(MessageUpdate::Gap { from: 50, to: 0 }))));
     assert!(matches!(messages.next().await, Some(Ok(MessageUpdate::Messages { .. }))));

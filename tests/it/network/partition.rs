@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_client::Update;
+use coracle_client::WatchUpdate;
 use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::forwarder::Forwarder;
@@ -106,8 +106,8 @@ async fn behind_one_url(is_secure: bool) {
     // connections on a busy machine.
     let ttl = Duration::from_secs(15);
     let guard = protocol.client(&balancer.address).lock("l").ttl(ttl).acquire().await.unwrap();
-    let mut watch = protocol.client(&balancer.address).events(Some("kv")).from_now();
-    assert!(matches!(watch.next().await, Some(Ok(Update::Synced { .. }))));
+    let mut watch = protocol.client(&balancer.address).events(Some("kv")).start_now();
+    assert!(matches!(watch.next().await, Some(Ok(WatchUpdate::Synced { .. }))));
     // These two clients reuse their connections until the node closes them.
     let reader = protocol.http(&balancer.address);
     let watcher = protocol.http(&balancer.address);
@@ -121,7 +121,8 @@ async fn behind_one_url(is_secure: bool) {
     balancer.set_target(nodes[leader].address());
     becomes(&watcher, "/readyz", 200).await;
     becomes(&reader, "/v1/kv/clock", 404).await;
-    let changed = async { while !matches!(watch.next().await.unwrap().unwrap(), Update::Change { .. }) {} };
+    let changed =
+        async { while !matches!(watch.next().await.unwrap().unwrap(), WatchUpdate::Change { .. }) {} };
     tokio::time::timeout(TIMEOUT, changed).await.expect("the change");
     guard.check().expect("the lock is still ours, more than a ttl later");
     nodes[leader].http().get("/v1/locks/l").expect(200).await;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use coracle_client::Coracle;
-use coracle_client::api::queue::{Barrier, QueueConfig, QueueKind};
+use coracle_client::api::queue::{Barrier, QueueKind, QueueSpec};
 use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 
@@ -51,7 +51,7 @@ async fn consume(client: Coracle, seen: Arc<Mutex<Seen>>) {
             seen.lock().unwrap().delivered.entry(value.clone()).or_default().push(requested);
             let sent = Instant::now();
             // The receipt may be stale if the delivery timed out during an election and went to another consumer.
-            let Ok(settled) = queue.ack(vec![job.receipt().to_owned()]).await else { continue };
+            let Ok(settled) = queue.ack_all(vec![job.receipt().to_owned()]).await else { continue };
             if settled.items.first().is_some_and(|item| item.ok) {
                 let mut seen = seen.lock().unwrap();
                 if seen.acked.insert(value.clone(), Instant::now()).is_some() {
@@ -67,12 +67,12 @@ async fn consume(client: Coracle, seen: Arc<Mutex<Seen>>) {
 async fn leader_crashes_lose_or_duplicate_no_message() {
     let mut cluster = Cluster::start(3).await;
     let client = client(&cluster);
-    let config = QueueConfig {
+    let config = QueueSpec {
         visibility: Some("4s".parse().expect("a span")),
         max_deliveries: Some(0),
-        ..QueueConfig::default()
+        ..QueueSpec::default()
     };
-    client.queue("work").configure(&config).await.expect("configured");
+    client.queue("work").set_config(&config).await.expect("configured");
     let seen = Arc::new(Mutex::new(Seen::default()));
     let producers: Vec<_> = (0..PRODUCERS).map(|p| tokio::spawn(produce(client.clone(), p))).collect();
     let consumers: Vec<_> = (0..3).map(|_| tokio::spawn(consume(client.clone(), seen.clone()))).collect();
@@ -89,7 +89,7 @@ async fn leader_crashes_lose_or_duplicate_no_message() {
         producer.await.expect("all is sent");
     }
     wait::within("all is acknowledged", Duration::from_secs(90), || async {
-        let queue = client.queue("work").show().await?;
+        let queue = client.queue("work").info().await?;
         let acked = seen.lock().unwrap().acked.len();
         anyhow::ensure!(queue.length == 0 && acked == PRODUCERS * MESSAGES, "{acked} {queue:?}");
         anyhow::Ok(())
@@ -128,8 +128,8 @@ async fn a_generation_is_released_once_and_in_order_while_leaders_are_killed() {
         finalizer: Some(coracle_client::api::queue::Finalizer::default()),
         ..Barrier::default()
     };
-    let config = QueueConfig { kind: QueueKind::Barrier, barrier: Some(barrier), ..QueueConfig::default() };
-    client.queue("gather").configure(&config).await.expect("configured");
+    let config = QueueSpec { kind: QueueKind::Barrier, barrier: Some(barrier), ..QueueSpec::default() };
+    client.queue("gather").set_config(&config).await.expect("configured");
     let sending = {
         let queue = client.queue("gather");
         tokio::spawn(async move {

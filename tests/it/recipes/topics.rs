@@ -75,13 +75,13 @@ fn consumer(client: &Coracle, stop: Arc<AtomicBool>) -> JoinHandle<Vec<(String, 
         let mut acknowledged = Vec::new();
         loop {
             let receive = subscription.receive().max(10).wait(Duration::from_millis(500));
-            let received = receive.await.expect("the receive succeeds");
+            let received = receive.batch().await.expect("the receive succeeds");
             if received.items.is_empty() && stop.load(Ordering::Relaxed) {
                 return acknowledged;
             }
-            for delivery in received.items {
+            for delivery in received.items.into_iter().map(|it| it.delivery) {
                 let what = (delivery.message.topic.clone(), delivery.message.seq);
-                if subscription.ack(vec![delivery.receipt]).await.is_ok() {
+                if subscription.ack_all(vec![delivery.receipt]).await.is_ok() {
                     acknowledged.push(what);
                 }
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_client::{Coracle, Update};
+use coracle_client::{Coracle, WatchUpdate};
 use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
@@ -217,17 +217,17 @@ async fn rust_client_loses_its_lock_reregisters_and_resumes_watches_after_a_rest
     let guard = client.lock("deploy").ttl(Duration::from_hours(1)).acquire().await.unwrap();
     let instance = coracle_client::Instance::new("10.0.0.7", 80).ttl(Duration::from_secs(6));
     let _registered = client.service("web").register(instance).await.unwrap();
-    let mut watch = client.kv().watch_prefix("app/").from_snapshot();
+    let mut watch = client.kv().watch_prefix("app/").start_with_snapshot();
     let file = save(node, "client.snapshot");
     client.kv().put("app/lost", "1").await.unwrap();
     let mut next = async || tokio::time::timeout(TIMEOUT, watch.next()).await.unwrap().unwrap().unwrap();
-    while !matches!(next().await, Update::Change { .. } | Update::Synced { .. }) {}
+    while !matches!(next().await, WatchUpdate::Change { .. } | WatchUpdate::Synced { .. }) {}
 
     lose(node);
     result(&restore(&file, node, &[]));
     node.restart().await;
-    while !matches!(next().await, Update::Gap { .. }) {}
-    assert!(matches!(next().await, Update::Snapshot { items, first: true, .. } if items.is_empty()));
+    while !matches!(next().await, WatchUpdate::Gap { .. }) {}
+    assert!(matches!(next().await, WatchUpdate::Snapshot { items, first: true, .. } if items.is_empty()));
     assert!(matches!(guard.release().await, Err(coracle_client::Error::ClaimLost { .. })));
     wait::until("it is registered again", || async {
         anyhow::ensure!(node.http().get("/v1/services/web/pick").send().await?.status == 200);

@@ -93,8 +93,15 @@ pub fn unpack(packed: &[u8], folder: &Path) {
     }
 }
 
-const FORMER_DEFAULTS: [(&str, &str); 3] =
-    [(".config.retention", "\"336h\""), (".config.max_age", "\"24h\""), (".config.max_bytes", "67108864")];
+/// A limit that has the default of earlier releases counts as not set, and is not shown.
+fn is_former_default(value: &Value, at: &str) -> bool {
+    match at.rsplit_once(".config.") {
+        Some((_, "retention")) => value == "336h",
+        Some((_, "max_age")) => value == "24h",
+        Some((_, "max_bytes")) => value == 64 << 20,
+        _ => false,
+    }
+}
 
 /// Returns the location of a value in `was` that is missing from `is`. New fields are allowed.
 pub fn missing(was: &Value, is: &Value, at: &str) -> Option<String> {
@@ -110,12 +117,7 @@ pub fn missing(was: &Value, is: &Value, at: &str) -> Option<String> {
         (Value::Array(was), Value::Array(is)) if was.len() == is.len() => {
             (0..).zip(was.iter().zip(is)).find_map(|(n, (was, is))| missing(was, is, &format!("{at}[{n}]")))
         }
-        // A limit that has the default of earlier releases counts as not set, and is no longer shown.
-        (_, Value::Null)
-            if FORMER_DEFAULTS.iter().any(|(name, it)| at.ends_with(name) && was.to_string() == *it) =>
-        {
-            None
-        }
+        (_, Value::Null) if is_former_default(was, at) => None,
         _ => (was != is).then(|| format!("{at}: was {was}, is {is}")),
     }
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::ensure;
-use coracle_client::{Coracle, Update};
+use coracle_client::{Coracle, WatchUpdate};
 use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
@@ -122,10 +122,10 @@ async fn rust_client_and_cli_propagate_the_trace_context() {
         command.args(["kv", "put", "a", "1"]).env("CORACLE_URL", &url).env("TRACEPARENT", variable);
         assert!(command.output().unwrap().status.success());
     }
-    let mut watch = client.events(None).after(0);
+    let mut watch = client.events(None).start_after(0);
     let mut traces = Vec::new();
     while traces.len() < 3 {
-        if let Update::Change { events, .. } = watch.next().await.unwrap().unwrap() {
+        if let WatchUpdate::Change { events, .. } = watch.next().await.unwrap().unwrap() {
             traces.push(events[0].traceparent.clone());
         }
     }

@@ -95,7 +95,7 @@ async fn token_whose_response_is_lost_is_created_once_and_never_printed() {
     })
     .await;
     let config = TokenConfig { roles: vec!["r".into()], ..TokenConfig::default() };
-    let error = builder(&server).build().unwrap().auth().new_token("ci", &config).await.unwrap_err();
+    let error = builder(&server).build().unwrap().auth().create_token("ci", &config).await.unwrap_err();
     assert!(!format!("{error} {error:?}").contains("cor_"), "{error}");
     let [first, second] = &server.seen()[..] else { panic!("{:?}", server.lines()) };
     assert_eq!(first.body, second.body);
@@ -154,20 +154,25 @@ async fn each_openapi_auth_operation_has_a_client_method() {
     let server = Fake::start(|_| Reply::problem(ErrorCode::PermissionDenied)).await;
     let auth = builder(&server).build().unwrap().auth();
     let secret = Secret("s".into());
-    let _ = (auth.me().await, auth.status().await, auth.set_closed(true).await, auth.init(&secret).await);
+    let _ = (
+        auth.caller_info().await,
+        auth.status().await,
+        auth.set_closed(true).await,
+        auth.initialize(&secret).await,
+    );
     let _ = (
         auth.login("a", &secret).await,
         auth.logout().await,
         auth.change_password("a", &secret, &secret).await,
     );
-    let _ = (auth.roles().await, auth.role("a").await, auth.delete_role("a").await);
+    let _ = (auth.list_roles().await, auth.role_info("a").await, auth.remove_role("a").await);
     let _ = (auth.users().await, auth.user("a").await, auth.delete_user("a").await);
-    let _ = (auth.tokens().await, auth.token("a").await, auth.revoke_token("a").await);
-    let _ = auth.set_role("a", &RoleSpec::default(), Expect::Absent).await;
+    let _ = (auth.list_tokens().await, auth.token_info("a").await, auth.revoke_token("a").await);
+    let _ = auth.set_role_config("a", &RoleSpec::default(), Expect::Absent).await;
     let _ = auth.set_user("a", &UserConfig::default(), Expect::Present).await;
-    let _ = auth.replace_token("a", &TokenConfig::default()).await;
+    let _ = auth.recreate_token("a", &TokenConfig::default()).await;
     let _ = (auth.own_tokens().await, auth.revoke_own_token("a").await, auth.logins("a").await);
-    let _ = auth.new_own_token("a", &OwnTokenConfig::default()).await;
+    let _ = auth.create_own_token("a", &OwnTokenConfig::default()).await;
     let _ = auth.rotate_token(&Rotation::default()).await;
     let _ = auth.txn(&AuthTxn::default()).await;
     let _ = (auth.check("role:a", "read *").await, auth.dry_run().await);

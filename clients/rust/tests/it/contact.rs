@@ -35,7 +35,7 @@ async fn answer_once(listener: TcpListener) {
 async fn fail_fast_ends_calls_and_watches_if_no_node_is_reachable() {
     let (_, builder) = closed();
     let client = builder.fail_fast(true).on_waiting(|_| panic!("nobody waits")).build().unwrap();
-    let mut watch = client.kv().watch("a").from_snapshot();
+    let mut watch = client.kv().watch("a").start_with_snapshot();
     let (called, watched) = tokio::join!(client.version(), watch.next());
     for error in [called.unwrap_err(), watched.unwrap().unwrap_err()] {
         assert!(

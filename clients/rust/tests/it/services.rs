@@ -1,10 +1,9 @@
-//! Tests services: registering again after a loss, permanent endings, picks, and tracking instances from a watch.
+//! Tests services: registering again after a loss, permanent endings, and picks.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coracle_client::api::{self, WatchFrame};
-use coracle_client::{Coracle, Instance, InstanceCache, RegistrationEnd, RegistrationState, Update};
+use coracle_client::{Coracle, Instance, RegistrationEnd, RegistrationState, api};
 use coracle_test_support::wait;
 use futures::StreamExt;
 
@@ -167,8 +166,8 @@ async fn pick_options_become_query_parameters() {
     })
     .await;
     let service = client(&server).service("web");
-    assert_eq!(service.pick().await.unwrap().authority(), "10.0.0.7:80");
-    service.pick().sticky("a b").zone("east").exclude("x").exclude("y").several(2).await.unwrap();
+    assert_eq!(service.pick().one().await.unwrap().authority(), "10.0.0.7:80");
+    service.pick().sticky("a b").zone("east").exclude("x").exclude("y").up_to(2).await.unwrap();
     assert_eq!(
         server.lines(),
         [
@@ -176,41 +175,4 @@ async fn pick_options_become_query_parameters() {
             "GET /v1/services/web/pick?strategy=sticky&key=a%20b&zone=east&exclude=x&exclude=y&n=2"
         ]
     );
-}
-
-#[test]
-fn watch_updates_accumulate_into_the_instance_list() {
-    let mut seen = InstanceCache::default();
-    let mut take = |json: &str| {
-        let frame: WatchFrame<api::Instance> = serde_json::from_str(json).unwrap();
-        let update = match frame {
-            WatchFrame::Snapshot { revision, items, more } => {
-                Update::Snapshot { revision, items, first: revision == 1, more }
-            }
-            WatchFrame::Change { revision, time, events } => Update::Change { revision, time, events },
-            other => panic!("{other:?}"),
-        };
-        let changed = seen.update(&update).unwrap();
-        (changed, seen.instances().map(|instance| instance.id.as_str()).collect::<String>())
-    };
-    let at = |id: &str| instance(1).replace(r#""id":"a""#, &format!(r#""id":"{id}""#));
-    let event = |id: &str, value: Option<String>| {
-        let value = value.map_or_default(|v| format!(r#","value":{v},"content_type":"application/json""#));
-        format!(
-            r#"{{"type":"change","revision":3,"time":"2026-11-22T05:40:11Z","events":[{{"family":"services","op":"x","name":"web","item":"{id}"{value}}}]}}"#
-        )
-    };
-    let snapshot = |revision: u64, items: &[&str], more: bool| {
-        let items = items.iter().map(|id| at(id)).collect::<Vec<_>>().join(",");
-        format!(r#"{{"type":"snapshot","revision":{revision},"items":[{items}],"more":{more}}}"#)
-    };
-    // Nothing is visible until the snapshot is complete.
-    assert_eq!(take(&snapshot(1, &["a"], true)), (false, String::new()));
-    assert_eq!(take(&snapshot(2, &["b"], false)), (true, "ab".into()));
-    assert_eq!(take(&event("c", Some(at("c")))), (true, "abc".into()));
-    assert_eq!(take(&event("c", Some(at("c")))), (false, "abc".into()));
-    assert_eq!(take(&event("a", None)), (true, "bc".into()));
-    assert_eq!(take(&event("a", None)), (false, "bc".into()));
-    // A new snapshot replaces all instances.
-    assert_eq!(take(&snapshot(1, &["d"], false)), (true, "d".into()));
 }

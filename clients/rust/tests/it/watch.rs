@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coracle_client::api::{ByeReason, Entry, ErrorCode};
-use coracle_client::{ChangesUpdate, Coracle, Error, Update, Watch, WatchUpdate};
+use coracle_client::{ChangesUpdate, Coracle, Error, WatchUpdate, Watcher};
 use futures::StreamExt;
 
 use crate::fake::{Fake, Reply, Request, Then};
@@ -34,22 +34,22 @@ fn in_turn(replies: Vec<Reply>) -> impl FnMut(&Request) -> Reply + Send + 'stati
 }
 
 /// Summarizes the next updates as strings such as `change 3` or `synced 2`. A reconnect is a single word.
-async fn told(watch: &mut Watch<Entry>, count: usize) -> Vec<String> {
+async fn told(watch: &mut Watcher<Entry>, count: usize) -> Vec<String> {
     let mut received = Vec::new();
     while received.len() < count {
         let update = tokio::time::timeout(Duration::from_secs(5), watch.next()).await.expect("silence");
         received.push(match update.expect("the watch ended").expect("the watch failed") {
-            Update::Snapshot { revision, items, first, more } => {
+            WatchUpdate::Snapshot { revision, items, first, more, .. } => {
                 let keys: Vec<_> = items.iter().map(|entry| entry.key.as_str().unwrap().to_owned()).collect();
                 format!("snapshot {revision} {} first={first} more={more}", keys.join(","))
             }
-            Update::Synced { revision } => format!("synced {revision}"),
-            Update::Change { revision, .. } => format!("change {revision}"),
-            Update::Progress { revision } => format!("progress {revision}"),
-            Update::Gap { from, to } => format!("gap {from}..{to}"),
-            Update::Lagged { revision } => format!("lagged {revision}"),
-            Update::Bye { reason: ByeReason::Shutdown } => "bye".to_owned(),
-            Update::Reconnecting { .. } => "reconnecting".to_owned(),
+            WatchUpdate::Synced { revision, .. } => format!("synced {revision}"),
+            WatchUpdate::Change { revision, .. } => format!("change {revision}"),
+            WatchUpdate::Progress { revision, .. } => format!("progress {revision}"),
+            WatchUpdate::Gap { from, to, .. } => format!("gap {from}..{to}"),
+            WatchUpdate::Lagged { revision, .. } => format!("lagged {revision}"),
+            WatchUpdate::Bye { reason: ByeReason::Shutdown, .. } => "bye".to_owned(),
+            WatchUpdate::Reconnecting { .. } => "reconnecting".to_owned(),
             other => panic!("{other:?}"),
         });
     }
@@ -66,7 +66,7 @@ async fn disconnect_within_a_frame_loses_no_event() {
         stream(&[&three, &four], Then::Silence),
     ]))
     .await;
-    let mut watch = client(&[&server.url]).kv().watch_prefix("a/").from_now();
+    let mut watch = client(&[&server.url]).kv().watch_prefix("a/").start_now();
     // Revision 3 comes twice from the server and once from the watch.
     assert_eq!(told(&mut watch, 4).await, ["synced 2", "change 3", "reconnecting", "change 4"]);
     assert_eq!(
@@ -85,7 +85,7 @@ async fn frames_may_come_in_any_pieces() {
     let pieces: Vec<String> =
         text.as_bytes().chunks(7).map(|c| String::from_utf8(c.to_vec()).unwrap()).collect();
     let server = Fake::start(in_turn(vec![Reply::Stream { chunks: pieces, then: Then::Silence }])).await;
-    let mut watch = client(&[&server.url]).kv().watch("a").after(2);
+    let mut watch = client(&[&server.url]).kv().watch("a").start_after(2);
     assert_eq!(told(&mut watch, 2).await, ["change 3", "change 4"]);
 }
 
@@ -98,7 +98,7 @@ async fn silent_stream_is_reconnected() {
         Fake::start(in_turn(vec![stream(&["{\"type\":\"progress\",\"revision\":9}\n"], Then::Silence)]))
             .await;
     let kv = client(&[&server.url, &other.url]).kv();
-    let mut watch = kv.watch("a").heartbeat(Duration::from_millis(400)).after(2);
+    let mut watch = kv.watch("a").heartbeat(Duration::from_millis(400)).start_after(2);
     assert_eq!(told(&mut watch, 4).await, ["change 3", "synced 3", "reconnecting", "progress 9"]);
     assert_eq!(other.lines(), ["GET /v1/kv/a?watch=true&heartbeat=400ms&after=3"]);
 }
@@ -118,7 +118,7 @@ async fn interrupted_snapshot_is_restarted() {
         stream(&[&change(6)], Then::Silence),
     ]))
     .await;
-    let mut watch = client(&[&server.url]).kv().watch_prefix("").from_snapshot();
+    let mut watch = client(&[&server.url]).kv().watch_prefix("").start_with_snapshot();
     assert_eq!(
         told(&mut watch, 7).await,
         [
@@ -151,7 +151,7 @@ async fn watch_reports_gap_lagged_and_bye_and_continues() {
         stream(&[&change(46)], Then::Silence),
     ]))
     .await;
-    let mut watch = client(&[&server.url]).kv().watch_prefix("").after(2);
+    let mut watch = client(&[&server.url]).kv().watch_prefix("").start_after(2);
     assert_eq!(
         told(&mut watch, 5).await,
         ["gap 2..40", "snapshot 44  first=true more=false", "lagged 44", "bye", "change 46"]
@@ -163,7 +163,7 @@ async fn watch_reports_gap_lagged_and_bye_and_continues() {
 #[tokio::test]
 async fn rejection_ends_the_watch_but_a_transient_error_does_not() {
     let server = Fake::start(|_| Reply::problem(ErrorCode::Compacted)).await;
-    let mut watch = client(&[&server.url]).kv().watch("a").error_on_gap().after(2);
+    let mut watch = client(&[&server.url]).kv().watch("a").error_on_gap().start_after(2);
     let error = watch.next().await.unwrap().unwrap_err();
     assert_eq!(error.error_code(), Some(ErrorCode::Compacted));
     assert!(watch.next().await.is_none());
@@ -179,17 +179,17 @@ async fn rejection_ends_the_watch_but_a_transient_error_does_not() {
         }
     })
     .await;
-    let mut watch = client(&[&server.url]).kv().watch("a").after(2);
+    let mut watch = client(&[&server.url]).kv().watch("a").start_after(2);
     assert_eq!(told(&mut watch, 2).await, ["reconnecting", "change 3"]);
 }
 
 #[tokio::test]
 async fn watch_that_never_connects_fails_as_unreachable() {
     let dead = crate::fake::nobody();
-    let mut watch = client(&[&dead]).kv().watch("a").from_now();
+    let mut watch = client(&[&dead]).kv().watch("a").start_now();
     loop {
         match watch.next().await.unwrap() {
-            Ok(Update::Reconnecting { .. }) => {}
+            Ok(WatchUpdate::Reconnecting { .. }) => {}
             Err(Error::Unreachable { .. }) => break,
             other => panic!("{other:?}"),
         }

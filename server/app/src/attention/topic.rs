@@ -123,7 +123,7 @@ fn fills_quota(rules: &Rules, view: View<'_>, subject: Subject<'_>) -> Option<At
     let lower_limits = rules.fills_quota(subject, bytes, "Lower its retention limits")?;
 
     let Some(name) = topic::awaiting_subscription(view, subject.name) else {
-        return Some(lower_limits).filter(|_| !topic::gives_way(view, subject.name));
+        return (!topic::gives_way(view, subject.name)).then_some(lower_limits);
     };
     let remedy = format!(
         "Its messages are waiting for the subscription {} of {}. Consume or delete that subscription, or limit the topic",

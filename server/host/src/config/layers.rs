@@ -66,15 +66,11 @@ impl Layers {
 
         for (name, text) in variables.into_iter().filter(|(name, _)| name != FILE_VARIABLE) {
             let name = name.to_string_lossy().into_owned();
-            match SETTINGS.iter().position(|setting| setting.variable() == name) {
-                Some(index) => {
-                    layers.given[index] = RawSetting { text, origin: SettingOrigin::Environment(name) }
-                }
-                None => {
-                    let warning = suggestions::variable(&name, &text);
-                    layers.misspellings.extend(warning.clone().filter(|_| suggestions::is_near_miss(&name)));
-                    layers.warnings.extend(warning);
-                }
+            if let Some(index) = SETTINGS.iter().position(|setting| setting.variable() == name) {
+                layers.given[index] = RawSetting { text, origin: SettingOrigin::Environment(name) };
+            } else if let Some(warning) = suggestions::variable(&name, &text) {
+                layers.misspellings.extend(suggestions::is_near_miss(&name).then(|| warning.clone()));
+                layers.warnings.push(warning);
             }
         }
 

@@ -2,7 +2,7 @@
 //!
 //! They are never inlined, because hundreds of calls would then take long to compile.
 
-use coracle_api::{ErrorCode, Frame};
+use coracle_api::{ErrorCode, WatchFrame};
 use coracle_app::auth::audit::Audit;
 use coracle_store::FeatureRule;
 use schemars::JsonSchema;
@@ -168,7 +168,7 @@ impl Endpoint {
     /// Documents a watch whose snapshots have items of type `I`.
     #[inline(never)]
     pub fn watches<I: JsonSchema>(self: Box<Self>) -> Box<Self> {
-        self.streams::<Frame<I>>("watch=true").problems(&[ErrorCode::Compacted])
+        self.streams::<WatchFrame<I>>("watch=true").problems(&[ErrorCode::Compacted])
     }
 
     /// Adds the error codes that do not follow from the parameters and the body.

@@ -43,9 +43,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
     };
 
     let config = Config { visibility: Millis(1_000), max_deliveries: 0, ..Config::default() };
-    let configure = async move |app, caller| {
-        app::configure(&app, caller, NAME, config.clone(), flow, true).await.map(drop)
-    };
+    let configure =
+        async move |app, caller| app::configure(&app, caller, NAME, config.clone(), flow).await.map(drop);
     if !call_once_supported(&load_context, NAME, format!("{flow:?}"), configure).await {
         return Ok(());
     }

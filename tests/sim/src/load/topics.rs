@@ -40,6 +40,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
             } else {
                 Overflow::DropOldest
             },
+            ..Retention::default()
         };
         let what = format!("{topic} {retention:?}");
         let request =

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use coracle_raft::restore::{RestoreOptions, RestoreSource, restore_cluster};
 use coracle_raft::runtime::files::sim::DataLoss;
 use coracle_recipes::Recipes;
-use coracle_store::{FeatureLevel, Millis, Store};
+use coracle_store::{FeatureLevel, Millis, Store, Timestamp, View};
 use tokio::time::sleep;
 
 use super::ledger::Rule;
@@ -52,7 +52,7 @@ pub async fn restart(scene: &Scene) {
 
 /// Keeps all machines off for longer than any default limit of a topic or queue has ever been.
 pub async fn pause_for_weeks(scene: &Scene) {
-    let now = async || scene.read("read the log time", |view| view.now()).await;
+    let now = async || scene.read("read the log time", log_time).await;
     let end = now().await.after(OUTAGE);
     for machine in scene.cluster.machines() {
         machine.hold_down();
@@ -110,6 +110,10 @@ pub async fn restore(scene: &Scene) {
     machine.allow_start();
     recover(scene).await;
     Rule::Script.require(epoch() > old_epoch, || "the restored cluster has no new epoch".into());
+}
+
+fn log_time(view: View<'_>) -> Timestamp {
+    view.now()
 }
 
 async fn recover(scene: &Scene) {

@@ -123,7 +123,7 @@ fn batch_is_requeued_if_client_disconnects_before_response() {
                     ..BarrierQueueConfig::default()
                 };
                 let config = Config { kind: Kind::Barrier, barrier: Some(barrier), ..Config::default() };
-                queue::configure(&app, ann(&app), &name, config, FlowChange::default(), false).await?;
+                queue::configure(&app, ann(&app), &name, config, FlowChange::default()).await?;
                 let messages = vec![message(b"part"[..].into())];
                 queue::send(
                     &app,

@@ -67,3 +67,49 @@ impl InstanceCache {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn instance(id: &str) -> InstanceInfo {
+        let mut instance = InstanceInfo::default();
+        instance.id = id.into();
+        instance
+    }
+
+    fn snapshot(id: &str, first: bool, more: bool) -> WatchUpdate<InstanceInfo> {
+        WatchUpdate::Snapshot { revision: 1, items: vec![instance(id)], first, more }
+    }
+
+    fn change(id: &str, exists: bool) -> WatchUpdate<InstanceInfo> {
+        let mut event = json!({"family": "services", "op": "x", "name": "web", "item": id});
+        if exists {
+            event["value"] = json!(instance(id));
+            event["content_type"] = json!("application/json");
+        }
+        let events = vec![serde_json::from_str(&event.to_string()).unwrap()];
+        WatchUpdate::Change { revision: 3, time: "2026-11-22T05:40:11Z".parse().unwrap(), events }
+    }
+
+    #[test]
+    fn watch_updates_accumulate_into_the_instance_list() {
+        let mut cache = InstanceCache::default();
+        for (update, is_changed, ids) in [
+            // Nothing is visible until the snapshot is complete.
+            (snapshot("a", true, true), false, ""),
+            (snapshot("b", false, false), true, "ab"),
+            (change("c", true), true, "abc"),
+            (change("c", true), false, "abc"),
+            (change("a", false), true, "bc"),
+            (change("a", false), false, "bc"),
+            // A new snapshot replaces all instances.
+            (snapshot("d", true, false), true, "d"),
+        ] {
+            assert_eq!(cache.apply(&update).unwrap(), is_changed, "{update:?}");
+            assert_eq!(cache.instances().map(|it| it.id.as_str()).collect::<String>(), ids);
+        }
+    }
+}

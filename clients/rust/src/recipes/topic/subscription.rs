@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::Topic;
 use crate::call::ApiCall;
 use crate::escape::escape;
-use crate::recipes::receive::{DeliveryBatch, DeliverySource, Receive};
+use crate::recipes::receive::{DeliverySource, Receive};
 use crate::{Error, Nack};
 
 /// A handle to a durable subscription of a topic or pattern. All requests can fail with an [`Error`].
@@ -135,20 +135,6 @@ impl Receive<Subscription> {
             acks: Vec::new(),
             gap: watch::Sender::new(None),
         }
-    }
-}
-
-impl DeliveryBatch for TopicBatch {
-    fn ends_wait(&self) -> bool {
-        !self.items.is_empty() || self.gap.is_some()
-    }
-
-    fn receipts(&self) -> Vec<String> {
-        self.items.iter().map(|delivery| delivery.receipt.clone()).collect()
-    }
-
-    fn retain_renewed(&mut self, is_renewed: impl Fn(&str) -> bool) {
-        self.items.retain(|delivery| is_renewed(&delivery.receipt));
     }
 }
 

@@ -99,7 +99,7 @@ impl History {
     fn run(&mut self, step: Step) {
         match step {
             Step::Publish { topic, key, count, bytes } => {
-                (0..count).for_each(|_| self.publish(TOPICS[topic], KEYS[key], bytes))
+                (0..count).for_each(|_| self.publish(TOPICS[topic], KEYS[key], bytes));
             }
             Step::Work { reader, max, how } => self.work(reader, max, how.as_ref()),
             Step::Take { queue, max, is_done } => self.take(queue, max, is_done),
@@ -177,7 +177,9 @@ proptest! {
     #[test]
     fn nothing_is_lost_and_the_state_is_bounded(steps in vec(step(), 1..60)) {
         let mut history = History::new(FeatureLevel::NEWEST);
-        steps.into_iter().for_each(|step| history.run(step));
+        for step in steps {
+            history.run(step);
+        }
         prop_assert_eq!(history.drain(), 0);
 
         let driver = &mut history.driver;

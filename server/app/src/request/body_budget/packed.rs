@@ -31,13 +31,6 @@ impl Packed {
         self.bytes.len() == self.length
     }
 
-    /// The body for the edited `bytes` of another packed body.
-    #[must_use]
-    pub fn edited(bytes: Bytes) -> Self {
-        let length = bytes.len() + (ESCAPE_BYTES - 1) * bytes.iter().filter(|byte| is_packed(**byte)).count();
-        Self { bytes: if bytes.len() <= SMALL { unpack(&bytes) } else { bytes }, length }
-    }
-
     /// The whole JSON, at its full size.
     #[must_use]
     pub fn unpack(&self) -> Bytes {

@@ -17,7 +17,7 @@ async fn older_clients_read_and_rewrite_a_role_without_losing_its_write_rate() {
     assert_eq!(role["write_rate"], 2048);
     let coracle_api::auth::RoleInfo { allow, mut limits, .. } = serde_json::from_value(role).unwrap();
     limits.sessions = Some(3);
-    let config = serde_json::to_string(&coracle_api::auth::RoleConfig { allow, limits }).unwrap();
+    let config = serde_json::json!({ "allow": allow, "limits": limits }).to_string();
     let role = admin.expect_ok("PUT /v1/auth/roles/r", &config).await;
     assert_eq!((&role["write_rate"], &role["limits"]), (&json!(2048), &json!({ "sessions": 3 })));
     assert_eq!(set_role(&admin, json!(0)).await.get("write_rate"), None);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use coracle_api::{Entry, Frame};
+use coracle_api::{Entry, WatchFrame};
 use serde_json::{Value, json};
 
 use crate::openapi::{DOCUMENT, operations};
@@ -225,9 +225,10 @@ async fn streams_escape_unicode_line_separators() {
             assert!(!line.contains(SEPARATORS), "{path}");
             assert!(line.contains(r"\u0085\u2028\u2029"), "{path}");
             let received =
-                match serde_json::from_str::<Frame<Entry>>(&line).ok().filter(|_| path.starts_with(key)) {
-                    Some(Frame::Snapshot { mut items, .. }) => items.remove(0).value,
-                    Some(Frame::Change { mut events, .. }) => events.remove(0).value,
+                match serde_json::from_str::<WatchFrame<Entry>>(&line).ok().filter(|_| path.starts_with(key))
+                {
+                    Some(WatchFrame::Snapshot { mut items, .. }) => items.remove(0).value,
+                    Some(WatchFrame::Change { mut events, .. }) => events.remove(0).value,
                     _ => continue,
                 };
             assert_eq!(received.unwrap().bytes, value.as_bytes(), "{path}");

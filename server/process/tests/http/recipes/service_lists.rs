@@ -1,7 +1,7 @@
 //! Tests that the readers of a large service share one encoded list, and that it is never out of date.
 
 use coracle_app::App;
-use coracle_app::request::body_budget::Packed;
+use coracle_app::request::body_budget::{Packed, Packer};
 use coracle_app::resources::service::{ListEncoder, MatchingInstances};
 use coracle_recipes::service::Filter;
 use coracle_server::Config;
@@ -33,7 +33,9 @@ struct Count;
 
 impl ListEncoder for Count {
     fn encode(self, instances: &MatchingInstances, _: Revision) -> Packed {
-        Packed::edited(instances.items().count().to_string().into())
+        let mut packer = Packer::with_capacity(0);
+        packer.buffer().extend(instances.items().count().to_string().bytes());
+        packer.finish()
     }
 
     fn restamp(&self, list: &Packed, _: Revision) -> Packed {

@@ -39,7 +39,7 @@ impl Queue {
         let queue = Self { name, kind: config.kind, single_active: config.single_active };
         let what = format!("{config:?}");
         let request = async move |app, caller| {
-            app::configure(&app, caller, name, config.clone(), FlowChange::default(), false).await.map(drop)
+            app::configure(&app, caller, name, config.clone(), FlowChange::default()).await.map(drop)
         };
         call_until_success(&load_context.client("owner"), name, what, request).await;
         queue

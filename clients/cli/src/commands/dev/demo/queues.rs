@@ -112,8 +112,7 @@ impl Workload {
         let queue = client.queue(self.queue);
         let min = Duration::from_secs(20).into();
         let max = Duration::from_mins(5).into();
-        let mut config = QueueSpec::default();
-        config.retry = Some(QueueBackoff { min, max, factor: 2 });
+        let config = QueueSpec { retry: Some(QueueBackoff { min, max, factor: 2 }), ..QueueSpec::default() };
         retry(self.queue, async || queue.set_config(&config).await.map(drop)).await;
 
         let mut sent = 0;
@@ -169,9 +168,7 @@ async fn collect_reports(client: &Coracle) {
         delivery: Delivery::Batch,
         ..Barrier::default()
     };
-    let mut config = QueueSpec::default();
-    config.kind = QueueKind::Barrier;
-    config.barrier = Some(barrier);
+    let config = QueueSpec { kind: QueueKind::Barrier, barrier: Some(barrier), ..QueueSpec::default() };
     retry("reporter", async || queue.set_config(&config).await.map(drop)).await;
 
     repeat("reporter", Duration::from_secs(1), async || {

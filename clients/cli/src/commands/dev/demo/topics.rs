@@ -95,7 +95,7 @@ async fn consume(topic: &Topic, name: &str, lag: u64) -> Result<(), Error> {
         let mut max = BATCH;
         if lag > 0 {
             tokio::time::sleep(Duration::from_secs(5)).await;
-            max = if subscription.show().await?.lag > lag { 10 } else { 1 };
+            max = if subscription.info().await?.lag > lag { 10 } else { 1 };
         }
         let deliveries = subscription.receive().max(max).wait(Duration::from_secs(20)).batch().await?.items;
         if !deliveries.is_empty() {
