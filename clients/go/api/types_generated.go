@@ -2229,8 +2229,7 @@ type Picked struct {
 	Items []Instance `json:"items"`
 	// The revision at which the request was applied or read.
 	Revision int64 `json:"revision"`
-	// A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen, or if
-	// zone or exclude looks mistaken.
+	// A human-readable warning, present if zone or exclude looks mistaken.
 	Warning string `json:"warning,omitzero"`
 }
 

@@ -326,7 +326,9 @@ async fn prepare_data_dir(config: &mut Config) -> Result<DataDirState, RunError>
 
     let data_dir = DataDirState::inspect(config);
     // Without a setting such as `join`, the node would bootstrap a second cluster, or an open one.
-    if let (DataDirState::New, Some(misspelling)) = (&data_dir, config.misspellings.first()) {
+    if matches!(data_dir, DataDirState::New)
+        && let Some(misspelling) = config.misspellings.first()
+    {
         return Err(RunError::MisspelledVariable(misspelling.clone()));
     }
 

@@ -30,6 +30,8 @@ pub struct Ledger {
     pub entries: Vec<Entry>,
     /// The latest membership.
     pub membership: Membership,
+    /// The true time that has passed without being simulated, while all machines were off.
+    pub skipped: Time,
     /// See [`Self::allow_early_compaction`].
     may_compact_early: bool,
     is_abandoned: bool,
@@ -128,8 +130,8 @@ impl Ledger {
             "",
             "{node} applies entry {index}, but no node has applied the previous entry"
         );
-        let ahead =
-            Time::from_millis(store.now().0.saturating_sub(START_TIME.0)).saturating_sub(trace::now());
+        let ahead = Time::from_millis(store.now().0.saturating_sub(START_TIME.0))
+            .saturating_sub(trace::now() + self.skipped);
         ensure!(ahead < AHEAD, "T1", "", "log time is {ahead:?} ahead of the true time at entry {index}");
 
         let mut command = None;

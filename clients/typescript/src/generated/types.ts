@@ -1842,10 +1842,7 @@ export interface Picked {
   items: Instance[];
   /** The revision at which the request was applied or read. */
   revision: number;
-  /**
-   * A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen, or if
-   * `zone` or `exclude` looks mistaken.
-   */
+  /** A human-readable warning, present if `zone` or `exclude` looks mistaken. */
   warning?: string;
 }
 

@@ -208,3 +208,18 @@ async fn responses_and_metrics_identify_the_cluster_and_a_request_can_require_it
         assert_eq!(server.state() != before, status == 200, "{sent}");
     }
 }
+
+#[tokio::test]
+async fn a_misspelled_variable_prevents_only_the_first_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut misspelled = config(directory.path());
+    let variables = [("CORACLE_JION".into(), "http://127.0.0.1:1".into())];
+    misspelled.misspellings = Config::load([], variables, None).unwrap().misspellings;
+
+    let error = refused(misspelled.clone()).await;
+    assert!(error.contains("CORACLE_JOIN"), "{error}");
+    assert!(!misspelled.data.exists());
+
+    Server::start(config(directory.path())).await.unwrap().stop().await;
+    Server::start(misspelled).await.unwrap().stop().await;
+}

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use coracle_raft::restore::{RestoreOptions, RestoreSource, restore_cluster};
 use coracle_raft::runtime::files::sim::DataLoss;
@@ -54,6 +55,7 @@ pub async fn restart(scene: &Scene) {
 pub async fn pause_for_weeks(scene: &Scene) {
     let now = async || scene.read("read the log time", log_time).await;
     let end = now().await.after(OUTAGE);
+    scene.cluster.world.ledger.borrow_mut().skipped += Duration::from_millis(OUTAGE.0);
     for machine in scene.cluster.machines() {
         machine.hold_down();
         machine.host.clock_ahead.update(|ahead| ahead.saturating_add_unsigned(OUTAGE.0));

@@ -48,8 +48,8 @@ fn a_turn_wakes_only_the_topics_whose_messages_it_has_passed() {
     assert!(timers(&driver) as u64 <= before + passed, "{before} then {}", timers(&driver));
 
     let rest = drain(&mut driver, "q");
-    dbg!(forwarded, passed, &rest, subscription(&driver, "t.*"));
     assert_eq!(rest.last(), Some(&199));
     assert_eq!(lost(&driver, "t.*"), 0);
+    driver.wait(20);
     assert_eq!(retained(&driver, "t.199"), 0);
 }

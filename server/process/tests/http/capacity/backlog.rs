@@ -90,7 +90,7 @@ async fn coordination_and_remedies_work_and_the_summary_names_the_backlog() {
             ("POST", "/v1/rates/a/take?rate=1/1h", ""),
             ("PUT", "/v1/schedules/a", r#"{"cron":"0 0 29 2 *"}"#),
             ("POST", "/v1/schedules/a/trigger", ""),
-            ("PUT", "/v1/topics/jobs/subscriptions/a", "{}"),
+            ("PUT", "/v1/topics/jobs/subscriptions/a", r#"{"from":"first"}"#),
             ("POST", "/v3/lease/grant", r#"{"ID":7,"TTL":3600}"#),
             ("POST", "/v3/kv/put", r#"{"key":"YQ==","lease":7}"#),
             ("PUT", object, limit),

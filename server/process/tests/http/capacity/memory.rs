@@ -239,3 +239,22 @@ async fn a_node_with_too_little_memory_for_the_quota_reports_it() {
     server.expect(200, "POST", "/v1/settings", json!({"quota_bytes": 32 * 1024 * MIB}).to_string()).await;
     assert_eq!(reports().await, (true, true));
 }
+
+#[tokio::test]
+async fn each_of_several_combined_sends_counts_as_a_request() {
+    let server = start(|config| {
+        without_spare_memory(config);
+        config.budget.clients.uploads = 512 * KIB;
+    })
+    .await;
+    // The only upload always fits, so another one must be in progress.
+    let mut slow = Client::connect(server.address).await;
+    let upload = request("PUT", "/v1/kv/large", &[], &vec![b'x'; 100 * KIB]);
+    slow.send(&upload[..upload.len() - 1]).await;
+    wait::until("the upload counts", async || used(&server, "uploads").await > 0).await;
+
+    for (count, status) in [(10, 200), (100, 503)] {
+        let body = json!({ "sends": vec![json!({ "base64": "eA==" }); count] });
+        server.expect(status, "POST", "/v1/queues/q/combined", body.to_string()).await;
+    }
+}

@@ -94,11 +94,12 @@ async fn a_broadcast_has_all_items_or_fails() {
 }
 
 #[tokio::test]
-async fn a_raw_batch_warns_that_it_lacks_the_items() {
+async fn a_raw_batch_has_its_items() {
     let server = start(|_| {}).await;
     release(&server, "q", "batch", (2, 4)).await;
     let raw = server.expect(200, "POST", "/v1/queues/q/receive?format=raw", "").await;
-    assert!(raw.header("coracle-warning").is_some_and(|warning| warning.contains("items")));
+    assert_eq!(raw.json()["items"].as_array().unwrap().len(), 2);
+    assert!(raw.header("coracle-receipt").is_some());
     server.stop().await;
 }
 

@@ -10,7 +10,7 @@ fn objects() -> [(&'static str, [(&'static str, Value); 2]); 5] {
         ("/v1/queues/q", [("retention", json!("1h")), ("max_deliveries", json!(3))]),
         ("/v1/topics/t", [("max_per_key", json!(1)), ("max_bytes", json!(5000))]),
         ("/v1/topics/t/subscriptions/s", [("filter", json!("eu.*")), ("max_deliveries", json!(3))]),
-        ("/v1/services/web", [("protect", json!(0.75)), ("strategy", json!("least"))]),
+        ("/v1/services/web", [("protect", json!(0.75)), ("strategy", json!("random"))]),
         ("/v1/locks/l", [("min_hold", json!("1s")), ("lock_delay", json!("2s"))]),
     ]
 }

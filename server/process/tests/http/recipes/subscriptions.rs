@@ -121,3 +121,27 @@ async fn a_waiting_receiver_keeps_its_cursor_ahead_of_retention() {
     server.expect(201, "POST", "/v1/topics/t/messages?key=ann", "hello").await;
     assert_eq!(received.await.unwrap()["items"][0]["value"], "hello");
 }
+
+/// Otherwise a frozen exclusive consumer would delay the takeover by another TTL.
+#[tokio::test]
+async fn a_late_delivery_does_not_renew_the_session_of_a_detached_receive() {
+    let server = start(|_| {}).await;
+    let jobs = "/v1/topics/jobs/subscriptions/w";
+    server.expect(201, "PUT", jobs, r#"{"mode":"exclusive"}"#).await;
+    let session = server.expect(201, "POST", "/v1/sessions?ttl=1h", "").await.json()["id"].take();
+    let receive = format!("{jobs}/receive?session={}&detach=true&wait=1m", session.as_str().unwrap());
+
+    let silence = std::time::Duration::from_secs(3);
+    let publish = async {
+        wait::until("the receive waits", async || {
+            server.expect(200, "GET", jobs, "").await.json()["consumer"] == session
+        })
+        .await;
+        tokio::time::sleep(silence).await;
+        server.expect(201, "POST", "/v1/topics/jobs/messages", "x").await
+    };
+    let (received, _) = tokio::join!(server.expect(200, "POST", &receive, ""), publish);
+
+    let valid_for: coracle_api::Span = serde_json::from_value(received.json()["valid_for"].take()).unwrap();
+    assert!(valid_for.as_duration() + silence / 2 < std::time::Duration::from_hours(1), "{valid_for}");
+}

@@ -41,6 +41,9 @@ async fn no_write_succeeds_with_a_false_condition() {
         let responses = send_all(&server, condition).await;
         assert!(responses.len() > 80, "{}", responses.len());
 
+        // Without a login, a logout has nothing to change.
+        let responses: Vec<_> =
+            responses.iter().filter(|(route, _)| route != "POST /v1/auth/logout").collect();
         let succeeded: Vec<_> =
             responses.iter().filter(|(_, it)| it.status < 400).map(|(route, _)| route).collect();
         assert!(succeeded.is_empty(), "{condition:?}: {succeeded:?}");
@@ -58,7 +61,11 @@ async fn if_none_match_overwrites_nothing() {
         client.send(&request(method, target, &[("If-None-Match", "*")], body.as_bytes())).await;
         let head = client.head().await.unwrap();
         let response = client.read_body(head, false).await;
-        assert_eq!((response.status, &response.json()["name"]), (400, &json!("if-none-match")), "{target}");
+        assert_eq!(
+            (response.status, &response.json()["errors"][0]["name"]),
+            (400, &json!("if-none-match")),
+            "{target}"
+        );
     }
 }
 

@@ -25,11 +25,11 @@ async fn empty_input_removes_nothing() {
             let answer = client.put(path, body.as_bytes()).await;
             assert!(answer.status < 300, "{path} {}", answer.text());
         }
-        let revision = server.node().read(coracle_store::Store::revision);
+        let before = client.put(path, b"{}").await.json();
         for (body, status) in [("", 200), ("\u{feff}\r\n", 400), ("{}", 200)] {
             assert_eq!(client.put(path, body.as_bytes()).await.status, status, "{path} {body:?}");
         }
-        assert_eq!(server.node().read(coracle_store::Store::revision), revision, "{path}");
+        assert_eq!(client.put(path, b"{}").await.json(), before, "{path}");
     }
     assert_eq!(client.post("/v1/txn", b"").await.status, 400);
     assert_eq!(client.post("/v1/queues/q/receive?ack=", b"").await.status, 400);

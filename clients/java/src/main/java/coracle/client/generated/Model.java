@@ -5819,10 +5819,7 @@ public final class Model {
         /** The revision at which the request was applied or read. */
         public long revision() { return revision; }
 
-        /**
-         * A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen, or
-         * if <code>zone</code> or <code>exclude</code> looks mistaken.
-         */
+        /** A human-readable warning, present if <code>zone</code> or <code>exclude</code> looks mistaken. */
         public @Nullable String warning() { return warning; }
 
         @Override public Map<String, Object> toJson() {
