@@ -245,7 +245,7 @@ impl Auth {
         self.client.request_json(ApiCall::write(Method::DELETE, path("tokens", name))).await
     }
 
-    /// Creates or updates roles, users and tokens atomically. Servers before 0.1.5 fail with `route_not_found`.
+    /// Creates or updates roles, users and tokens atomically.
     pub async fn txn(&self, txn: &AuthTxn) -> Result<AuthTxnResult, Error> {
         let mut txn = txn.clone();
         let mut time = Duration::ZERO;

@@ -40,8 +40,6 @@ pub(crate) struct ApiCall {
     /// retried only after an attempt with an unknown effect, and its effect stays unknown, because that attempt can still
     /// succeed after its retry was rejected.
     pub(crate) has_fallback: bool,
-    /// A flag in the query that a cleanup omits if the server does not know it.
-    pub(crate) optional_flag: Option<&'static str>,
 }
 
 /// Omits the headers and body, which may contain secrets.
@@ -62,7 +60,6 @@ impl ApiCall {
             is_repeatable: false,
             has_large_response: false,
             has_fallback: false,
-            optional_flag: None,
         }
     }
 
@@ -119,18 +116,7 @@ impl ApiCall {
         if set { self.query(name, "true") } else { self }
     }
 
-    /// Sets a flag that older servers reject, and without which a cleanup is still worth sending.
-    pub(crate) fn optional_flag(self, name: &'static str) -> Self {
-        Self { optional_flag: Some(name), ..self.flag(name, true) }
-    }
-
-    /// Returns the call without its optional flag, if it has one. That flag must not be its first parameter.
-    pub(crate) fn without_optional_flag(&self) -> Option<Self> {
-        let path = self.path.replace(&format!("&{}=true", self.optional_flag?), "");
-        Some(Self { path, optional_flag: None, ..self.clone() })
-    }
-
-    /// Adds a comment for the versions that the write records. An empty one is omitted, so older servers accept it.
+    /// Adds a comment for the versions that the write records. An empty one is omitted.
     pub(crate) fn comment(self, comment: &str) -> Self {
         if comment.is_empty() { self } else { self.query("comment", comment) }
     }

@@ -69,7 +69,7 @@ impl ChangesBuilder {
         self
     }
 
-    /// Includes only these sessions. Servers before 0.1.6 ignore this.
+    /// Includes only these sessions.
     pub(crate) fn sessions(mut self, sessions: &[SessionId]) -> Self {
         let ids: Vec<_> = sessions.iter().map(ToString::to_string).collect();
         self.call = self.call.header("coracle-sessions", ids.join(","));

@@ -142,7 +142,7 @@ impl Coracle {
         self.transport.routes.endpoint(self.transport.routes.in_use())
     }
 
-    /// The cluster that this client uses. `None` before the first response, and with servers up to version 0.1.1.
+    /// The cluster that this client uses. `None` before the first response.
     #[must_use]
     pub fn cluster_identity(&self) -> Option<coracle_api::ClusterIdentity> {
         self.transport.affinity.chosen()

@@ -38,7 +38,7 @@ impl TestNode {
         let program = std::env::var_os("CORACLE_BIN").filter(|path| !path.is_empty());
         let program = program.unwrap_or_else(|| "coracle".into());
         let failed = |error: io::Error| {
-            let advice = "set CORACLE_BIN to the path of coracle 0.1.2 or later";
+            let advice = "set CORACLE_BIN to the path of coracle";
             let program = program.display();
             io::Error::new(
                 error.kind(),

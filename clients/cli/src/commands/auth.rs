@@ -175,7 +175,6 @@ pub async fn run(connection: &Connection, auth: AuthCommand) -> Result<(), Failu
         AuthCommand::Status => {
             let auth = connection.client()?.auth();
             let status = auth.status().await?;
-            // Older servers have no dry run.
             let is_brief =
                 status.closed || connection.output().format_or(OutputFormat::Json) == OutputFormat::Raw;
             if is_brief || !auth.dry_run().await.is_ok_and(|it| it.active) {

@@ -160,15 +160,7 @@ impl Coracle {
 
     /// Sends a call that releases something, which is allowed while the client is closing.
     pub(crate) async fn send_cleanup(&self, call: ApiCall) -> Result<ApiResponse, Error> {
-        let fallback = call.without_optional_flag();
-        match (self.send_before(Phase::Closed, call).await, fallback) {
-            (Err(error), Some(call))
-                if error.error_code() == Some(coracle_api::ErrorCode::UnknownParameter) =>
-            {
-                self.send_before(Phase::Closed, call).await
-            }
-            (result, _) => result,
-        }
+        self.send_before(Phase::Closed, call).await
     }
 
     /// Sends a call, and aborts it when the client reaches `phase`.

@@ -10,14 +10,12 @@ use std::time::Duration;
 
 use coracle_api::SessionId;
 use futures::stream::{self, BoxStream, StreamExt};
-use serde::de::IgnoredAny;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::KeepAliveState;
-use crate::call::ApiCall;
 use crate::transport::ROTATION_POLL;
-use crate::{ChangesUpdate, Coracle, Error, WatchBuilder, WatchUpdate};
+use crate::{ChangesUpdate, Coracle, Error};
 
 /// How long a caller waits for a loss before that causes any request, so that a short hold causes none.
 const JOIN_DELAY: Duration = Duration::from_millis(500);
@@ -184,28 +182,8 @@ async fn read_changes(client: Coracle, channel: Arc<LossChannel>, _reader: Arc<(
 type Reports = BoxStream<'static, Result<Report, Error>>;
 
 fn open(client: &Coracle, scope: &[SessionId], after: Option<u64>) -> Reports {
-    // The watch of one session is precise with servers before 0.1.6 too.
-    let &[id] = scope else {
-        let changes =
-            client.changes().families(&["sessions"]).sessions(scope).interval(INTERVAL).start(after);
-        return changes.filter_map(async |update| update.map(report_of_changes).transpose()).boxed();
-    };
-    let watch = WatchBuilder::<IgnoredAny>::new(client.clone(), ApiCall::get(format!("/v1/sessions/{id}")));
-    let report = move |update| match update {
-        WatchUpdate::Synced { revision } | WatchUpdate::Progress { revision } => {
-            Some(Report::unchanged(revision))
-        }
-        WatchUpdate::Change { revision, .. } => {
-            Some(Report { changed: vec![id], ..Report::unchanged(revision) })
-        }
-        WatchUpdate::Gap { .. } => Some(Report::gap()),
-        _ => None,
-    };
-    let updates = match after {
-        Some(revision) => watch.start_after(revision),
-        None => watch.start_now(),
-    };
-    updates.filter_map(move |update| std::future::ready(update.map(report).transpose())).boxed()
+    let changes = client.changes().families(&["sessions"]).sessions(scope).interval(INTERVAL).start(after);
+    changes.filter_map(async |update| update.map(report_of_changes).transpose()).boxed()
 }
 
 fn report_of_changes(update: ChangesUpdate) -> Option<Report> {
@@ -216,7 +194,6 @@ fn report_of_changes(update: ChangesUpdate) -> Option<Report> {
         ChangesUpdate::Changed { revision, changes } => Some(Report {
             revision,
             changed: changes.iter().flat_map(|it| &it.names).filter_map(|id| id.parse().ok()).collect(),
-            // Only a server before 0.1.6 reports `many`, for the sessions of all clients.
             may_be_incomplete: false,
         }),
         ChangesUpdate::Gap { .. } => Some(Report::gap()),

@@ -141,7 +141,7 @@ impl Barrier {
 
     /// Also withdraws a waiting participant, which may have just been admitted.
     fn failure_call(&self, id: &str, session: Option<SessionId>) -> ApiCall {
-        self.leave_call(id, session).optional_flag("failed")
+        self.leave_call(id, session).flag("failed", true)
     }
 
     fn leave_call(&self, id: &str, session: Option<SessionId>) -> ApiCall {

@@ -82,9 +82,9 @@ impl Queue {
                 .query("after", after.to_string())
                 .repeatable()
                 .large_response();
-            let mut received: ReceivedBatch =
+            let received: ReceivedBatch =
                 self.client.request_json(call.waiting(left().min(MAX_LONG_POLL))).await?;
-            generation::complete_broadcast(&self.delivery_source(), &mut received).await?;
+            generation::check_broadcast(&received)?;
             if received.generation.is_some() || left().is_zero() {
                 return Ok(received.generation.is_some().then_some(received));
             }
@@ -116,7 +116,7 @@ impl Queue {
         self.client.request_json(ApiCall::get(self.path(""))).await
     }
 
-    /// Returns the subscriptions that forward into the queue. A server before 0.1.7 responds with `route_not_found`.
+    /// Returns the subscriptions that forward into the queue.
     pub async fn sources(&self) -> Result<Sources, Error> {
         self.client.request_json(ApiCall::get(self.path("/sources"))).await
     }
@@ -378,14 +378,14 @@ impl IntoFuture for Receive<Queue> {
         Box::pin(async move {
             let Self { source: queue, options } = self;
             let source = queue.delivery_source();
-            let (mut received, since) = source.receive(&options, Vec::new(), |_: &ReceivedBatch| {}).await?;
-            generation::complete_broadcast(&source, &mut received).await?;
+            let (received, since) = source.receive(&options, Vec::new(), |_: &ReceivedBatch| {}).await?;
+            generation::check_broadcast(&received)?;
 
             let requeue = source.requeue(received.receipts());
             let job = |item| Job::new(queue.clone(), item, received.revision, options.visibility, since);
-            let mut jobs: Vec<Job> = received.items.into_iter().map(job).collect();
-            for job in &mut jobs {
-                generation::complete_batch(&source, job.message_mut()).await?;
+            let jobs: Vec<Job> = received.items.into_iter().map(job).collect();
+            for job in &jobs {
+                generation::check_batch(&source, job.message()).await?;
             }
 
             if let Some(requeue) = requeue {

@@ -48,7 +48,6 @@ fn obstacle(error: &Error) -> Option<&'static str> {
     let Error::Problem(problem) = error else { return None };
     let limit = problem.extra.get("limit").and_then(|it| it.as_str());
     match (problem.error_code(), limit) {
-        (ErrorCode::RouteNotFound, _) => Some("the node is older than 0.1.5"),
         (ErrorCode::TooLarge, Some("body_bytes" | "body_items")) => {
             Some("the changes do not fit into one request")
         }

@@ -192,7 +192,7 @@ impl RoleSetArgs {
     }
 
     fn apply_to(&self, before: RoleInfo) -> Result<RoleSpec, Failure> {
-        // The server keeps a write rate that is omitted. Older servers reject the field, so send it only if needed.
+        // The server keeps a write rate that is omitted.
         let removal = before.write_rate.map(|_| 0);
         let write_rate = self.write_rate.map_or(removal.filter(|_| self.reset), |rate| rate.0.or(removal));
         let before = if self.reset { RoleInfo::default() } else { before };

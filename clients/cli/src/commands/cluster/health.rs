@@ -38,7 +38,7 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
     let members = client.cluster().members().await?;
     let own = match client.cluster_identity() {
         Some(identity) => Some(identity),
-        None => identity(&client, client.cluster().info().await.ok().as_ref()),
+        None => client.cluster().info().await.ok().and_then(|_| client.cluster_identity()),
     };
 
     let advertised = members.iter().map(|member| member.client_url.trim_end_matches('/'));
@@ -141,13 +141,6 @@ impl HealthProbe {
     }
 }
 
-/// Servers up to version 0.1.1 identify their cluster only in their status.
-fn identity(client: &Coracle, status: Option<&ClusterInfo>) -> Option<ClusterIdentity> {
-    client.cluster_identity().or_else(|| {
-        Some(ClusterIdentity::new(u128::from_str_radix(&status?.cluster_id, 16).ok()?, status?.epoch, None))
-    })
-}
-
 async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>) -> HealthProbe {
     let start = Instant::now();
     let client = match connection.client_for_node(url, Duration::from_secs(3)) {
@@ -178,7 +171,7 @@ async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>)
     let milliseconds = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
 
     let status = client.cluster().info().await.map_err(|error| error.to_string());
-    let other_cluster = identity(&client, status.as_ref().ok());
+    let other_cluster = client.cluster_identity();
     let other_cluster = other_cluster.filter(|it| own.is_some_and(|own| own.conflicts_with(it)));
     HealthProbe { url: url.to_owned(), milliseconds, status, unready, quota, memory, other_cluster }
 }

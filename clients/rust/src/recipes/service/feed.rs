@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coracle_api::{Effect, ErrorCode, EventInfo};
+use coracle_api::{Effect, EventInfo};
 use futures::stream::{BoxStream, StreamExt};
-use reqwest::StatusCode;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::picker::{Picker, Strategy};
 use super::{ResolvedInstance, Service, service_path};
 use crate::backoff::Backoff;
-use crate::call::{ApiCall, MAX_LONG_POLL};
+use crate::call::ApiCall;
 use crate::resumable_stream::{FrameHandler, FrameOutcome, open_resumable};
 use crate::watch::WatchFrameHandler;
 use crate::{Error, WatchUpdate};
@@ -74,14 +73,12 @@ pub(super) struct Feed {
     watch: Option<BoxStream<'static, Result<Update, Error>>>,
     /// The parts of a snapshot so far, and its strategy.
     arriving: (Vec<ResolvedInstance>, Option<String>),
-    /// Set for a server before 0.1.2, whose watch ignores `protect`. It has the revision of the last poll.
-    polled: Option<u64>,
 }
 
 impl Feed {
     /// Fills the copy.
     pub async fn start(service: Service, copy: SharedCopy) -> Result<Self, Error> {
-        let mut feed = Self { service, copy, watch: None, arriving: Default::default(), polled: None };
+        let mut feed = Self { service, copy, watch: None, arriving: Default::default() };
         while !feed.update().await? {}
         Ok(feed)
     }
@@ -101,18 +98,12 @@ impl Feed {
                 return;
             }
             self.watch = None;
-            self.polled = None;
             tokio::time::sleep(pause).await;
         }
     }
 
     /// Applies the next update. Returns whether it has replaced the copy.
     async fn update(&mut self) -> Result<bool, Error> {
-        if self.polled.is_some() {
-            tokio::time::sleep(MIN_DOWNLOAD_INTERVAL).await;
-            return self.poll().await;
-        }
-
         let client = &self.service.client;
         let call = self.call();
         let frames = || ServiceFrames(WatchFrameHandler::from_snapshot());
@@ -121,9 +112,6 @@ impl Feed {
 
         let closed = Err(Error::Closed { effect: Effect::None });
         match watch.next().await.unwrap_or(closed)? {
-            (WatchUpdate::Snapshot { .. }, _) if client.cluster_identity().is_none() => {
-                return self.poll().await;
-            }
             (WatchUpdate::Snapshot { items, first, more, .. }, strategy) => {
                 if first {
                     self.arriving = Default::default();
@@ -167,42 +155,6 @@ impl Feed {
             copy.set(id, instance);
         }
         Ok(())
-    }
-
-    /// Downloads the service, once it has changed since the last poll.
-    async fn poll(&mut self) -> Result<bool, Error> {
-        #[derive(Deserialize)]
-        struct HealthyInstances {
-            items: Vec<ResolvedInstance>,
-            strategy: Option<String>,
-            revision: u64,
-        }
-
-        self.watch = None;
-        let mut call = self.call();
-        if let Some(after) = self.polled {
-            call = call.query("after", after.to_string()).waiting(MAX_LONG_POLL);
-        }
-
-        let revision = match self.service.client.send(call).await {
-            Ok(response) if response.status == StatusCode::NOT_MODIFIED => {
-                response.number_header("coracle-revision").max(self.polled)
-            }
-            Ok(response) => {
-                let HealthyInstances { items, strategy, revision } = response.json()?;
-                self.replace(items, strategy.as_deref());
-                Some(revision)
-            }
-            Err(Error::Problem(problem)) if problem.error_code() == ErrorCode::ServiceNotFound => {
-                self.replace(Vec::new(), None);
-                problem.revision
-            }
-            Err(error) => return Err(error),
-        };
-
-        // After an upgrade, the watch takes over.
-        self.polled = revision.filter(|_| self.service.client.cluster_identity().is_none());
-        Ok(true)
     }
 
     fn call(&self) -> ApiCall {

@@ -15,7 +15,7 @@ use crate::{Coracle, Error, Session, SessionState};
 const TTL: Duration = Duration::from_secs(15);
 /// How long a worker does without a session after the cluster had no room for one.
 const SESSION_RETRY_INTERVAL: Duration = Duration::from_secs(20);
-/// How long a worker omits parameters that an older server or a proxy has rejected.
+/// How long a worker sends acknowledgements separately after a proxy has rejected them in a receive.
 const FALLBACK_PERIOD: Duration = Duration::from_mins(10);
 /// How long a shutdown waits for the cluster to close the session. That then continues in the background.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,7 +29,6 @@ pub(super) struct WorkerPosition {
 struct State {
     own_session: Option<Session>,
     next_session: Instant,
-    legacy_until: Instant,
     separate_acks_until: Instant,
     /// Whether the server has shown that it identifies its one consumer by a session.
     is_session_required: bool,
@@ -41,7 +40,6 @@ impl WorkerPosition {
         let state = State {
             own_session: None,
             next_session: now,
-            legacy_until: now,
             separate_acks_until: now,
             is_session_required: false,
         };
@@ -51,10 +49,6 @@ impl WorkerPosition {
     /// Returns the worker's own session, and opens it if necessary. Returns `None` if the worker has to do without.
     pub async fn own_session(&self) -> Result<Option<Session>, Error> {
         let is_required = self.is_session_required();
-        if self.is_legacy() && !is_required {
-            return Ok(None);
-        }
-
         let (current, next_session) = {
             let state = self.state();
             (state.own_session.clone(), state.next_session)
@@ -98,15 +92,6 @@ impl WorkerPosition {
         }
     }
 
-    /// Whether the server has recently rejected `keep` or `detach`.
-    pub fn is_legacy(&self) -> bool {
-        self.state().legacy_until > Instant::now()
-    }
-
-    pub fn note_legacy(&self) {
-        self.state().legacy_until = Instant::now() + FALLBACK_PERIOD;
-    }
-
     /// Whether a receive may carry acknowledgements, which must not wait for a new session.
     pub fn can_carry_acks(&self, is_session_given: bool) -> bool {
         let state = self.state();
@@ -115,7 +100,7 @@ impl WorkerPosition {
             Some(session) => !matches!(session.state(), SessionState::Lost(_)),
             None => is_session_given || (!state.is_session_required && state.next_session > now),
         };
-        is_session_ready && state.legacy_until <= now && state.separate_acks_until <= now
+        is_session_ready && state.separate_acks_until <= now
     }
 
     /// Keeps acknowledgements out of receives for a while.

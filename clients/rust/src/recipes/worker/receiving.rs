@@ -10,7 +10,7 @@ use super::renewal::{OpenDelivery, Renewer};
 use super::source::WorkBatch;
 use super::{MAX_BATCH, Worker};
 use crate::clock::BootInstant;
-use crate::recipes::queue::generation::complete_batch;
+use crate::recipes::queue::generation::check_batch;
 use crate::recipes::receive::{MAX_RECEIVE_POLL, ReceiveOptions};
 use crate::{Error, Session};
 
@@ -55,16 +55,10 @@ impl<M> WorkerReceiver<'_, M> {
 
         // A loss of the session does not cancel this, because the response may have deliveries that outlast it.
         let received = self.receive_batch::<B>(&options, Vec::new()).await;
-        match received.as_ref().err().and_then(Error::error_code) {
-            Some(ErrorCode::UnknownParameter) if options.keeps_position || options.detaches => {
-                self.position.note_legacy();
-                return Ok(Vec::new());
-            }
-            Some(ErrorCode::SessionRequired) if options.session.is_none() => {
-                self.position.require_session();
-                return Ok(Vec::new());
-            }
-            _ => {}
+        let code = received.as_ref().err().and_then(Error::error_code);
+        if code == Some(ErrorCode::SessionRequired) && options.session.is_none() {
+            self.position.require_session();
+            return Ok(Vec::new());
         }
 
         let (batch, since) = received?;
@@ -95,7 +89,7 @@ impl<M> WorkerReceiver<'_, M> {
                     .unwrap_or_default()
             }
             Err(error) => {
-                // A proxy or an older server may limit the query, and would reject the next one too.
+                // A proxy may limit the query, and would reject the next one too.
                 if !self.worker.survives(&error) {
                     self.position.separate_acks();
                 }
@@ -114,7 +108,6 @@ impl<M> WorkerReceiver<'_, M> {
     /// Returns the options of a waiting receive, and the worker's own session if they name it.
     async fn prepare<B: WorkBatch>(&self, free: usize) -> Result<(ReceiveOptions, Option<Session>), Error> {
         let Worker { session, owner, .. } = self.worker;
-        let is_legacy = self.position.is_legacy();
         let own = if session.is_some() { None } else { self.position.own_session().await? };
         let session = session.as_ref().or(own.as_ref()).map(Session::id);
 
@@ -124,11 +117,8 @@ impl<M> WorkerReceiver<'_, M> {
             visibility: Some(self.renewer.visibility()),
             session,
             owner: owner.clone(),
-            keeps_position: B::KEEPS_POSITION
-                && self.wait >= MAX_RECEIVE_POLL
-                && session.is_some()
-                && !is_legacy,
-            detaches: own.is_some() && !is_legacy,
+            keeps_position: B::KEEPS_POSITION && self.wait >= MAX_RECEIVE_POLL && session.is_some(),
+            detaches: own.is_some(),
             has_fallback: false,
         };
         Ok((options, own))
@@ -172,7 +162,7 @@ impl<M> WorkerReceiver<'_, M> {
         let mut deliveries = self.renewer.open(batch.into_items()?, since, own.as_ref());
         for (message, _) in &mut deliveries {
             if let Some(message) = B::queue_message(message) {
-                complete_batch(&self.worker.source, message).await?;
+                check_batch(&self.worker.source, message).await?;
             }
         }
         Ok(deliveries)

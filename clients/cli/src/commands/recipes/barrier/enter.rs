@@ -175,23 +175,7 @@ async fn work_and_leave(
     }
     drop(listener);
 
-    let leave = async {
-        match barrier.leave_strict(&args.id, args.wait()).await {
-            Err(error)
-                if matches!(
-                    error.error_code(),
-                    Some(ErrorCode::UnknownParameter | ErrorCode::NotImplemented)
-                ) =>
-            {
-                report!(
-                    "coracle: warning: this cluster cannot tell whether the other participants succeed; upgrade it"
-                );
-                barrier.leave(&args.id, args.wait()).await
-            }
-            leaving => leaving,
-        }
-    };
-    let leaving = undo_on_signal(client, leave).await??;
+    let leaving = undo_on_signal(client, barrier.leave_strict(&args.id, args.wait())).await??;
 
     if leaving.inside > 0 {
         let detail =

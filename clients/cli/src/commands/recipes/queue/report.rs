@@ -42,8 +42,8 @@ impl QueueReport {
         };
 
         let search = handle.search().state(MessageState::InFlight).preview(0).limit(MAX_EXAMINED);
-        let messages = if queue.in_flight > 0 { if_supported(search.await)? } else { None };
-        let sources = if_supported(handle.sources().await)?;
+        let messages = if queue.in_flight > 0 { Some(search.await?) } else { None };
+        let sources = Some(handle.sources().await?);
 
         Ok(Self { queue, busy_consumers: busy_consumers(messages.unwrap_or_default()), sources })
     }
@@ -97,11 +97,4 @@ fn busy_consumers(messages: Vec<MessageInfo>) -> Vec<BusyConsumer> {
     let mut consumers: Vec<_> = by_owner.into_values().collect();
     consumers.sort_by_key(|consumer| consumer.since);
     consumers
-}
-
-fn if_supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result.as_ref().err().and_then(Error::error_code) {
-        Some(ErrorCode::RouteNotFound | ErrorCode::UnknownParameter) => Ok(None),
-        _ => result.map(Some),
-    }
 }

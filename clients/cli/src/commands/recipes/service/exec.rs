@@ -92,7 +92,7 @@ fn is_failure(code: u8) -> bool {
 async fn deregister(registration: Registration, failed: Option<(&Service, &str)>) {
     let deregistering = async {
         if let Some((service, id)) = failed {
-            // Servers before 0.1.6 reject this. The ordinary call then removes the instance, and reports any error.
+            // If this fails, the ordinary call removes the instance, and reports any error.
             let _ = service.deregister_failed(id, registration.generation()).await;
         }
         registration.deregister().await
