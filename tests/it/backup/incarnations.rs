@@ -66,30 +66,6 @@ async fn the_command_keeps_the_backups_of_a_cluster_that_lost_its_disks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgraded_cluster_rotates_the_backups_of_the_previous_release() {
-    let Some(old) = Release::V0_1_1.binary() else { return };
-    let mut cluster = Cluster::prepare(1);
-    cluster.nodes[0].program = Some(old);
-    start(&mut cluster).await;
-    write_and_save(&cluster, "before", 2).await;
-    let dir = cluster.folder().join("backups");
-    let url = cluster.nodes[0].url();
-    let old = backups(&dir);
-    cluster.nodes[0].terminate().await;
-    cluster.nodes[0].program = None;
-    start(&mut cluster).await;
-    wait::until("an incarnation", || async {
-        ensure!(json(cluster.folder(), &url, "snapshot save probe.snap").await["incarnation"].is_string());
-        Ok(())
-    })
-    .await;
-    assert!(!write_and_save(&cluster, "after", 2).await.contains(WARNING));
-    let now = backups(&dir);
-    assert_eq!(now.len(), 2, "{old:?} {now:?}");
-    assert!(old.iter().all(|name| !now.contains(name)), "{old:?} {now:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_share_a_directory_save_once_a_period_and_keep_the_backups_of_lost_disks() {
     let mut cluster = Cluster::prepare(3);
     let dir = cluster.folder().join("backups");

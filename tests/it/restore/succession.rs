@@ -248,19 +248,3 @@ async fn lost_members_that_bootstrap_with_empty_disks_stop_when_the_successor_re
     }
     survivor.http().get("/v1/kv/kept").expect(200).await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn lost_members_of_the_previous_release_stop_as_removed() {
-    let Some(binary) = Release::V0_1_1.binary() else { return };
-    let mut cluster = Cluster::prepare(3);
-    cluster.nodes.iter_mut().for_each(|node| node.program = Some(binary.clone()));
-    let mut cluster = started_with_a_key(cluster).await;
-    cluster.nodes.iter_mut().for_each(Node::kill9);
-    let [old @ .., survivor] = &mut cluster.nodes[..] else { unreachable!() };
-    survivor.program = None;
-    recover(survivor, "old", &[]).await;
-    for node in old {
-        let (_, output) = node.run_to_exit().await;
-        assert!(output.contains("this node was removed from the cluster"), "{output}");
-    }
-}

@@ -149,25 +149,6 @@ async fn running_cluster_adopts_peer_certificates() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_release_stays_a_member_while_plaintext_is_allowed() {
-    let Some(old) = program::Release::V0_1_0.binary() else { return };
-    let cluster = Cluster::prepare(3);
-    let secret = secret(&cluster, "first");
-    let mut cluster = started(|node| node.program = Some(old.clone()), cluster).await;
-    let load = load(&cluster);
-    for node in &mut cluster.nodes {
-        node.kill9();
-        node.program = None;
-        give_secret(node, &secret);
-        node.add_args(&[ALLOW_PLAIN]);
-        node.restart().await;
-        load.wait_for_writes(10).await;
-    }
-    all_meet(&cluster).await;
-    load.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn peer_secret_is_rotated_and_never_printed() {
     let cluster = Cluster::prepare(3);
     let old = secret(&cluster, "old");

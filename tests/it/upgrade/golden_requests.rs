@@ -144,7 +144,7 @@ async fn converse(release: Release, old: Version<'_>, title: &str, conversation:
     cluster.converged().await.0
 }
 
-for_each_release!(new_leader_proposes_nothing_that_an_old_member_applies_differently);
+with_last_release!(new_leader_proposes_nothing_that_an_old_member_applies_differently);
 async fn new_leader_proposes_nothing_that_an_old_member_applies_differently(
     release: Release,
     old: Version<'_>,

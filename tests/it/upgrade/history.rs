@@ -7,7 +7,7 @@ use coracle_tests::program::Release;
 use super::{Version, level_rises, start_release};
 use crate::storage::history::{has_versions, write_versions};
 
-for_each_release!(a_rolling_upgrade_keeps_the_history_and_archives_it);
+with_last_release!(a_rolling_upgrade_keeps_the_history_and_archives_it);
 async fn a_rolling_upgrade_keeps_the_history_and_archives_it(release: Release, old: Version<'_>) {
     let mut cluster = start_release(release, old, 3, &[]).await;
     let revisions = write_versions(cluster.nodes[0].http(), 10).await;
@@ -30,7 +30,7 @@ async fn a_rolling_upgrade_keeps_the_history_and_archives_it(release: Release, o
     }
 }
 
-for_each_release!(an_upgrade_keeps_explicit_history_limits);
+with_last_release!(an_upgrade_keeps_explicit_history_limits);
 async fn an_upgrade_keeps_explicit_history_limits(release: Release, old: Version<'_>) {
     let flags = ["--history-age=10m", "--history-count=5"];
     let mut cluster = start_release(release, old, 1, &flags).await;

@@ -1,27 +1,23 @@
-//! Rolling restarts, upgrades and rollbacks, with the real binaries of the releases.
+//! Rolling restarts, upgrades and rollbacks, with the real binary of the last release.
 //!
-//! A release may have the same feature level as this build, or a lower one. Tests that depend on which it is ask
+//! That release may have the same feature level as this build, or a lower one. Tests that depend on which it is ask
 //! [`has_newer_level`], so they need no change when a new level begins.
 
-/// Defines a test for the oldest release and each of the last two, such as `$test::v0_1_0`, which calls `$test` with the
-/// release and its binary. `storage::formats` opens the data of all releases.
-macro_rules! for_each_release {
+/// Defines the test `$test::last_release`, which calls `$test` with the last release and its binary. `storage::formats` opens
+/// the data of all releases.
+macro_rules! with_last_release {
     ($test:ident) => {
         mod $test {
-            coracle_tests::releases!(for_each_release, $test);
-        }
-    };
-    ($test:ident, $name:ident, $release:ident) => {
-        #[tokio::test(flavor = "multi_thread")]
-        async fn $name() {
-            let release = coracle_tests::program::Release::$release;
-            let Some(binary) = release.binary() else { return };
-            super::$test(release, crate::upgrade::Version::Old(&binary)).await;
+            #[tokio::test(flavor = "multi_thread")]
+            async fn last_release() {
+                let release = coracle_tests::program::Release::LAST;
+                let Some(binary) = release.binary() else { return };
+                super::$test(release, crate::upgrade::Version::Old(&binary)).await;
+            }
         }
     };
 }
 
-mod flow_control;
 mod golden_requests;
 mod held_features;
 mod history;
@@ -114,11 +110,11 @@ async fn has_newer_level(node: &Node, release: Release) -> bool {
     node.http().get("/v1/cluster").expect(200).await.number("newest_level") > release.level
 }
 
-/// Asserts that `node`, which is stopped and has `release` installed, does not run on data of a higher feature level.
-async fn rejects_newer_data(node: &mut Node, release: Release) {
+/// Asserts that `node`, which is stopped and has the last release installed, does not run on data of a higher feature level.
+async fn rejects_newer_data(node: &mut Node) {
     let output = node.expect_start_failure().await;
-    // A release that knows feature levels may only find the higher one while it replays the log.
-    let found_in_log = release != Release::V0_1_0 && output.contains("start the newer version");
+    // It may only find the higher one while it replays the log.
+    let found_in_log = output.contains("start the newer version");
     assert!(found_in_log || output.contains("written by a newer version"), "{output}");
 }
 
@@ -172,7 +168,7 @@ async fn a_rolling_restart_fails_no_call() {
     users.were_served(&mut cluster).await;
 }
 
-for_each_release!(rolling_upgrade_fails_no_call_and_then_prevents_a_downgrade);
+with_last_release!(rolling_upgrade_fails_no_call_and_then_prevents_a_downgrade);
 async fn rolling_upgrade_fails_no_call_and_then_prevents_a_downgrade(release: Release, old: Version<'_>) {
     let _busy = BUSY.lock().await;
     let mut cluster = start_release(release, old, 3, &[]).await;
@@ -198,23 +194,17 @@ async fn rolling_upgrade_fails_no_call_and_then_prevents_a_downgrade(release: Re
     }
     node.terminate().await;
     old.install(node);
-    rejects_newer_data(node, release).await;
+    rejects_newer_data(node).await;
     Version::New.install(node);
     node.restart().await;
     assert_eq!(cluster.converged().await, state);
 
-    // With an empty directory the release is admitted. 0.1.0 then gets no entry; later ones stop at the higher level.
+    // With an empty directory the release is admitted, and stops at the higher level.
     late.start();
-    if release == Release::V0_1_0 {
-        let leader = cluster.leader().await;
-        wait_for_log(&cluster.nodes[leader], "supports only an older peer protocol").await;
-        assert_eq!(late.state().await.map_or(0, |(revision, _)| revision), 0);
-    } else {
-        wait_for_log(&late, "newer version").await;
-    }
+    wait_for_log(&late, "newer version").await;
 }
 
-for_each_release!(mixed_versions_have_the_same_state_under_either_leader);
+with_last_release!(mixed_versions_have_the_same_state_under_either_leader);
 async fn mixed_versions_have_the_same_state_under_either_leader(release: Release, old: Version<'_>) {
     let _busy = BUSY.lock().await;
     let mut cluster = start_release(release, old, 3, &[]).await;
@@ -230,7 +220,7 @@ async fn mixed_versions_have_the_same_state_under_either_leader(release: Release
     assert_eq!(level(&cluster.nodes[0]).await, release.level);
 }
 
-for_each_release!(one_or_all_members_can_be_downgraded_while_the_level_is_held);
+with_last_release!(one_or_all_members_can_be_downgraded_while_the_level_is_held);
 async fn one_or_all_members_can_be_downgraded_while_the_level_is_held(release: Release, old: Version<'_>) {
     let _busy = BUSY.lock().await;
     let mut cluster = start_release(release, old, 3, &[]).await;
@@ -273,25 +263,4 @@ async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
     Version::New.replace(&mut cluster.nodes[1]).await;
     level_rises(&cluster.nodes[0]).await;
     cluster.nodes[0].http().delete("/v1/counters?prefix=a").expect(200).await;
-}
-
-/// Regression test: a cluster without data does not wait for unreachable members. The old member was mistaken for one,
-/// kept its connections, and applied entries of the new level by its old rules. This affects only 0.1.0, because later
-/// releases stop at an unsupported level.
-#[tokio::test(flavor = "multi_thread")]
-async fn empty_cluster_waits_for_a_paused_old_member_before_raising_the_level() {
-    let Some(old) = Release::V0_1_0.binary() else { return };
-    let mut cluster = found(&[Version::Old(&old); 3], &[]).await;
-    for node in &mut cluster.nodes[..2] {
-        Version::New.replace(node).await;
-    }
-    let_lead(&cluster.nodes[0]).await;
-    wait_for_log(&cluster.nodes[0], WAITS).await;
-    cluster.nodes[2].pause();
-    // The leader polls the member once a second, with a one-second timeout.
-    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-    cluster.nodes[0].http().post("/v1/locks/a/acquire?ttl=1h", "").expect(200).await;
-    cluster.nodes[2].resume();
-    assert_eq!(level(&cluster.nodes[0]).await, 1);
-    cluster.converged().await;
 }

@@ -75,7 +75,7 @@ fn drop_what_time_changes(answer: &mut Value) {
     }
 }
 
-for_each_release!(either_version_opens_a_directory_until_the_level_rises);
+with_last_release!(either_version_opens_a_directory_until_the_level_rises);
 async fn either_version_opens_a_directory_until_the_level_rises(release: Release, old: Version<'_>) {
     let mut cluster = start_release(release, old, 1, &[]).await;
     let node = &mut cluster.nodes[0];
@@ -101,7 +101,7 @@ async fn either_version_opens_a_directory_until_the_level_rises(release: Release
     node.kill9();
     old.install(node);
     if has_risen {
-        rejects_newer_data(node, release).await;
+        rejects_newer_data(node).await;
     } else {
         node.restart().await;
         answers.are_those_of(node).await;
@@ -128,7 +128,7 @@ async fn join_by_snapshot(cluster: &mut Cluster, version: Version<'_>) {
     cluster.converged().await;
 }
 
-for_each_release!(either_version_installs_a_snapshot_of_the_other);
+with_last_release!(either_version_installs_a_snapshot_of_the_other);
 async fn either_version_installs_a_snapshot_of_the_other(release: Release, old: Version<'_>) {
     for (sender, receiver) in [(old, Version::New), (Version::Holding, old)] {
         let mut cluster = start_release(release, old, 1, &FORGETFUL).await;

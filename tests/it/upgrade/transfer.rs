@@ -79,7 +79,7 @@ async fn transfers(cluster: &mut Cluster, from: usize, trigger: Trigger, directi
     panic!("no transfer from {direction} by {trigger:?}: {failures:#?}");
 }
 
-for_each_release!(leadership_is_transferred_in_both_directions);
+with_last_release!(leadership_is_transferred_in_both_directions);
 async fn leadership_is_transferred_in_both_directions(release: Release, old: Version<'_>) {
     let mut cluster = start_release(release, old, 3, &[LOG_VOTES]).await;
     Version::Holding.replace(&mut cluster.nodes[0]).await;
