@@ -106,10 +106,6 @@ impl Job {
         &self.message
     }
 
-    pub(super) fn message_mut(&mut self) -> &mut Message {
-        &mut self.message
-    }
-
     /// Returns the topic to which the message was published, if a subscription has forwarded it.
     #[must_use]
     pub fn topic(&self) -> Option<&str> {

@@ -159,8 +159,8 @@ impl<M> WorkerReceiver<'_, M> {
             self.position.require_session();
         }
 
-        let mut deliveries = self.renewer.open(batch.into_items()?, since, own.as_ref());
-        for (message, _) in &mut deliveries {
+        let deliveries = self.renewer.open(batch.into_items()?, since, own.as_ref());
+        for (message, _) in &deliveries {
             if let Some(message) = B::queue_message(message) {
                 check_batch(&self.worker.source, message).await?;
             }

@@ -96,7 +96,7 @@ pub(super) trait WorkBatch: DeliveryBatch + 'static {
     fn into_items(self) -> Result<Vec<(Self::Message, DeliveryTerms)>, Error>;
 
     /// Returns the queue message, which may be a batch.
-    fn queue_message(_message: &mut Self::Message) -> Option<&mut Message> {
+    fn queue_message(_message: &Self::Message) -> Option<&Message> {
         None
     }
 }
@@ -142,8 +142,8 @@ impl WorkBatch for ReceivedBatch {
         self.items.into_iter().map(item).collect()
     }
 
-    fn queue_message(info: &mut MessageInfo) -> Option<&mut Message> {
-        Some(&mut info.message)
+    fn queue_message(info: &MessageInfo) -> Option<&Message> {
+        Some(&info.message)
     }
 }
 

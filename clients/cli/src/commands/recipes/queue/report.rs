@@ -17,9 +17,7 @@ pub struct QueueReport {
     #[serde(flatten)]
     pub queue: QueueInfo,
     busy_consumers: Vec<BusyConsumer>,
-    /// `None` if the server is too old to know them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sources: Option<Sources>,
+    sources: Sources,
 }
 
 #[derive(Serialize)]
@@ -42,10 +40,10 @@ impl QueueReport {
         };
 
         let search = handle.search().state(MessageState::InFlight).preview(0).limit(MAX_EXAMINED);
-        let messages = if queue.in_flight > 0 { Some(search.await?) } else { None };
-        let sources = Some(handle.sources().await?);
+        let messages = if queue.in_flight > 0 { search.await? } else { Vec::new() };
+        let sources = handle.sources().await?;
 
-        Ok(Self { queue, busy_consumers: busy_consumers(messages.unwrap_or_default()), sources })
+        Ok(Self { queue, busy_consumers: busy_consumers(messages), sources })
     }
 
     /// Returns a table row for each consumer that has a name, and for each source.
@@ -58,7 +56,7 @@ impl QueueReport {
         let idle = self.queue.consumers.iter().flatten().filter_map(|it| it.owner.as_ref());
         fields.extend(idle.map(|owner| ("idle", readable(owner.as_bytes()))));
 
-        let Some(sources) = &self.sources else { return fields };
+        let sources = &self.sources;
         fields.extend(describe(sources).map(|source| ("source", source)));
         fields
     }
