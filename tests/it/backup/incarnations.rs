@@ -9,7 +9,6 @@ use coracle_client::Coracle;
 use coracle_client::api::ClusterIdentity;
 use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
-use coracle_tests::program::Release;
 
 use super::{fails, json, names, printed, run};
 

@@ -5,7 +5,6 @@ use std::fs;
 use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::program::Release;
 
 use super::{coracle, founders, logs, lose, put, restore, result, save, text};
 

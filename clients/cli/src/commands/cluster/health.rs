@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use coracle_client::Coracle;
 use coracle_client::api::{ClusterIdentity, ClusterInfo, Member};
 use serde::Serialize;
 

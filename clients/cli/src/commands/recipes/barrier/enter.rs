@@ -8,7 +8,6 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coracle_client::api::ErrorCode;
 use coracle_client::api::{Entered, SessionId, Span};
 use coracle_client::{Barrier, Coracle, Error, Session};
 use futures::StreamExt as _;
