@@ -10,7 +10,7 @@ use coracle_client::api::ClusterIdentity;
 use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 
-use super::{fails, json, names, printed, run};
+use super::{fails, names, printed, run};
 
 const WARNING: &str = "backups of another incarnation";
 

@@ -40,6 +40,7 @@ pub enum Timing {
 #[derive(Clone, Copy)]
 enum Need {
     Nothing,
+    Messages,
     Queue,
     BarrierQueue,
     Topic,
@@ -99,7 +100,7 @@ pub static ALL: &[Disturbance] = &[
     // An idempotency key does not last that long.
     Disturbance {
         timings: &[Timing::Before],
-        ..event("weeks pass", Need::Nothing, |scene| Box::pin(machines::pause_for_weeks(scene)))
+        ..event("weeks pass", Need::Messages, |scene| Box::pin(machines::pause_for_weeks(scene)))
     },
     event("break", Need::BarrierQueue, |scene| Box::pin(operator::break_generation(scene))),
     event("purge", Need::Queue, |scene| Box::pin(operator::purge(scene))),
@@ -121,15 +122,16 @@ pub static ALL: &[Disturbance] = &[
 impl Disturbance {
     /// Returns why the disturbance does not apply to a step, if it does not.
     pub fn obstacle(&self, subject: &Subject, step: &Step) -> Option<&'static str> {
+        let has_messages = subject.queue.is_some() || !subject.subscriptions.is_empty();
         let (applies, reason) = match self.needs {
             Need::Nothing => return None,
+            Need::Messages => (has_messages, "the subject has no messages"),
             Need::Queue => (subject.queue.is_some(), "the subject has no queue"),
             Need::BarrierQueue => (subject.delivery().is_some(), "the subject has no barrier queue"),
             Need::Topic => (!subject.subscriptions.is_empty(), "the subject has no topic"),
             Need::DoubleBarrier => (subject.has_double_barrier, "the subject has no double barrier"),
             Need::SendingStep => (step.kind == StepKind::Sends, "the step adds no messages"),
             Need::MessageWithTtl => {
-                let has_messages = subject.queue.is_some() || !subject.subscriptions.is_empty();
                 (has_messages && subject.delivery().is_none(), "the subject has no messages with a TTL")
             }
             Need::NoFaultAtLevel11 => (!subject.fails_at_level_11, "the subject fails at feature level 11"),

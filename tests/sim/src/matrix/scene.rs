@@ -62,7 +62,7 @@ impl Scene {
             held: RefCell::default(),
             round: Cell::new(0),
             is_forwarding: Cell::new(cell.subject.forwards() && !cell.subject.switches),
-            has_limit: Cell::new(cell.subject.max_messages.or(cell.subject.max_per_key).is_some()),
+            has_limit: Cell::new(cell.subject.removes_messages()),
             cell,
             ledger: RefCell::default(),
             bulk: RefCell::default(),

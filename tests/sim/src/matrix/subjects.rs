@@ -262,6 +262,11 @@ impl Subject {
         self.queue.is_some() && !self.subscriptions.is_empty()
     }
 
+    /// Whether its settings remove messages that nobody has consumed. Each broadcast replaces the previous one.
+    pub fn removes_messages(&self) -> bool {
+        self.max_messages.or(self.max_per_key).is_some() || self.delivery() == Some(DeliveryMode::Broadcast)
+    }
+
     /// Whether its own limits can hold forwarding back, so that retention does not wait for it.
     pub fn can_lose_forwarded(&self) -> bool {
         self.max_length.is_some() || self.has_role || self.switches
