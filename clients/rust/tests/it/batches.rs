@@ -35,19 +35,12 @@ fn partial_broadcast() -> Reply {
     Reply::json(200, json!({"items": [item("a")], "generation": 4, "more": true, "revision": 9}).to_string())
 }
 
-/// Starts a server that answers one receive with `first`, denies later ones, and lists one of `stored` per page.
-async fn serve(first: Reply, stored: &'static [&'static str]) -> (Fake, Queue) {
+/// Starts a server that answers one receive with `first`, and denies later ones.
+async fn serve(first: Reply) -> (Fake, Queue) {
     let mut first = Some(first);
     let fake = Fake::start(move |request| {
         let target = request.target.as_str();
-        if target.contains("/messages?generation=4") {
-            let at = target.split_once("cursor=").map_or(0, |(_, at)| at.parse::<usize>().unwrap());
-            let next = (at + 1 < stored.len()).then(|| (at + 1).to_string());
-            Reply::json(
-                200,
-                json!({"items": [item(stored[at])], "next_cursor": next, "revision": 9}).to_string(),
-            )
-        } else if target.contains("/receive") {
+        if target.contains("/receive") {
             first.take().unwrap_or_else(|| Reply::problem(ErrorCode::PermissionDenied))
         } else if target == "/v1/sessions" {
             Reply::json(201, SESSION)
@@ -83,39 +76,30 @@ fn has_line(fake: &Fake, text: &str) -> bool {
 }
 
 #[tokio::test]
-async fn the_rest_of_a_partial_batch_is_listed() {
-    let (fake, queue) = serve(batch(&["a"]), &["a", "b", "c"]).await;
-    let jobs = queue.receive().await.unwrap();
-    assert_eq!(text(jobs[0].message().items.iter().flatten()), "abc");
-    assert!(!has_line(&fake, "/nack"));
-
-    let (_fake, queue) = serve(batch(&["a"]), &["a", "b", "c"]).await;
+async fn a_whole_batch_is_handled() {
+    let (fake, queue) = serve(batch(&["a", "b", "c"])).await;
     assert_eq!(work(&queue).await, ["abc"]);
+    assert!(!has_line(&fake, "/nack"));
 }
 
 #[tokio::test]
-async fn a_batch_that_has_lost_an_item_fails_its_delivery() {
-    let (fake, queue) = serve(batch(&["a"]), &["a", "c"]).await;
+async fn a_batch_that_lacks_an_item_fails_its_delivery() {
+    let (fake, queue) = serve(batch(&["a", "c"])).await;
     assert_eq!(queue.receive().await.unwrap_err().error_code(), Some(ErrorCode::MessageNotFound));
     wait::until("a counted nack", async || has_line(&fake, "/nack?reason=message_not_found")).await;
 
-    let (fake, queue) = serve(batch(&["a"]), &["a", "c"]).await;
+    let (fake, queue) = serve(batch(&["a", "c"])).await;
     assert!(work(&queue).await.is_empty());
     assert!(has_line(&fake, "/nack?reason=message_not_found"));
     assert!(!has_line(&fake, "/ack"));
 }
 
 #[tokio::test]
-async fn a_partial_broadcast_is_completed_or_fails() {
-    let (_fake, queue) = serve(partial_broadcast(), &["a", "b", "c"]).await;
-    let received = queue.receive_broadcast(0, Duration::ZERO).await.unwrap().unwrap();
-    assert_eq!(text(received.items.iter().map(|item| &item.message)), "abc");
-    assert!(!received.more);
+async fn a_partial_broadcast_fails() {
+    let (_fake, queue) = serve(partial_broadcast()).await;
+    assert_eq!(queue.receive().await.unwrap_err().error_code(), Some(ErrorCode::MessageNotFound));
 
-    let (_fake, queue) = serve(partial_broadcast(), &["a", "b", "c"]).await;
-    assert_eq!(queue.receive().await.unwrap().len(), 3);
-
-    let (_fake, queue) = serve(partial_broadcast(), &["a", "c"]).await;
+    let (_fake, queue) = serve(partial_broadcast()).await;
     let error = queue.receive_broadcast(0, Duration::ZERO).await.unwrap_err();
     assert_eq!(error.error_code(), Some(ErrorCode::MessageNotFound));
 }
@@ -133,11 +117,11 @@ async fn a_batch_may_outlast_the_attempt_timeout_unless_it_stalls() {
         Coracle::builder().endpoints([&fake.url]).attempt_timeout(second).deadline(second).build().unwrap()
     };
 
-    let (fake, _) = serve(slowly(Then::End), &[]).await;
+    let (fake, _) = serve(slowly(Then::End)).await;
     let jobs = impatient(&fake).queue("q").receive().await.unwrap();
     assert_eq!(text(jobs[0].message().items.iter().flatten()), "abc");
 
-    let (fake, _) = serve(slowly(Then::Silence), &[]).await;
+    let (fake, _) = serve(slowly(Then::Silence)).await;
     let error = impatient(&fake).queue("q").receive().await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error}");
 }

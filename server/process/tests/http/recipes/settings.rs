@@ -21,8 +21,11 @@ async fn put(server: &TestServer, target: &str, body: Value) -> Value {
     let response = client.put(target, body.to_string().as_bytes()).await;
     assert!(response.status < 300, "{target} {body}: {}", response.text());
 
-    let object = response.json();
-    object.get("config").unwrap_or(&object).clone()
+    // Some settings are in `config`, and some beside it.
+    let mut object = response.json();
+    let config = object["config"].as_object().cloned().unwrap_or_default();
+    object.as_object_mut().unwrap().extend(config);
+    object
 }
 
 #[tokio::test]
