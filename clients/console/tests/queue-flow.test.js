@@ -29,3 +29,12 @@ withoutAuth('names the limit for which a queue and each of its messages wait', a
   await go(page, `#/queues/q-flow/${ids.b3}`);
   await sees(answer(page), 'waits until an earlier message of the group b is delivered.');
 });
+
+withoutAuth('shows that a queue has no retention, and is full at its size limit', async ({ api, open }) => {
+  await api.put('/v1/queues/q-sized', { max_bytes: 5 });
+  await api.post('/v1/queues/q-sized/messages', '12345');
+
+  const page = await open('#/queues/q-sized');
+  await sees(page.getByRole('region', { name: 'Settings' }), 'Retention unlimited', 'Maximum size 5 B');
+  await sees(page, 'is full. New messages are rejected.');
+});

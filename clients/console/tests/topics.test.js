@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { tokenWith } from './support/claims.js';
-import { inBothModes, path, sees, seesNo, withAuth } from './support/index.js';
+import { inBothModes, path, sees, seesNo, withAuth, withoutAuth } from './support/index.js';
 import { answer, go } from './support/page.js';
 
 inBothModes('shows which subscription is behind, and by how much', async ({ api, open }) => {
@@ -117,4 +117,33 @@ withAuth('lists the subscriptions of matching patterns, as far as the user may r
   await sees(limited, 'Patterns that you may not read');
   assert.deepEqual(await patterns(limited), ['pay.*', 'pay.>']);
   for (const pattern of [...plain, 'pay.>']) await api.delete(subscription(pattern));
+});
+
+withAuth('explains that forwarding has lost its access', async ({ api, open }) => {
+  const token = await tokenWith(
+    api,
+    'revoked-team',
+    'read topics/revoked',
+    'write subscriptions/revoked/copy',
+    'write queues/revoked-jobs',
+  );
+  const subscription = '/v1/topics/revoked/subscriptions/copy';
+  await api.put(subscription, { forward_to: 'revoked-jobs' }, { authorization: `Bearer ${token}` });
+  await api.put('/v1/auth/roles/revoked-team', { allow: ['read kv/other'] });
+  await api.post('/v1/topics/revoked/messages', 'secret');
+
+  const page = await open('#/topics/revoked/subscriptions/copy');
+  await sees(page, 'held back: permission denied');
+  await sees(answer(page), 'may no longer read the topics or write the queue');
+});
+
+withoutAuth('tells a default limit from one that is set or lifted', async ({ api, open }) => {
+  await api.put('/v1/topics/limited', {});
+  const page = await open('#/topics/limited');
+  await sees(page, 'Maximum age 24h, only for handled messages', 'Maximum size 64 MiB, only for handled messages');
+
+  await api.put('/v1/topics/limited', { max_age: '1h', max_bytes: 0 });
+  await sees(page, 'Maximum age 1h', 'Maximum size unlimited');
+  await api.put('/v1/topics/limited', { max_age: '0s' });
+  await sees(page, 'Maximum age unlimited');
 });

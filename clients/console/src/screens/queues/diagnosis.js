@@ -46,13 +46,12 @@ export function diagnose(queue) {
       sentence: `has ${plural(delayed, 'message')} waiting for a delay or a retry backoff to end.`,
     },
     ...barrierFindings(queue),
-    config.max_length !== undefined &&
-      length >= config.max_length && {
-        tone: 'idle',
-        isObstacle: true,
-        label: 'full',
-        sentence: `is full. ${config.overflow === 'reject' ? 'New messages are rejected' : 'A new message displaces the oldest'}.`,
-      },
+    (length >= (config.max_length ?? Infinity) || queue.bytes >= (config.max_bytes ?? Infinity)) && {
+      tone: 'idle',
+      isObstacle: true,
+      label: 'full',
+      sentence: `is full. ${config.overflow === 'reject' ? 'New messages are rejected' : 'A new message displaces the oldest'}.`,
+    },
   ];
   const findings = candidates.flatMap((finding) => finding || []);
   if (findings.length > 0) return findings;

@@ -298,9 +298,10 @@ function settings({ config, ttl, dead_letter: deadName, consumer, consumerName }
       ['Visibility timeout', config.visibility],
       ['Maximum deliveries', config.max_deliveries === 0 ? 'unlimited' : config.max_deliveries],
       ['Retry backoff', retry ? `${retry.min} to ${retry.max}` : 'none'],
-      ['Retention', config.retention],
+      ['Retention', config.retention ?? 'unlimited'],
       ['Deleted when unused for', ttl],
       ['Maximum length', config.max_length && count(config.max_length)],
+      ['Maximum size', config.max_bytes && bytes(config.max_bytes)],
       ['Dead-letter queue', deadName && objectLink('queues', deadName)],
       [
         'Single active consumer',

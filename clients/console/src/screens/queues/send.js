@@ -16,7 +16,7 @@ export async function sendMessage(queueName, queue) {
       queue?.filling
         ? 'It counts as an item, and may release its generation.'
         : 'Consumers process it like any other message.',
-      queue?.config.max_length && queue.config.overflow !== 'reject'
+      (queue?.config.max_length || queue?.config.max_bytes) && queue.config.overflow !== 'reject'
         ? ' If the queue is full, an older message becomes a dead letter.'
         : null,
     ],

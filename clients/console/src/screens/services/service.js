@@ -39,7 +39,7 @@ import { explain, isHealthy, joinReasons, percent, poolOf, shareOf, statusBadges
 /** All but `attached` and `detached`, which only accompany other events. */
 const SHOWN_EVENTS = 'registered,updated,draining,ejected,restored,lost,expired,deregistered,configured,reset';
 const SHARE_HINT =
-  'Shares by weight apply to the weighted and sticky strategies. The default is round_robin unless the service sets a strategy. It takes the picked instances in turn, and least prefers a lower load. Slow start applies to all strategies but sticky. Coracle does not count picks.';
+  'Shares by weight apply to the weighted and sticky strategies. Unless the service sets a strategy, picks follow the weights. round_robin takes the picked instances in turn, and least prefers a lower load. Slow start applies to all strategies but sticky. Coracle does not count picks.';
 
 /** @type {Omit<import('../../live/visit.js').Screen<Data, Local>, 'view'>} */
 const loading = {

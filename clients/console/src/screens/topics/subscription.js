@@ -112,6 +112,8 @@ function sentence(subscription) {
     subscription.lag > 0 || subscription.lag_is_more
       ? lagSentence(subscription, false)
       : [name(subscription.name), hasUnknownQueue(subscription) ? ' has forwarded all messages.' : ' is not behind.'],
+    subscription.held_back === 'permission_denied' &&
+      ' The roles that set up its forwarding may no longer read the topics or write the queue. Grant that access, or set the subscription again with credentials that have it.',
     unfinished > 0 && ` ${plural(unfinished, 'delivered message is', 'delivered messages are')} not yet acknowledged.`,
     subscription.target && subscription.dead > 0 && ` Its queue has ${plural(subscription.dead, 'dead letter')}.`,
   ];

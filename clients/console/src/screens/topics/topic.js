@@ -110,7 +110,7 @@ export const topicScreen = defineScreen({
         ['Size', bytes(topic.bytes)],
         ['Last sequence number', topic.last_seq],
         ['Oldest message', topic.first_time && relativeTime(topic.first_time)],
-        ['Maximum age', topic.config?.max_age],
+        ...(topic.config ? limits(topic.config) : []),
       ]),
       subscriptions,
       !isPattern(topicName) &&
@@ -121,6 +121,19 @@ export const topicScreen = defineScreen({
     ];
   },
 });
+
+/**
+ * An absent limit has its default, which spares the messages that a subscription still needs. 0 means no limit.
+ * @type {(config: import('../../api/http.js').Schemas['TopicConfig']) => [string, View][]}
+ */
+function limits({ max_age: maxAge = '24h, only for handled messages', max_bytes: maxBytes, overflow }) {
+  const defaultSize = overflow === 'reject' ? '64 MiB' : '64 MiB, only for handled messages';
+  const size = maxBytes === undefined ? defaultSize : bytes(maxBytes);
+  return [
+    ['Maximum age', maxAge === '0s' ? 'unlimited' : maxAge],
+    ['Maximum size', maxBytes === 0 ? 'unlimited' : size],
+  ];
+}
 
 /** @type {(reader: Reader, topic: string, cursor: string | null) => Promise<Consumers>} */
 async function consumersOf(reader, topic, cursor) {
