@@ -58,3 +58,24 @@ def test_a_success_after_the_timeout_is_discarded():
         assert await check._probe_once(()) == Health("critical", "the health check returned False")
 
     asyncio.run(probe_twice())
+
+
+@pytest.mark.parametrize(
+    ("error", "stays_disabled"),
+    [
+        (KeyError(), True),
+        (SystemExit(1), True),
+        (SystemExit(0), False),
+        (KeyboardInterrupt(), False),
+    ],
+)
+def test_a_disabled_instance_stays_disabled_after_a_failure(coracle, error, stays_disabled):
+    web = coracle.service("web")
+    instance = {"id": "a", "address": "127.0.0.1", "linger": 0}
+    registration = web.register(**instance)
+    coracle.api.services_instances_disable("web", "a")
+    with pytest.raises(type(error)), registration:
+        raise error
+
+    with web.register(**instance):
+        assert (web.instances(healthy=True) == []) == stays_disabled

@@ -52,6 +52,8 @@ class Registrar(Lease):
         self.state: State = "suspended"
         self.generation: int | None = None
         self.registered = Signal()
+        self.has_failed = False
+        """Whether the block has failed, so that the service keeps an operator's overrides."""
         self._updates: dict[str, object] = {}
         self._renew_now = Signal()
         self._is_gone, self._stands_by = False, stands_by
@@ -89,7 +91,8 @@ class Registrar(Lease):
         if self.loss() in ("closed", "released"):
             self.state = "deregistered"
             # The generation protects a successor that has taken over the ID.
-            request = write("DELETE", self._path, {"generation": self.generation})
+            query = {"generation": self.generation, "failed": self.has_failed or None}
+            request = write("DELETE", self._path, query)
             try:
                 await self.engine.keepalive.send(request)
             except CoracleError as error:
@@ -239,7 +242,9 @@ class BaseRegistration:
 class AsyncRegistration(BaseRegistration):
     """An instance that is renewed in the background, and registered again after an outage.
 
-    It ends for good, and sets `lost`, when it is drained, deregistered or replaced.
+    It ends for good, and sets `lost`, when it is drained, deregistered or replaced. If its
+    block fails, an instance that an operator has disabled stays disabled when it registers again.
+    A cancellation, `KeyboardInterrupt` or `sys.exit(0)` is an ordinary shutdown, not a failure.
     """
 
     @property
@@ -254,6 +259,8 @@ class AsyncRegistration(BaseRegistration):
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        is_failing_exit = isinstance(error, SystemExit) and error.code not in (None, 0)
+        self._registrar.has_failed = isinstance(error, Exception) or is_failing_exit
         try:
             await self._close(None if isinstance(error, Exception | None) else BRIEF_WAIT)
         except CoracleError:
