@@ -205,12 +205,11 @@ def test_a_call_timeout_applies_only_inside_its_block(scripted):
         assert client._core.engine.caller.timeout == 3600
 
 
-def test_a_default_pick_warns_once_if_it_ignores_weights(coracle, caplog):
+def test_a_default_pick_follows_unequal_weights(coracle, caplog):
     for weight in (1, 99):
         instance = {"address": "127.0.0.1", "port": weight, "weight": weight}
         coracle.api.services_instances_put("web", str(weight), instance, permanent=True)
     with coracle.service("web").resolver() as resolver:
-        resolver.pick("round_robin")
-        assert not caplog.text
-        assert {resolver.pick().id, resolver.pick().id} == {"1", "99"}
-    assert caplog.text.count("unequal weights") == 1
+        assert [resolver.pick().id for _ in range(1000)].count("1") < 50
+        assert [resolver.pick("round_robin").id for _ in range(1000)].count("1") == 500
+    assert not caplog.text

@@ -153,13 +153,13 @@ test('a member ignores a removal before its join', async (t) => {
   await until(() => member.signal.aborted);
 });
 
-test('a resolver warns once if its default strategy ignores weights', async (t) => {
+test('a resolver follows unequal weights by default', async (t) => {
   const logged = warnings(t);
   const service = connect(t).service('weights');
   for (const weight of [99, 1]) await service.register({ address: '127.0.0.1', port: weight, weight });
   const resolver = await service.resolver();
-  resolver.pick({ strategy: 'round_robin' });
-  assert.equal(logged.length, 0);
-  assert.notEqual(resolver.pick(), resolver.pick());
-  assert.equal(logged.length, 1);
+  const light = (options) => Array.from({ length: 1000 }, () => resolver.pick(options)).filter((it) => it.weight === 1);
+  assert.ok(light().length < 50);
+  assert.equal(light({ strategy: 'round_robin' }).length, 500);
+  assert.deepEqual(logged, []);
 });

@@ -82,10 +82,6 @@ export class Picker {
     return this.#instances.size;
   }
 
-  get hasUnequalWeights(): boolean {
-    return this.#weights.size > 1;
-  }
-
   /** Replaces one instance, or removes it. */
   set(id: string, instance: Instance | undefined): void {
     const weight = instance?.weight ?? 0;
@@ -97,23 +93,23 @@ export class Picker {
     this.#lotteries.weighted.set(id, weight);
   }
 
-  /** Without a strategy, it picks in turn, starting at an instance that is drawn by weight. */
+  /** Without a strategy, it picks by weight if the weights differ, and in turn otherwise. */
   pick(strategy: Strategy | undefined, exclude: readonly string[]): Instance | undefined {
+    const chosen = strategy ?? (this.#weights.size > 1 ? 'weighted' : 'round_robin');
     // A retry that took a turn would give the next one back to the instance that has failed.
-    const isInTurn = strategy === undefined || strategy === 'round_robin';
-    if (isInTurn && exclude.length === 0) return this.#nextInTurn(this.#lotteries[strategy ? 'random' : 'weighted']);
+    if (chosen === 'round_robin' && exclude.length === 0) return this.#nextInTurn();
 
-    const id = this.#lotteries[strategy === 'weighted' ? 'weighted' : 'random'].draw(exclude);
+    const id = this.#lotteries[chosen === 'weighted' ? 'weighted' : 'random'].draw(exclude);
     return id === undefined ? undefined : this.#instances.get(id);
   }
 
-  #nextInTurn(starts: Lottery): Instance | undefined {
+  #nextInTurn(): Instance | undefined {
     if (this.size === 0) return undefined;
 
     if (!this.#rotation) {
       this.#rotation = this.#instances.values();
       // Clients that start together should not all call the same instance first.
-      const first = starts.draw([]);
+      const first = this.#lotteries.random.draw([]);
       for (const id of this.#instances.keys()) {
         if (id === first) break;
         this.#rotation.next();

@@ -4,7 +4,6 @@ import { checkOptions, invalid, list } from '../arguments.js';
 import type { CallOptions, Core } from '../core.js';
 import type * as api from '../generated/types.js';
 import { LocalCopy } from '../local-copy.js';
-import { warn } from '../log.js';
 import { follow } from '../stream.js';
 import type { Frame } from '../stream.js';
 import { WatchReader } from '../watch.js';
@@ -13,7 +12,7 @@ import { Picker, STRATEGIES } from './picker.js';
 
 export interface LocalPickOptions {
   /**
-   * Default: the service's `strategy` setting, else `round_robin` from an instance that is drawn by weight.
+   * Default: the service's `strategy` setting, else `weighted` if the weights differ, and `round_robin` if not.
    * `weighted` picks at random in proportion to the weights.
    */
   strategy?: 'round_robin' | 'random' | 'weighted' | undefined;
@@ -42,7 +41,6 @@ type ServiceEvent = Omit<api.Event, 'value'> & { value?: api.Instance };
 /** The healthy instances of a service. The copy outlasts an outage of the cluster. */
 export class Resolver extends LocalCopy {
   readonly #core: Core;
-  readonly #name: string;
   readonly #target: string;
   readonly #options: CallOptions;
   readonly #instances = new Map<string, api.Instance>();
@@ -51,12 +49,10 @@ export class Resolver extends LocalCopy {
   #sorted: readonly api.Instance[] | undefined;
   #isDegraded = false;
   #strategy: LocalPickOptions['strategy'];
-  #hasWarned = false;
 
   /** @internal */
   constructor(core: Core, name: string, target: string, options: CallOptions) {
     super(`the resolver of services/${name}`);
-    this.#name = name;
     this.#core = core;
     this.#target = target;
     this.#options = options;
@@ -82,22 +78,8 @@ export class Resolver extends LocalCopy {
     if (strategy !== undefined && !STRATEGIES.includes(strategy)) {
       throw invalid('strategy', '"round_robin", "random" or "weighted"', strategy);
     }
-    for (const picker of [zone === undefined ? undefined : this.#zones.get(zone), this.#all]) {
-      const instance = picker?.pick(strategy, exclude);
-      if (!instance) continue;
-      if (strategy === undefined && picker?.hasUnequalWeights) this.#warnOfWeights();
-      return instance;
-    }
-    return undefined;
-  }
-
-  #warnOfWeights(): void {
-    if (this.#hasWarned) return;
-    this.#hasWarned = true;
-    warn(
-      `the instances of services/${this.#name} have unequal weights, which the default strategy round_robin ignores: ` +
-        "set the service's strategy to weighted, or pass a strategy to pick",
-    );
+    const preferred = zone === undefined ? undefined : this.#zones.get(zone);
+    return preferred?.pick(strategy, exclude) ?? this.#all.pick(strategy, exclude);
   }
 
   /** Replaces one instance, or removes it. */

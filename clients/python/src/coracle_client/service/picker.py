@@ -25,14 +25,9 @@ class Pool:
         """A heap. A turn that is not in `_next_turns` is outdated."""
         self._next_turns: dict[str, _Turn] = {}
         self._time = 0.0
-        self._has_rotated = False
 
     def __len__(self) -> int:
         return len(self._rotation)
-
-    @property
-    def has_unequal_weights(self) -> bool:
-        return len(self._weights) > 1
 
     def put(self, instance: Instance) -> None:
         old = self._rotation.get(instance.id)
@@ -53,24 +48,17 @@ class Pool:
             self._ids[place], self._places[last] = last, place
         self._uncount(self._rotation.pop(id))
 
-    def pick(self, strategy: str, excluded: Collection[str]) -> Instance | None:
-        if strategy == "weighted":
+    def pick(self, strategy: str | None, excluded: Collection[str]) -> Instance | None:
+        if strategy == "weighted" or (strategy is None and len(self._weights) > 1):
             return self._by_weight(excluded)
 
         # A retry that took a turn would give the next one back to the instance that has failed.
         id = self._at_random(excluded) if strategy == "random" or excluded else self._in_turn()
         return None if id is None else self._rotation[id]
 
-    def start_by_weight(self) -> None:
-        """Draws the instance that has the first turn, unless the rotation has begun."""
-        if not self._has_rotated and (first := self._by_weight(())):
-            self._rotation.move_to_end(first.id, last=False)
-            self._has_rotated = True
-
     def _in_turn(self) -> str | None:
         if (id := next(iter(self._rotation), None)) is not None:
             self._rotation.move_to_end(id)
-            self._has_rotated = True
         return id
 
     def _at_random(self, excluded: Collection[str]) -> str | None:

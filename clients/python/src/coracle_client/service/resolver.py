@@ -7,21 +7,15 @@ from ..errors import CoracleError, InvalidError, ProblemError
 from ..generated import codes
 from ..generated.models import Instance
 from ..local_copy import AsyncCopyOwner, CopyOwner
-from ..runtime.background import log
 from .instance_copy import InstanceCopy
 
 LocalStrategy = Literal["round_robin", "random", "weighted"]
 _STRATEGIES = get_args(LocalStrategy)
 
 
-class _Fallback(str):
-    """A default argument that applies only if the service configures nothing else."""
-
-
 class BaseResolver:
     def __init__(self, copy: InstanceCopy) -> None:
         self._copy = copy
-        self._has_warned = False
 
     @property
     def instances(self) -> tuple[Instance, ...]:
@@ -37,44 +31,33 @@ class BaseResolver:
 
     def pick(
         self,
-        strategy: LocalStrategy = _Fallback("round_robin"),  # type: ignore[assignment]  # noqa: B008
+        strategy: LocalStrategy | None = None,
         *,
         zone: str | None = None,
         exclude: Collection[str] = (),
     ) -> Instance:
         """Returns an instance without a request, or raises the problem `no_healthy_instance`.
 
-        Without `strategy`, it uses the one that the service configures, or else `round_robin`
-        from an instance that is drawn by weight.
+        Without `strategy`, it uses the one that the service configures, or else `weighted` if the
+        weights differ, and `round_robin` if not.
         It prefers `zone`, and skips the IDs in `exclude` and the instances with weight 0. With
         `exclude`, it draws at random and leaves the rotation as it is.
         """
-        if strategy not in _STRATEGIES:
+        if strategy is not None and strategy not in _STRATEGIES:
             raise InvalidError(
                 f"strategy must be round_robin, random or weighted, not {strategy!r}"
             )
         excluded = (exclude,) if isinstance(exclude, str) else exclude
         picker = self._copy.current()
-        chosen: str = strategy
         with self._copy.mutex():
-            if isinstance(chosen, _Fallback) and picker.strategy and picker.strategy in _STRATEGIES:
-                chosen = picker.strategy
+            chosen = strategy or (picker.strategy if picker.strategy in _STRATEGIES else None)
             for pool in picker.pools(zone):
-                if isinstance(chosen, _Fallback):
-                    pool.start_by_weight()
                 if instance := pool.pick(chosen, excluded):
                     break
         if not instance:
             detail = f"the service {self._copy.name!r} has no healthy instance"
             problem = {"code": codes.NO_HEALTHY_INSTANCE, "status": 503, "detail": detail}
             raise ProblemError({**problem, "retry": "after_change", "effect": "none"})
-        if isinstance(chosen, _Fallback) and pool.has_unequal_weights and not self._has_warned:
-            self._has_warned = True
-            log.warning(
-                "the instances of %r have unequal weights, which round_robin ignores; set the "
-                "service's strategy, or pass one to pick()",
-                self._copy.name,
-            )
         return instance
 
 
