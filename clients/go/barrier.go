@@ -46,34 +46,29 @@ func (b *Barrier) enter(ctx context.Context, id string, options []Option) (*bid,
 	party.objects[0] += "/" + id
 	// The last party can arrive while this one gives up, and then this one is inside.
 	party.isUnfinished = true
-	party.releases[0].Param("id", id)
+	// A release only withdraws or cleans up, so other parties must not make it fail.
+	party.releases[0].Param("id", id).Param("strict", false)
 	s := applyOptions(request, options, "Wait TTL InSession Fence")
 	response, _, err := party.wait(ctx, request, s, s.steps())
 	arrival, err := decoded[Arrival](response, err)
 	return party, arrival, err
 }
 
+// RunStrict is the same as [Barrier.Run].
+func (b *Barrier) RunStrict(
+	ctx context.Context, id string, work func(ctx context.Context, arrival Arrival) error, options ...Option,
+) error {
+	return b.Run(ctx, id, work, options...)
+}
+
 // Run enters a double barrier as the party id, calls work once all parties have arrived, and then leaves and waits for
-// all of them to leave. It ignores parties that have crashed or failed, so use [Barrier.RunStrict] if the next step
-// needs everyone's work. The context of work is canceled if the party's session is lost.
+// all of them to leave. If another party has crashed or failed, Run then fails with [ErrBarrierBroken], although this
+// party has left. The context of work is canceled if the party's session is lost.
 //
 // If work fails or is canceled, Run returns without waiting. It takes the options of [Barrier.Enter], where [Wait] limits
 // only the entry.
 func (b *Barrier) Run(
 	ctx context.Context, id string, work func(ctx context.Context, arrival Arrival) error, options ...Option,
-) error {
-	return b.run(ctx, id, work, false, options)
-}
-
-// RunStrict is like [Barrier.Run], but fails with [ErrBarrierBroken] if another party has crashed or failed.
-func (b *Barrier) RunStrict(
-	ctx context.Context, id string, work func(ctx context.Context, arrival Arrival) error, options ...Option,
-) error {
-	return b.run(ctx, id, work, true, options)
-}
-
-func (b *Barrier) run(
-	ctx context.Context, id string, work func(context.Context, Arrival) error, isStrict bool, options []Option,
 ) (err error) {
 	if work == nil {
 		return invalid("the function to run is nil")
@@ -110,10 +105,7 @@ func (b *Barrier) run(
 	// Work that was canceled may have returned early.
 	party.isUnfinished = inside.Err() != nil
 	for !hasLeft {
-		leave := party.identify(party.releases[0]).Param("wait", maxWaitStep)
-		if isStrict {
-			leave.Param("strict", true)
-		}
+		leave := party.identify(b.write("POST", "/leave")).Param("id", id).Param("wait", maxWaitStep)
 		response, err := b.client.transport.send(inside, leave)
 		if _, err := decoded[api.Leaving](response, err); err != nil {
 			return err

@@ -46,7 +46,7 @@ func TestPartiesLeaveADoubleBarrierTogether(t *testing.T) {
 	expect(t, <-fast)
 }
 
-func TestAPartyThatDidNotFinishFailsOnlyStrictRuns(t *testing.T) {
+func TestAPartyThatDidNotFinishFailsTheOthers(t *testing.T) {
 	ctx, client := connect(t)
 	failure := errors.New("no result")
 	for name, options := range map[string][]coracle.Option{
@@ -67,7 +67,7 @@ func TestAPartyThatDidNotFinishFailsOnlyStrictRuns(t *testing.T) {
 				return nil
 			}, options...), want)
 			cancel()
-			expect(t, <-plain)
+			expect(t, <-plain, coracle.ErrBarrierBroken)
 			expect(t, <-strict, coracle.ErrBarrierBroken)
 		}
 	}
@@ -80,7 +80,7 @@ func TestAPartyThatGivesUpAsItIsAdmittedBreaksADoubleBarrier(t *testing.T) {
 	result, admitted := make(chan error, 1), make(chan struct{})
 	arrive := sync.OnceFunc(func() {
 		go func() {
-			result <- barrier.RunStrict(ctx, "other", func(context.Context, coracle.Arrival) error {
+			result <- barrier.Run(ctx, "other", func(context.Context, coracle.Arrival) error {
 				close(admitted)
 				return nil
 			})

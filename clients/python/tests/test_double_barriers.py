@@ -7,6 +7,7 @@ import pytest
 from conftest import DEADLINE
 
 import coracle_client as cc
+from coracle_client.runtime.blocking import run
 from coracle_client.transport.retry import Transport
 
 
@@ -25,13 +26,13 @@ def test_a_block_that_raises_does_not_count_as_finished(coracle, is_shared):
             raise KeyError
 
     def finish():
-        with barrier.enter("finishes"):
-            pass
+        with barrier.enter("finishes") as party:
+            party.leave(strict=False)
 
     with ThreadPoolExecutor(2) as pool:
         failed, finished = pool.submit(fail), pool.submit(finish)
-        with pytest.raises(cc.ProblemError, match="barrier_broken"), barrier.enter("s") as party:
-            party.leave(strict=True)
+        with pytest.raises(cc.ProblemError, match="barrier_broken"), barrier.enter("s"):
+            pass
         assert isinstance(failed.exception(), KeyError)
         assert finished.exception() is None
 
@@ -49,7 +50,7 @@ def test_a_party_that_gives_up_as_it_is_admitted_has_not_finished(coracle, monke
         with pytest.raises(cc.NotAcquiredError):
             barrier.enter("hasty", wait=0.001)
         with pytest.raises(cc.ProblemError, match="barrier_broken"):
-            others[0].leave(strict=True)
+            others[0].leave()
 
 
 def test_a_repeated_leave_waits_again(coracle):
@@ -63,4 +64,20 @@ def test_a_repeated_leave_waits_again(coracle):
         with pytest.raises(KeyError), late:
             raise KeyError
         assert waiting.exception().code == "barrier_broken"
-    early.leave(DEADLINE)
+    early.leave(DEADLINE, strict=False)
+
+
+def test_the_release_after_a_failed_leave_ignores_other_parties(coracle, monkeypatch):
+    barrier = double(coracle, 2)
+    with ThreadPoolExecutor(2) as pool:
+        party, other = pool.map(barrier.enter, "ab")
+    with pytest.raises(KeyError), other:
+        raise KeyError
+
+    async def fail(*_):
+        raise cc.UnreachableError("the leave was not sent", "none")
+
+    monkeypatch.setattr(party, "_send_leave", fail)
+    with pytest.raises(cc.UnreachableError):
+        party.leave()
+    run(party._claim.release())

@@ -18,8 +18,7 @@ import type { Watch, WatchOptions } from './watch.js';
 
 export interface LeaveOptions extends WaitOptions {
   /**
-   * Once no party is inside, fails with `barrier_broken` if one has failed or died. Use it with `wait` if the next step
-   * needs everyone's work.
+   * With `false`, the leave succeeds even if another party has failed or died. Default: true.
    */
   strict?: boolean | undefined;
 }
@@ -56,11 +55,12 @@ export class Arrival implements AsyncDisposable {
 
   /**
    * Leaves a double barrier, and waits up to `wait` for the others. Returns how many parties are still inside.
+   * Once none is, it fails with `barrier_broken` if one has failed or died. The party has left in either case.
    * A second call waits again. For a cyclic barrier, it does nothing and returns 0.
    */
   async leave(options: LeaveOptions = {}): Promise<number> {
     checkOptions(options, [...CALL, 'wait', 'strict']);
-    const strict = flag(options.strict, 'strict') || undefined;
+    const strict = flag(options.strict, 'strict');
     const end = waitEnd(options);
     const request = this.#request;
     if (!request || this.#haveAllLeft) return 0;
@@ -178,7 +178,8 @@ export class Barrier {
   async #enter(id: string, options: ClaimOptions): Promise<Arrival> {
     const end = waitEnd(options);
     const keep = end > now() || undefined;
-    const leavePath = withQuery(`${this.#path}/leave`, { id });
+    // A release only withdraws or cleans up, so other parties must not make it fail.
+    const leavePath = withQuery(`${this.#path}/leave`, { id, strict: false });
 
     // Only a double barrier needs the party's session after the wait.
     const { kind } = await this.#core.fetch<api.Barrier>({ method: 'GET', target: this.#path }, options);

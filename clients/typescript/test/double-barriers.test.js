@@ -13,7 +13,7 @@ async function double(client, name, parties = 2) {
   return client.barrier(name);
 }
 
-test('a strict leave fails if another party was removed', async (t) => {
+test('a leave fails if another party was removed', async (t) => {
   warnings(t);
   const c = connect(t);
   const barrier = c.barrier('strict');
@@ -23,7 +23,7 @@ test('a strict leave fails if another party was removed', async (t) => {
     barrier.enter('a', { wait: '1m' }),
     barrier.enter('b', { wait: '1m', session }),
   ]);
-  const failed = assert.rejects(arrival.leave({ wait: '1m', strict: true }), { code: 'barrier_broken' });
+  const failed = assert.rejects(arrival.leave({ wait: '1m' }), { code: 'barrier_broken' });
   await until(async () => (await barrier.show()).inside === 1);
   await session.close();
   await failed;
@@ -40,7 +40,7 @@ test('a party that is disposed of has finished only if it has left', async (t) =
 
     [party, other] = await enter();
     await other[Symbol.asyncDispose]();
-    assert.equal(await party.leave({ wait }), 0);
+    assert.equal(await party.leave({ wait, strict: false }), 0);
 
     [party, other] = await enter();
     await other.leave();
@@ -63,7 +63,7 @@ test('a party that gives up as it is admitted has not finished', async (t) => {
   quitting.abort();
   await hasty;
   await until(() => other);
-  await assert.rejects((await other).leave({ wait, strict: true }), BROKEN);
+  await assert.rejects((await other).leave({ wait }), BROKEN);
   await c.close();
 });
 
@@ -72,5 +72,20 @@ test('a repeated leave waits again', async (t) => {
   const [early, late] = await Promise.all(['a', 'b'].map((id) => barrier.enter(id, { wait })));
   assert.deepEqual([await early.leave(), await early.leave(), await early.leave({ wait: 50 })], [1, 1, 1]);
   await Promise.all([assert.rejects(early.leave({ wait, strict: true }), BROKEN), late[Symbol.asyncDispose]()]);
-  assert.equal(await early.leave(), 0);
+  assert.equal(await early.leave({ strict: false }), 0);
+});
+
+test('the release after a failed leave ignores other parties', async (t) => {
+  const logged = warnings(t);
+  const barrier = await double(connect(t), 'withdrawn');
+  const leaves = [];
+  const url = await proxy(t, (request) => void (request.url.includes('/leave') && leaves.push(request.url)));
+  const c = connect(t, { url });
+  const [party, other] = await Promise.all([c.barrier('withdrawn').enter('a', { wait }), barrier.enter('b', { wait })]);
+  await other[Symbol.asyncDispose]();
+  await assert.rejects(party.leave({ signal: AbortSignal.abort() }), AbortError);
+  await until(() => leaves.length > 0);
+  assert.match(leaves.at(-1), /strict=false/);
+  await c.close();
+  assert.deepEqual(logged, []);
 });

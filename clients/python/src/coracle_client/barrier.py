@@ -21,6 +21,7 @@ from .transport.retry import WAIT_STEP, wait_steps
 class BaseParty:
     def __init__(self, claim: Claim, wait: float) -> None:
         self._claim, self._wait = claim, wait
+        self._path = claim.target.acquire[1].removesuffix("/enter")
         entered = claim.grant.decode(models.EnteredOrEntering)
         self.generation = entered.generation
         self.index = entered.index
@@ -33,7 +34,7 @@ class BaseParty:
         """Raises `ClaimLostError` if the party is no longer inside. It sends no request."""
         self._claim.check()
 
-    async def _leave(self, wait: float, strict: bool) -> None:
+    async def _leave(self, wait: float, strict: bool | None) -> None:
         claim = self._claim
         if claim.loss():
             await claim.release()
@@ -55,31 +56,32 @@ class BaseParty:
             claim.start_release(is_needed=not has_left)
         raise self._others_are_inside()
 
-    async def _wait_again(self, wait: float, strict: bool) -> None:
+    async def _wait_again(self, wait: float, strict: bool | None) -> None:
         """Continues the wait of an earlier `leave`, whose session may be closed."""
-        target, send, after = self._claim.target, self._claim.engine.caller.send, None
-        path, end = target.acquire[1].removesuffix("/enter"), now() + wait
+        send = self._claim.engine.caller.send
+        after = None
+        end = now() + wait
         while True:
             step = 0 if after is None else min(max(end - now(), 0.001), WAIT_STEP)
-            response = await send(read(path, {"after": after}, step))
+            response = await send(read(self._path, {"after": after}, step))
             is_changed, after = response.status != 304, response.revision
             if is_changed and response.decode(models.Barrier).generation != self.generation:
                 break
             if now() >= end:
                 raise self._others_are_inside()
-        query = {"generation": self.generation, "strict": strict or None}
-        (await send(write(*target.releases[0], query))).decode(models.Leaving)
+        query = {"generation": self.generation}
+        (await send(write("POST", self._leave_target(strict), query))).decode(models.Leaving)
         self._have_all_left = True
+
+    def _leave_target(self, strict: bool | None) -> str:
+        return with_query(f"{self._path}/leave", {"id": self._claim.target.item, "strict": strict})
 
     def _others_are_inside(self) -> NotAcquiredError:
         target = self._claim.target
         return NotAcquiredError(f"the wait for {target} has ended: other parties are inside")
 
-    async def _send_leave(self, wait: float, strict: bool, has_left: bool) -> Response:
-        method, target = self._claim.target.releases[0]
-        request = self._claim.release_request(
-            method, with_query(target, {"strict": strict or None})
-        )
+    async def _send_leave(self, wait: float, strict: bool | None, has_left: bool) -> Response:
+        request = self._claim.release_request("POST", self._leave_target(strict))
         request.wait = wait
         if has_left:  # The claim has ended, and only the wait for the others remains.
             request.headers.pop("Coracle-Claim", None)
@@ -87,7 +89,7 @@ class BaseParty:
 
     async def _leave_block(self, error: BaseException | None) -> None:
         if error is None:
-            await self._leave(self._wait, strict=False)
+            await self._leave(self._wait, strict=None)
         else:
             await leave_block(self._claim, error)
 
@@ -95,25 +97,26 @@ class BaseParty:
 class AsyncParty(BaseParty):
     """A party that has passed a cyclic barrier, or is inside a double barrier.
 
-    The end of its block leaves a double barrier, and waits for the others. It ignores parties that
-    have failed or died, so end the block with `leave(strict=True)` if the next step needs
-    everyone's work. A block that raises does not wait, and its party counts as failed.
+    The end of its block leaves a double barrier, and waits for the others. It raises the problem
+    `barrier_broken` if another party has failed or died. A block that raises does not wait, and its
+    party counts as failed.
     """
 
     @property
     def lost(self) -> AsyncLossEvent:
         return AsyncLossEvent(self._claim)
 
-    async def leave(self, wait: Duration | None = None, *, strict: bool = False) -> None:
+    async def leave(self, wait: Duration | None = None, *, strict: bool | None = None) -> None:
         """Leaves a double barrier, and waits for the others unless `wait` is 0.
 
-        With `strict`, it raises the problem `barrier_broken` if a party has failed or died.
+        Once no party is inside, it raises the problem `barrier_broken` if one has failed or died,
+        unless `strict` is false. The party has left in either case.
         """
         limit = wait_seconds(wait)
         if limit and self._claim.loss() == "released" and not self._have_all_left:
-            await self._wait_again(limit, bool(strict))
+            await self._wait_again(limit, strict)
         else:
-            await self._leave(limit, bool(strict))
+            await self._leave(limit, strict)
 
     async def __aenter__(self) -> Self:
         self._claim.enter_block()
@@ -164,7 +167,9 @@ class AsyncBarrier(AsyncResource[models.Barrier]):
         `barrier_broken`. See `lock()` for the options.
         """
         query = {"id": utf8(id, "the ID")}
-        enter, leave = f"{self._path}/enter", with_query(f"{self._path}/leave", query)
+        enter = f"{self._path}/enter"
+        # A release only withdraws or cleans up, so other parties must not make it fail.
+        leave = with_query(f"{self._path}/leave", {**query, "strict": False})
         target = ClaimTarget(
             "barriers", (self.name,), ("POST", enter), [("POST", leave)], query, item=id
         )

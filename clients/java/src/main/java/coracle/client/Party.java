@@ -48,32 +48,29 @@ public final class Party implements AutoCloseable {
         return release.session();
     }
 
-    /** Leaves, and waits until all parties have left. Returns false if some are still inside after {@code wait}. */
+    /**
+     * Leaves, and waits until all parties have left. Returns false if some are still inside after {@code wait}. Once
+     * none is, it fails with {@code barrier_broken} if one has failed or died. This party has left in either case.
+     */
     public boolean leave(Duration wait) {
         return await(() -> leaveAsync(wait));
     }
 
-    public CompletableFuture<Boolean> leaveAsync(Duration wait) {
-        return leaveAndWait(wait, false);
-    }
-
-    /** Like {@link #leave}, but fails with {@code barrier_broken} if another party has failed or died. */
+    /** The same as {@link #leave}. */
     public boolean leaveStrict(Duration wait) {
-        return await(() -> leaveStrictAsync(wait));
+        return leave(wait);
     }
 
     public CompletableFuture<Boolean> leaveStrictAsync(Duration wait) {
-        return leaveAndWait(wait, true);
+        return leaveAsync(wait);
     }
 
-    private CompletableFuture<Boolean> leaveAndWait(Duration wait, boolean isStrict) {
+    public CompletableFuture<Boolean> leaveAsync(Duration wait) {
         Context.Deadline deadline = context.deadline(wait);
         hasFinished = true;
         return context.start(cancellation -> Futures.repeat(() -> {
                     session().check();
-                    Call call = release.identify(leaveCall())
-                            .flag("strict", isStrict)
-                            .waiting(deadline.step(Context.WAIT_STEP));
+                    Call call = release.identify(leaveCall()).waiting(deadline.step(Context.WAIT_STEP));
                     return context.send(call, cancellation).thenApply(response -> {
                         boolean haveAllLeft =
                                 response.decode(Model.Leaving::fromJson).inside() == 0 || !response.isPending();
@@ -158,7 +155,8 @@ public final class Party implements AutoCloseable {
 
     /** A party that gives up its wait can already be inside too, if the last one has just arrived. */
     private Call withdrawal() {
-        return leaveCall().flag("failed", !hasFinished);
+        // A withdrawal only cleans up, so other parties must not make it fail.
+        return leaveCall().flag("failed", !hasFinished).query("strict", false);
     }
 
     private Call leaveCall() {

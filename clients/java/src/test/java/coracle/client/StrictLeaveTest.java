@@ -39,12 +39,6 @@ class StrictLeaveTest {
                 assertBroken(party);
             }
 
-            var ignored = others.async().enter("other", LONG);
-            try (var party = barrier.enter("me", LONG)) {
-                result(ignored).close();
-                assertTrue(party.leave(LONG));
-            }
-
             var dying = others.async().enter("other", LONG);
             try (var party = barrier.enter("me", LONG)) {
                 result(dying).session().close();
@@ -78,7 +72,7 @@ class StrictLeaveTest {
                 var coracle = relay.newClient()) {
             relay.rewrite(target -> target.replace("strict=", "unknown="));
             var party = create(coracle, 1).enter("a", LONG);
-            var error = assertThrows(ProblemException.class, () -> party.leaveStrict(LONG));
+            var error = assertThrows(ProblemException.class, party::close);
             assertTrue(error.getMessage().contains("upgrade the server"), error.getMessage());
         }
     }
@@ -90,7 +84,7 @@ class StrictLeaveTest {
     }
 
     private static void assertBroken(Party party) {
-        var broken = assertThrows(ProblemException.class, () -> party.leaveStrict(LONG));
+        var broken = assertThrows(ProblemException.class, () -> party.leave(LONG));
         assertEquals(ErrorCode.BARRIER_BROKEN, broken.code());
     }
 }
