@@ -38,9 +38,13 @@ def test_countdowns_and_retries_wait_on_the_server(site: Deployment, coracle: Co
 def test_a_countdown_beyond_the_retention_is_sent(
     site: Deployment, coracle: Coracle, caplog: pytest.LogCaptureFixture
 ) -> None:
-    for days in (30, 400):
-        site.send("note", "far", countdown=days * 86400, declare=[])
-    state = coracle.queue("celery.celery").show()
+    queue = coracle.queue("celery.celery")
+    site.send("note", "far", countdown=400 * 86400)
+    assert queue.show().config.retention is None
+
+    queue.configure(retention="14d")
+    site.send("note", "far", countdown=30 * 86400)
+    state = queue.show()
     assert (state.delayed, state.ready) == (1, 1)
     assert "raise the retention" in caplog.text
 

@@ -76,8 +76,7 @@ class Broker:
         """Configures a queue, but keeps the settings of one that is configured already."""
         if (state := self.show(queue)) and state.configured:
             return state
-        # The retention includes a task's countdown.
-        return self.queue(queue).configure(kind="priority", max_deliveries=0, retention="366d")
+        return self.queue(queue).configure(kind="priority", max_deliveries=0)
 
     def delete(self, queue: str) -> None:
         for exchange, binding in self.bindings():
@@ -122,7 +121,7 @@ class Broker:
                 raise
             config = self.create(queue).config
             if place.priority and config.kind == "fifo":
-                self.queue(queue).configure(**{**config.raw, "kind": "priority"})
+                self.queue(queue).configure(kind="priority")
             if config.retention and place.delay >= config.retention.total_seconds():
                 warn_once(
                     f"a countdown exceeds the retention of the queue {self.queue(queue).name}, so "
@@ -188,7 +187,7 @@ class Broker:
         # Celery repeats some declarations for every task, and a read is cheaper than a write.
         if (entry := self.client.kv.get(key)) is None or entry.value != value:
             if binding.queue is None:
-                self.topic(exchange).configure(max_age=_BROADCAST_RETENTION, merge=True)
+                self.topic(exchange).configure(max_age=_BROADCAST_RETENTION)
             self.client.kv.put(key, value)
 
     def unbind(self, exchange: str, binding: Binding) -> None:
