@@ -41,9 +41,15 @@ func (l *Lock) Watch(ctx context.Context, options ...Option) iter.Seq2[Update[ap
 	return watchObject[api.Lock](ctx, l.object, options)
 }
 
-// Configure replaces the lock's settings.
+// Configure changes the settings that are set in config, and keeps all others.
 func (l *Lock) Configure(ctx context.Context, config api.LockConfigRequest) error {
-	return l.client.do(ctx, l.write("PUT", "").JSON(config))
+	return l.ResetConfig(ctx, nil, config)
+}
+
+// ResetConfig is like [Lock.Configure], but first returns the named settings, such as "min_hold", to their
+// defaults. "all" names every setting.
+func (l *Lock) ResetConfig(ctx context.Context, names []string, config api.LockConfigRequest) error {
+	return l.client.do(ctx, changeSettings(l.write("PUT", ""), names, config))
 }
 
 // Break ends every hold of the lock, including those of other clients. It takes [MaxToken].

@@ -35,6 +35,12 @@ func (o object) write(method, suffix string, names ...string) *wire.Request {
 	return request
 }
 
+// changeSettings makes a PUT change only the settings in config, and return those in reset to their defaults.
+func changeSettings(put *wire.Request, reset []string, config any) *wire.Request {
+	// Without merge, a server before 0.1.8 would silently reset the omitted settings.
+	return put.Param("merge", true).Repeated("reset", reset).JSON(config)
+}
+
 // pages yields the items of a list, and fetches each page when it is needed. An error is the last element.
 func pages[T any](ctx context.Context, c *Client, request *wire.Request) iter.Seq2[T, error] {
 	type page struct {

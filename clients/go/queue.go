@@ -128,10 +128,15 @@ func (q *Queue) Ack(ctx context.Context, receipt string) error {
 	return q.client.do(ctx, q.write("POST", "/ack").Param("receipt", receipt))
 }
 
-// Configure replaces the settings. Those that are not set return to their defaults, except for flow control: Order,
-// GroupConcurrency, MaxInFlight, Rate with Burst, and Dedup. To copy a queue, use [api.Queue.ConfigRequest].
+// Configure changes the settings that are set in config, and keeps all others.
 func (q *Queue) Configure(ctx context.Context, config api.QueueConfigRequest) error {
-	return q.client.do(ctx, q.write("PUT", "").JSON(config))
+	return q.ResetConfig(ctx, nil, config)
+}
+
+// ResetConfig is like [Queue.Configure], but first returns the named settings, such as "max_length", to their
+// defaults. "all" names every setting. To copy a queue, pass it with [api.Queue.ConfigRequest].
+func (q *Queue) ResetConfig(ctx context.Context, names []string, config api.QueueConfigRequest) error {
+	return q.client.do(ctx, changeSettings(q.write("PUT", ""), names, config))
 }
 
 // SetFlow changes the settings of flow control that are set, and keeps all other settings.

@@ -27,9 +27,15 @@ func (s *Service) Instances(ctx context.Context, options ...Option) ([]api.Insta
 	return service.Items, nil
 }
 
-// Configure replaces the service's settings.
+// Configure changes the settings that are set in config, and keeps all others.
 func (s *Service) Configure(ctx context.Context, config api.ServiceConfigRequest) error {
-	return s.client.do(ctx, s.write("PUT", "").JSON(config))
+	return s.ResetConfig(ctx, nil, config)
+}
+
+// ResetConfig is like [Service.Configure], but first returns the named settings, such as "strategy", to their
+// defaults. "all" names every setting.
+func (s *Service) ResetConfig(ctx context.Context, names []string, config api.ServiceConfigRequest) error {
+	return s.client.do(ctx, changeSettings(s.write("PUT", ""), names, config))
 }
 
 // Drain asks an instance to shut down. It is no longer picked, and is removed after the deadline, which can be 0.

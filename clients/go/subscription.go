@@ -31,12 +31,18 @@ func (s *Subscription) write(method, action string) *wire.Request {
 // queue that gets each message, and a pointer to "" stops the forwarding. A worker of a subscription that forwards ends
 // with [ErrSubscriptionForwards].
 func (s *Subscription) Declare(ctx context.Context, config api.SubscriptionConfig) error {
-	return s.topic.client.do(ctx, s.write("PUT", "").Param("merge", true).JSON(config))
+	return s.ResetConfig(ctx, nil, config)
 }
 
-// Configure creates the subscription, or replaces its settings except for a nil ForwardTo.
+// Configure is the same as [Subscription.Declare].
 func (s *Subscription) Configure(ctx context.Context, config api.SubscriptionConfig) error {
-	return s.topic.client.do(ctx, s.write("PUT", "").JSON(config))
+	return s.ResetConfig(ctx, nil, config)
+}
+
+// ResetConfig is like [Subscription.Configure], but first returns the named settings, such as "filter", to their
+// defaults. "all" names every setting.
+func (s *Subscription) ResetConfig(ctx context.Context, names []string, config api.SubscriptionConfig) error {
+	return s.topic.client.do(ctx, changeSettings(s.write("PUT", ""), names, config))
 }
 
 // Work calls handle for each message, exactly as [Queue.Work] does. It takes [OnGap] instead of [Owner].

@@ -18,7 +18,7 @@ func TestDeclareKeepsOtherSettings(t *testing.T) {
 
 	expect(t, subscription.Declare(ctx, api.SubscriptionConfig{ForwardTo: new("")}))
 	equal(t, must(subscription.Get(ctx)).ForwardTo, "")
-	expect(t, subscription.Configure(ctx, api.SubscriptionConfig{}))
+	expect(t, subscription.ResetConfig(ctx, []string{"filter"}, api.SubscriptionConfig{}))
 	equal(t, must(subscription.Get(ctx)).Filter, "")
 }
 

@@ -32,9 +32,15 @@ func (t *Topic) PublishAll(ctx context.Context, messages []Message, options ...O
 	return fetch[api.Published](ctx, t.client, setBatch(request, messages, "Header MessageKey TTL"))
 }
 
-// Configure replaces all retention limits. Those that are not set return to their defaults.
+// Configure changes the settings that are set in config, and keeps all others.
 func (t *Topic) Configure(ctx context.Context, config api.TopicConfigRequest) error {
-	return t.client.do(ctx, t.write("PUT", "").JSON(config))
+	return t.ResetConfig(ctx, nil, config)
+}
+
+// ResetConfig is like [Topic.Configure], but first returns the named settings, such as "max_age", to their
+// defaults. "all" names every setting.
+func (t *Topic) ResetConfig(ctx context.Context, names []string, config api.TopicConfigRequest) error {
+	return t.client.do(ctx, changeSettings(t.write("PUT", ""), names, config))
 }
 
 // Get returns the topic's message counts and retention limits.

@@ -31,10 +31,10 @@ func IfUnchangedSince(revision int64) Option {
 	return param("IfUnchangedSince", "if_unchanged_since", revision)
 }
 
-// SetVersionPolicy makes the keys under prefix keep their last versions, or replaces the prefix's policy. It takes
-// [KeepVersions] and [KeepDeleted], and resets those that it is not given.
+// SetVersionPolicy makes the keys under prefix keep their last versions, or changes the prefix's policy. It takes
+// [KeepVersions] and [KeepDeleted], and keeps the value of one that it is not given.
 func (kv *KV) SetVersionPolicy(ctx context.Context, prefix string, options ...Option) (*api.VersionPolicy, error) {
-	request := wire.Keyed("PUT", versionPoliciesPath).Param("prefix", prefix)
+	request := wire.Keyed("PUT", versionPoliciesPath).Param("prefix", prefix).Param("merge", true)
 	return fetch[api.VersionPolicy](ctx, kv.client, withOptions(request, options, "KeepVersions KeepDeleted Fence"))
 }
 

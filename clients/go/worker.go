@@ -32,7 +32,7 @@ type permanentError struct{ error }
 func (e permanentError) Unwrap() error { return e.error }
 
 // Postpone returns the error with which a handler requeues its message without counting a delivery. The delay must be
-// shorter than the queue's retention.
+// shorter than the queue's retention, if it has one.
 func Postpone(delay time.Duration) error { return postponedError(delay) }
 
 type postponedError time.Duration

@@ -14,7 +14,7 @@ def test_declaring_keeps_the_other_settings(coracle):
     assert subscription.declare(forward_to="").forward_to is None
 
     subscription.declare(forward_to="jobs")
-    replaced = subscription.configure(forward_to="")
+    replaced = subscription.configure(reset="all")
     assert replaced.filter is None
     assert replaced.forward_to is None
 

@@ -59,6 +59,7 @@ export type { InstanceChanges, RegisterOptions, Registration, RegistrationState 
 export type { LocalPickOptions, Resolver } from './service/resolver.js';
 export type { InstanceFilter, PickOptions, Service } from './service/service.js';
 export type { Session, SessionOptions, SessionState } from './session/session.js';
+export type { ConfigureOptions } from './settings.js';
 export type { Reconnecting, StreamOptions } from './stream.js';
 export type { StartPosition, Subscription } from './subscription.js';
 export type { PublishOptions, StartOptions, Topic, TopicMessage, TopicMessageOptions, TopicUpdate } from './topic.js';

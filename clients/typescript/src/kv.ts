@@ -231,12 +231,12 @@ export class Kv {
     return new Versions(this.#core, scope);
   }
 
-  /** Makes each key under a prefix keep its last versions, or replaces the prefix's policy. Omitted settings are reset. */
+  /** Makes each key under a prefix keep its last versions, or changes the given settings of the prefix's policy. */
   async setVersionPolicy(prefix: Key, options: VersionPolicyOptions = {}): Promise<api.VersionPolicy> {
     checkOptions(options, [...WRITE, 'keep', 'keepDeleted']);
     const { keep, keepDeleted } = options;
     const keep_deleted = keepDeleted === undefined ? undefined : formatDuration(keepDeleted, 'keepDeleted');
-    const target = withQuery(policyTarget(prefix), { keep, keep_deleted });
+    const target = withQuery(policyTarget(prefix), { keep, keep_deleted, merge: true });
     return this.#core.fetch({ method: 'PUT', target }, options);
   }
 

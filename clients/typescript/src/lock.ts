@@ -11,6 +11,8 @@ import type { ClaimOptions } from './claim/request.js';
 import { WRITE } from './core.js';
 import type { Core, ReadOptions, WriteOptions } from './core.js';
 import type * as api from './generated/types.js';
+import { configure } from './settings.js';
+import type { ConfigureOptions } from './settings.js';
 import type { Call } from './transport/call.js';
 import { segment, withQuery } from './transport/url.js';
 import { watch } from './watch.js';
@@ -80,9 +82,9 @@ export class Lock {
     return this.#core.read(this.#path, options);
   }
 
-  /** Replaces the lock's settings. */
-  async configure(settings: api.LockConfigRequest, options: WriteOptions = {}): Promise<api.Lock> {
-    return this.#core.write({ method: 'PUT', target: this.#path, ...jsonBody(settings) }, options);
+  /** Changes the given settings, and keeps the others unless `reset` names them. */
+  configure(settings: api.LockConfigRequest, options: ConfigureOptions<api.LockConfigRequest> = {}): Promise<api.Lock> {
+    return configure(this.#core, this.#path, settings, options);
   }
 
   /**

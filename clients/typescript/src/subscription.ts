@@ -1,8 +1,6 @@
 /** Durable subscriptions of topics. */
 
-import { checkOptions, integer, invalid } from './arguments.js';
-import { jsonBody } from './body.js';
-import { WRITE } from './core.js';
+import { integer, invalid } from './arguments.js';
 import type { Core, ReadOptions, WriteOptions } from './core.js';
 import type * as api from './generated/types.js';
 import type { Delivery } from './queue/delivery.js';
@@ -10,6 +8,8 @@ import { Inbox } from './queue/inbox.js';
 import type { ReceiveOptions } from './queue/inbox.js';
 import { work } from './queue/worker.js';
 import type { Handler, WorkOptions } from './queue/worker.js';
+import { configure } from './settings.js';
+import type { ConfigureOptions } from './settings.js';
 import { segment, withQuery } from './transport/url.js';
 
 /** Where to start in a topic: at new messages, the first or last retained one, a sequence number, or a time. */
@@ -37,30 +37,24 @@ export class Subscription {
     this.#inbox = new Inbox(core, this.#path, { topic, subscription: name });
   }
 
-  /**
-   * Creates the subscription, or changes only the given settings and keeps all others. `forward_to` names a queue that
-   * gets each message, and `''` stops the forwarding. Receiving from a subscription that forwards fails with
-   * `subscription_forwards`.
-   */
-  async declare(settings: api.SubscriptionConfig = {}, options: WriteOptions = {}): Promise<api.Subscription> {
-    checkOptions(options, WRITE);
-    return this.configure(settings, { ...options, merge: true });
+  /** The same as {@link configure}. */
+  declare(
+    settings: api.SubscriptionConfig = {},
+    options: ConfigureOptions<api.SubscriptionConfig> = {},
+  ): Promise<api.Subscription> {
+    return this.configure(settings, options);
   }
 
-  /** Creates the subscription, or replaces its settings except for an omitted `forward_to`. See also {@link declare}. */
+  /**
+   * Creates the subscription, or changes the given settings and keeps the others unless `reset` names them. `forward_to`
+   * names a queue that gets each message, and `''` stops the forwarding. Receiving from a subscription that forwards
+   * fails with `subscription_forwards`.
+   */
   async configure(
     settings: api.SubscriptionConfig = {},
-    options: WriteOptions & {
-      /** Keeps the settings that are omitted. */
-      merge?: boolean;
-    } = {},
+    options: ConfigureOptions<api.SubscriptionConfig> = {},
   ): Promise<api.Subscription> {
-    checkOptions(options, [...WRITE, 'merge']);
-    const target = withQuery(this.#path, { merge: options.merge });
-    const subscription = await this.#core.fetch<api.Subscription>(
-      { method: 'PUT', target, ...jsonBody(settings) },
-      options,
-    );
+    const subscription: api.Subscription = await configure(this.#core, this.#path, settings, options);
     this.#inbox.forgetSettings();
     return subscription;
   }

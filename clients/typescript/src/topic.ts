@@ -9,6 +9,8 @@ import type { Duration } from './duration.js';
 import { InvalidError } from './errors.js';
 import type * as api from './generated/types.js';
 import { checkHeaders } from './queue/queue.js';
+import { configure } from './settings.js';
+import type { ConfigureOptions } from './settings.js';
 import { follow, positionIn } from './stream.js';
 import type { Frame, FrameReader, Reconnecting, StreamOptions } from './stream.js';
 import { Subscription, formatPosition } from './subscription.js';
@@ -177,14 +179,12 @@ export class Topic {
     return this.#core.pages(`${this.#path}/subscriptions`, options);
   }
 
-  /** Replaces the retention settings. With `merge`, those that are omitted stay as they are. */
-  async configure(
+  /** Changes the given settings, and keeps the others unless `reset` names them. */
+  configure(
     settings: api.TopicConfigRequest,
-    options: WriteOptions & { merge?: boolean } = {},
+    options: ConfigureOptions<api.TopicConfigRequest> = {},
   ): Promise<api.Topic> {
-    checkOptions(options, [...WRITE, 'merge']);
-    const target = withQuery(this.#path, { merge: options.merge });
-    return this.#core.fetch({ method: 'PUT', target, ...jsonBody(settings) }, options);
+    return configure(this.#core, this.#path, settings, options);
   }
 
   show(options: ReadOptions = {}): Promise<api.Topic> {

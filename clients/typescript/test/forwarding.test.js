@@ -13,7 +13,7 @@ test('declaring a subscription keeps its other settings', async (t) => {
   assert.equal((await subscription.declare({ forward_to: '' })).forward_to, undefined);
 
   await subscription.declare({ forward_to: 'jobs' });
-  const replaced = await subscription.configure({ forward_to: '' });
+  const replaced = await subscription.configure({}, { reset: 'all' });
   assert.equal(replaced.filter, undefined);
   assert.equal(replaced.forward_to, undefined);
 });

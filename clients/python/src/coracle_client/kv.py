@@ -259,12 +259,14 @@ class AsyncKv(_Kv):
     async def set_version_policy(
         self, prefix: Key, *, keep: int | None = None, keep_deleted: Duration | None = None
     ) -> VersionPolicy:
-        """Makes each key under a prefix keep its last versions, or replaces the prefix's policy.
+        """Makes each key under a prefix keep its last versions, or changes the prefix's policy.
 
-        An omitted setting is reset: `keep` to 20 versions, and `keep_deleted` to 30 days.
+        An omitted setting keeps its value. The defaults are 20 versions and 30 days.
         """
-        query = {"keep": keep, "keep_deleted": milliseconds(keep_deleted, "keep_deleted")}
-        request = write("PUT", _POLICIES, {"prefix": utf8(prefix, "the prefix"), **query})
+        query: dict[str, object] = {"keep": keep}
+        query["keep_deleted"] = milliseconds(keep_deleted, "keep_deleted")
+        query |= {"prefix": utf8(prefix, "the prefix"), "merge": True}
+        request = write("PUT", _POLICIES, query)
         return (await self._core.send(request)).decode(VersionPolicy)
 
     async def version_policies(self) -> builtins.list[VersionPolicy]:

@@ -10,7 +10,7 @@ from .held import AsyncClaimable, AsyncHeld, Claimable, ClaimOptions, Held
 from .resource import AsyncResource, Resource
 from .runtime.blocking import blocking
 from .runtime.engine import Core
-from .transport.request import segment, write
+from .transport.request import segment, settings_change, write
 from .value import Value
 
 Mode = Literal["exclusive", "shared"]
@@ -56,9 +56,11 @@ class AsyncLock(AsyncClaimable[AsyncHeld], AsyncResource[models.Lock]):
         AsyncClaimable.__init__(self, core, target, options)
         AsyncResource.__init__(self, core, target.names[0])
 
-    async def configure(self, **settings: Unpack[bodies.LockConfigRequest]) -> models.Lock:
-        """Replaces the lock's settings. Omitted settings return to their defaults."""
-        request = write("PUT", self._path).with_json(settings)
+    async def configure(
+        self, *, reset: Sequence[str] = (), **settings: Unpack[bodies.LockConfigRequest]
+    ) -> models.Lock:
+        """Changes the given settings. Those in `reset`, or `"all"`, return to their defaults."""
+        request = settings_change(self._path, settings, reset)
         return (await self._core.send(request)).decode(models.Lock)
 
     async def force_release(

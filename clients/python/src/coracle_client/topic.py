@@ -14,7 +14,7 @@ from .queue.source import Source
 from .resource import AsyncResource, Named, Resource
 from .runtime.blocking import blocking
 from .stream import AsyncStream, FrameHandler, Reader, Stream
-from .transport.request import read, segment, timestamp, write
+from .transport.request import read, segment, settings_change, timestamp, write
 from .value import ValueLike, as_value, batch_items
 from .watch import Gap
 
@@ -80,12 +80,16 @@ class AsyncSubscription(AsyncConsumer):
         dead_letter: str | None = None,
         filter: str | None = None,
         mode: Literal["shared", "exclusive"] | None = None,
-        merge: bool = False,
         forward_to: str | None = None,
+        reset: Sequence[str] = (),
+        merge: bool = True,
     ) -> models.Subscription:
-        """Creates the subscription or replaces its settings. `merge` keeps the omitted ones.
+        """Creates the subscription, or changes the given settings and keeps all others.
 
-        `forward_to` is kept in either case. See `declare`.
+        The settings in `reset`, or `"all"`, return to their defaults. `merge` has no effect.
+
+        `forward_to` names a queue that gets each message, and `""` stops the forwarding. Receiving
+        from a subscription that forwards fails with `subscription_forwards`.
         """
         settings = {
             "from": _start(start),
@@ -97,36 +101,10 @@ class AsyncSubscription(AsyncConsumer):
             "forward_to": forward_to,
         }
         self._source.forget_settings()
-        request = write("PUT", self._source.path, {"merge": merge or None}).with_json(settings)
+        request = settings_change(self._source.path, settings, reset)
         return (await self._core.send(request)).decode(models.Subscription)
 
-    async def declare(
-        self,
-        *,
-        forward_to: str | None = None,
-        start: Start | None = None,
-        visibility: Duration | None = None,
-        max_deliveries: int | None = None,
-        dead_letter: str | None = None,
-        filter: str | None = None,
-        mode: Literal["shared", "exclusive"] | None = None,
-    ) -> models.Subscription:
-        """Creates the subscription, or changes only the given settings and keeps all others.
-
-        `forward_to` names a queue that gets each message, and `""` stops the forwarding. Receiving
-        from a subscription that forwards fails with `subscription_forwards`.
-        """
-        return await AsyncSubscription.configure(
-            self,
-            forward_to=forward_to,
-            start=start,
-            visibility=visibility,
-            max_deliveries=max_deliveries,
-            dead_letter=dead_letter,
-            filter=filter,
-            mode=mode,
-            merge=True,
-        )
+    declare = configure
 
     async def show(self) -> models.Subscription:
         """Returns the settings, position and lag."""
@@ -145,7 +123,7 @@ class Subscription(Consumer):
     """The blocking form of `AsyncSubscription`."""
 
     configure = blocking(AsyncSubscription.configure)
-    declare = blocking(AsyncSubscription.declare)
+    declare = configure
     show = blocking(AsyncSubscription.show)
     seek = blocking(AsyncSubscription.seek)
     delete = blocking(AsyncSubscription.delete)
@@ -204,10 +182,17 @@ class AsyncTopic(AsyncResource[models.Topic]):
         return (await self._core.send(request)).decode(models.TopicMessages)
 
     async def configure(
-        self, *, merge: bool = False, **settings: Unpack[bodies.TopicConfigRequest]
+        self,
+        *,
+        reset: Sequence[str] = (),
+        merge: bool = True,
+        **settings: Unpack[bodies.TopicConfigRequest],
     ) -> models.Topic:
-        """Replaces the retention limits. `merge` keeps the omitted ones."""
-        request = write("PUT", self._path, {"merge": merge or None}).with_json(settings)
+        """Changes the given settings. Those in `reset`, or `"all"`, return to their defaults.
+
+        `merge` has no effect.
+        """
+        request = settings_change(self._path, settings, reset)
         return (await self._core.send(request)).decode(models.Topic)
 
     async def delete(self) -> None:

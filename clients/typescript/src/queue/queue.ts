@@ -13,6 +13,8 @@ import { InvalidError, ProtocolError } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { liveId } from '../session/session.js';
 import type { Session } from '../session/session.js';
+import { configure } from '../settings.js';
+import type { ConfigureOptions } from '../settings.js';
 import type { Call } from '../transport/call.js';
 import { segment, withQuery } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
@@ -265,14 +267,14 @@ export class Queue {
   }
 
   /**
-   * Replaces the settings. Those that are omitted return to their defaults, except for flow control: `order`,
-   * `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. It accepts another queue's `config`.
+   * Changes the given settings, and keeps the others unless `reset` names them. To copy a queue, pass its `config` and
+   * `reset: 'all'`.
    */
-  async configure(settings: api.QueueConfigRequest | api.QueueConfig, options: WriteOptions = {}): Promise<api.Queue> {
-    const queue = await this.#core.write<api.Queue>(
-      { method: 'PUT', target: this.#path, ...jsonBody(settings) },
-      options,
-    );
+  async configure(
+    settings: api.QueueConfigRequest | api.QueueConfig,
+    options: ConfigureOptions<api.QueueConfigRequest> = {},
+  ): Promise<api.Queue> {
+    const queue: api.Queue = await configure(this.#core, this.#path, settings, options);
     this.#inbox.forgetSettings();
     return queue;
   }

@@ -1,11 +1,12 @@
 /** Service discovery. */
 
 import { checkOptions, invalid, isRecord } from '../arguments.js';
-import { jsonBody } from '../body.js';
-import { CALL, READ, WRITE } from '../core.js';
+import { CALL, READ } from '../core.js';
 import type { CallOptions, Core, ReadOptions, WriteOptions } from '../core.js';
 import { ProtocolError, isProblem } from '../errors.js';
 import type * as api from '../generated/types.js';
+import { configure } from '../settings.js';
+import type { ConfigureOptions } from '../settings.js';
 import { segment, withQuery } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
 import { Registration } from './registration.js';
@@ -103,13 +104,11 @@ export class Service {
     return this.#core.write({ method: 'DELETE', target: this.#path }, options);
   }
 
-  /** Replaces the settings. With `merge`, those that are omitted stay as they are. */
-  async configure(
+  /** Changes the given settings, and keeps the others unless `reset` names them. */
+  configure(
     settings: api.ServiceConfigRequest,
-    options: WriteOptions & { merge?: boolean } = {},
+    options: ConfigureOptions<api.ServiceConfigRequest> = {},
   ): Promise<api.Service> {
-    checkOptions(options, [...WRITE, 'merge']);
-    const target = withQuery(this.#path, { merge: options.merge });
-    return this.#core.fetch({ method: 'PUT', target, ...jsonBody(settings) }, options);
+    return configure(this.#core, this.#path, settings, options);
   }
 }

@@ -12,7 +12,7 @@ from ..resource import AsyncResource, Named, Resource
 from ..runtime.blocking import blocking
 from ..runtime.engine import Core
 from ..session import BaseSession, session_id
-from ..transport.request import Request, read, segment, with_query, write
+from ..transport.request import Request, read, segment, settings_change, with_query, write
 from ..transport.response import Response
 from ..transport.retry import wait_steps
 from ..value import ValueLike, as_value, batch_items
@@ -145,14 +145,15 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         request = write("POST", f"{self._path}/ack", {"receipt": receipt})
         (await self._core.send(request)).decode(models.SettledMany)
 
-    async def configure(self, **settings: Unpack[bodies.QueueConfigRequest]) -> models.Queue:
-        """Replaces the queue's settings. Omitted settings return to their defaults.
+    async def configure(
+        self, *, reset: Sequence[str] = (), **settings: Unpack[bodies.QueueConfigRequest]
+    ) -> models.Queue:
+        """Changes the given settings. Those in `reset`, or `"all"`, return to their defaults.
 
-        Those of flow control keep their values: `order`, `group_concurrency`, `max_in_flight`,
-        `rate` with `burst`, and `dedup`. To copy a queue, pass `**other.show().config.raw`.
+        To copy a queue, pass `reset="all", **other.show().config.raw`.
         """
         self._source.forget_settings()
-        request = write("PUT", self._path).with_json(settings)
+        request = settings_change(self._path, settings, reset)
         return (await self._core.send(request)).decode(models.Queue)
 
     async def set_flow(self, **flow: Unpack[bodies.QueueFlow]) -> models.Queue:

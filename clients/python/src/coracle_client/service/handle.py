@@ -14,7 +14,7 @@ from ..resource import Named
 from ..runtime.blocking import blocking, blocking_as
 from ..runtime.opening import opening
 from ..stream import AsyncStream, Stream
-from ..transport.request import read, segment, write
+from ..transport.request import read, segment, settings_change, write
 from ..watch import Update, open_watch
 from .health import HealthCheck, Probe
 from .instance_copy import InstanceCopy
@@ -149,10 +149,17 @@ class AsyncService(_Service):
         (await self._core.send(write("DELETE", self._instance_path(id)))).decode(models.Deleted)
 
     async def configure(
-        self, *, merge: bool = False, **settings: Unpack[bodies.ServiceConfigRequest]
+        self,
+        *,
+        reset: Sequence[str] = (),
+        merge: bool = True,
+        **settings: Unpack[bodies.ServiceConfigRequest],
     ) -> models.Service:
-        """Replaces the service's settings. `merge` keeps the omitted ones."""
-        request = write("PUT", self._path, {"merge": merge or None}).with_json(settings)
+        """Changes the given settings. Those in `reset`, or `"all"`, return to their defaults.
+
+        `merge` has no effect.
+        """
+        request = settings_change(self._path, settings, reset)
         return (await self._core.send(request)).decode(models.Service)
 
     def watch(

@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from urllib.parse import quote_from_bytes
@@ -59,6 +59,12 @@ def read(path: str, query: Query | None = None, wait: float = 0.0) -> Request:
 
 def write(method: str, path: str, query: Query | None = None, wait: float = 0.0) -> Request:
     return Request(method, with_query(path, query), wait=wait, needs_key=True)
+
+
+def settings_change(path: str, settings: object, reset: Sequence[str]) -> Request:
+    """Changes only the given settings, and returns those in `reset` to their defaults."""
+    # Without `merge`, a server before 0.1.8 would silently reset the omitted settings.
+    return write("PUT", path, {"merge": True, "reset": reset}).with_json(settings)
 
 
 def renewal(path: str, query: Query | None = None) -> Request:

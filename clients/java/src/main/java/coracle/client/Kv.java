@@ -110,7 +110,10 @@ public final class Kv {
         return new Versions(context, "prefix", prefix);
     }
 
-    /** Makes each key under a prefix keep its last {@code keep} versions. A deleted key keeps them for 30 days. */
+    /**
+     * Makes each key under a prefix keep its last {@code keep} versions. The time for which a deleted key keeps them
+     * stays as it is, or is 30 days for a new prefix.
+     */
     public Model.VersionPolicy setVersionPolicy(String prefix, int keep) {
         return await(() -> async().setVersionPolicy(prefix, keep));
     }
@@ -263,7 +266,10 @@ public final class Kv {
         }
 
         private Call policy(String prefix, int keep) {
-            return Call.put(POLICIES).required("prefix", prefix).query("keep", keep);
+            return Call.put(POLICIES)
+                    .required("prefix", prefix)
+                    .query("keep", keep)
+                    .flag("merge", true);
         }
 
         public CompletableFuture<List<Model.VersionPolicy>> versionPolicies() {

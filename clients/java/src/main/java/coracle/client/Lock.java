@@ -8,6 +8,7 @@ import coracle.client.generated.Requests;
 import coracle.client.internal.Context;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;
@@ -55,9 +56,17 @@ public final class Lock extends Claimable<Lock> {
         return await(() -> async().show());
     }
 
-    /** Replaces the lock's settings. */
+    /** Changes the settings that are set in {@code config}, and keeps all others. */
     public Model.Lock configure(Requests.LockConfig config) {
         return await(() -> async().configure(config));
+    }
+
+    /**
+     * Like {@link #configure}, but first returns the named settings, such as {@code "min_hold"}, to their defaults.
+     * {@code "all"} names every setting.
+     */
+    public Model.Lock resetConfig(List<String> names, Requests.LockConfig config) {
+        return await(() -> async().resetConfig(names, config));
     }
 
     /** Ends every hold, including those of other clients. */
@@ -106,7 +115,11 @@ public final class Lock extends Claimable<Lock> {
         }
 
         public CompletableFuture<Model.Lock> configure(Requests.LockConfig config) {
-            return context.call(Call.put(path).json(config), Model.Lock::fromJson);
+            return resetConfig(List.of(), config);
+        }
+
+        public CompletableFuture<Model.Lock> resetConfig(List<String> names, Requests.LockConfig config) {
+            return context.call(Call.settings(path, names, config), Model.Lock::fromJson);
         }
 
         public CompletableFuture<Model.Broken> breakHolds(String reason) {

@@ -74,13 +74,17 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         return await(() -> async().message(id));
     }
 
-    /**
-     * Replaces the settings. Those that are not set return to their defaults, except for flow control: {@code order},
-     * {@code groupConcurrency}, {@code maxInFlight}, {@code rate} with {@code burst}, and {@code dedup}. To copy a
-     * queue, use {@link Requests.QueueConfig#copyOf}.
-     */
+    /** Changes the settings that are set in {@code config}, and keeps all others. */
     public Model.Queue configure(Requests.QueueConfig config) {
         return await(() -> async().configure(config));
+    }
+
+    /**
+     * Like {@link #configure}, but first returns the named settings, such as {@code "max_length"}, to their defaults.
+     * {@code "all"} names every setting. To copy a queue, pass it with {@link Requests.QueueConfig#copyOf}.
+     */
+    public Model.Queue resetConfig(List<String> names, Requests.QueueConfig config) {
+        return await(() -> async().resetConfig(names, config));
     }
 
     /** Changes the settings of flow control that are set, and keeps all other settings. */
@@ -267,7 +271,11 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         }
 
         public CompletableFuture<Model.Queue> configure(Requests.QueueConfig config) {
-            return context.call(Call.put(path).json(config), Model.Queue::fromJson);
+            return resetConfig(List.of(), config);
+        }
+
+        public CompletableFuture<Model.Queue> resetConfig(List<String> names, Requests.QueueConfig config) {
+            return context.call(Call.settings(path, names, config), Model.Queue::fromJson);
         }
 
         public CompletableFuture<Model.Queue> setFlow(Requests.QueueFlow flow) {

@@ -124,9 +124,17 @@ public final class Service {
         return await(() -> async().drain(id, deadline));
     }
 
-    /** Replaces the service's settings. */
+    /** Changes the settings that are set in {@code config}, and keeps all others. */
     public Model.Service configure(Requests.ServiceConfig config) {
         return await(() -> async().configure(config));
+    }
+
+    /**
+     * Like {@link #configure}, but first returns the named settings, such as {@code "strategy"}, to their defaults.
+     * {@code "all"} names every setting.
+     */
+    public Model.Service resetConfig(List<String> names, Requests.ServiceConfig config) {
+        return await(() -> async().resetConfig(names, config));
     }
 
     public Watch<Update<Model.Instance>> watch(WatchOption... options) {
@@ -189,7 +197,11 @@ public final class Service {
         }
 
         public CompletableFuture<Model.Service> configure(Requests.ServiceConfig config) {
-            return context.call(Call.put(path).json(config), Model.Service::fromJson);
+            return resetConfig(List.of(), config);
+        }
+
+        public CompletableFuture<Model.Service> resetConfig(List<String> names, Requests.ServiceConfig config) {
+            return context.call(Call.settings(path, names, config), Model.Service::fromJson);
         }
     }
 }

@@ -9,6 +9,7 @@ import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
@@ -41,9 +42,17 @@ public final class Subscription extends Inbox<Model.TopicDelivery, Subscription>
         return await(() -> async().declare(config));
     }
 
-    /** Creates the subscription, or replaces its settings except for a {@code forwardTo} that is not set. */
+    /** The same as {@link #declare}. */
     public Model.Subscription configure(Requests.SubscriptionConfig config) {
         return await(() -> async().configure(config));
+    }
+
+    /**
+     * Like {@link #configure}, but first returns the named settings, such as {@code "filter"}, to their defaults.
+     * {@code "all"} names every setting.
+     */
+    public Model.Subscription resetConfig(List<String> names, Requests.SubscriptionConfig config) {
+        return await(() -> async().resetConfig(names, config));
     }
 
     /** Returns the position and the lag, or nothing if the subscription does not exist. */
@@ -77,11 +86,16 @@ public final class Subscription extends Inbox<Model.TopicDelivery, Subscription>
         }
 
         public CompletableFuture<Model.Subscription> declare(Requests.SubscriptionConfig config) {
-            return context.call(Call.put(path).flag("merge", true).json(config), Model.Subscription::fromJson);
+            return configure(config);
         }
 
         public CompletableFuture<Model.Subscription> configure(Requests.SubscriptionConfig config) {
-            return context.call(Call.put(path).json(config), Model.Subscription::fromJson);
+            return resetConfig(List.of(), config);
+        }
+
+        public CompletableFuture<Model.Subscription> resetConfig(
+                List<String> names, Requests.SubscriptionConfig config) {
+            return context.call(Call.settings(path, names, config), Model.Subscription::fromJson);
         }
 
         public CompletableFuture<Optional<Model.Subscription>> show() {

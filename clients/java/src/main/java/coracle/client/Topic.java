@@ -50,9 +50,17 @@ public final class Topic {
         return new Subscription(context, name, subscription);
     }
 
-    /** Replaces all retention limits. Those that are not set return to their defaults. */
+    /** Changes the settings that are set in {@code config}, and keeps all others. */
     public Model.Topic configure(Requests.TopicConfig config) {
         return await(() -> async().configure(config));
+    }
+
+    /**
+     * Like {@link #configure}, but first returns the named settings, such as {@code "max_age"}, to their defaults.
+     * {@code "all"} names every setting.
+     */
+    public Model.Topic resetConfig(List<String> names, Requests.TopicConfig config) {
+        return await(() -> async().resetConfig(names, config));
     }
 
     public Optional<Model.Topic> show() {
@@ -95,7 +103,11 @@ public final class Topic {
         }
 
         public CompletableFuture<Model.Topic> configure(Requests.TopicConfig config) {
-            return context.call(Call.put(path).json(config), Model.Topic::fromJson);
+            return resetConfig(List.of(), config);
+        }
+
+        public CompletableFuture<Model.Topic> resetConfig(List<String> names, Requests.TopicConfig config) {
+            return context.call(Call.settings(path, names, config), Model.Topic::fromJson);
         }
 
         public CompletableFuture<Optional<Model.Topic>> show() {

@@ -10,6 +10,7 @@ import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Requests.SubscriptionConfig;
 import coracle.client.testing.CoracleExtension;
 import java.time.Duration;
+import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
 import org.junit.jupiter.api.Test;
@@ -27,7 +28,9 @@ class ForwardingTest {
         assertEquals("ann", declared.filter());
         assertEquals("jobs", declared.forwardTo());
         assertNull(subscription.declare(new SubscriptionConfig().forwardTo("")).forwardTo());
-        assertNull(subscription.configure(new SubscriptionConfig()).filter());
+        assertNull(subscription
+                .resetConfig(List.of("filter"), new SubscriptionConfig())
+                .filter());
     }
 
     @Test

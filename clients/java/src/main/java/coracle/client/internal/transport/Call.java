@@ -53,6 +53,12 @@ public final class Call {
         return new Call("PUT", path);
     }
 
+    /** Creates a call that changes only the settings in {@code config}, and resets those in {@code reset}. */
+    public static Call settings(String path, Collection<String> reset, Object config) {
+        // Without merge, a server before 0.1.8 would silently reset the omitted settings.
+        return put(path).flag("merge", true).required("reset", reset).json(config);
+    }
+
     public static Call delete(String path) {
         return new Call("DELETE", path);
     }

@@ -67,13 +67,10 @@ final class TaskClaim {
             return false;
         }
 
-        var settings = lock.map(Model.Lock::config);
-        Duration current = settings.map(Model.LockConfig::minHold).orElse(Duration.ZERO);
+        Duration current =
+                lock.map(Model.Lock::config).map(Model.LockConfig::minHold).orElse(Duration.ZERO);
         if (!current.equals(wanted)) {
-            handle.configure(new Requests.LockConfig()
-                    .minHold(wanted)
-                    .lockDelay(settings.map(Model.LockConfig::lockDelay).orElse(null))
-                    .maxHold(settings.map(Model.LockConfig::maxHold).orElse(null)));
+            handle.configure(new Requests.LockConfig().minHold(wanted));
         }
         return true;
     }
