@@ -48,8 +48,10 @@ public final class Claim implements AutoCloseable {
     /** The number of transfers in progress. Their responses decide what a missing hold means. */
     private final AtomicInteger transfers = new AtomicInteger();
 
+    /** Completes when the caller releases or transfers the claim. */
+    private final CompletableFuture<Void> ending = new CompletableFuture<>();
+
     private volatile Nesting nesting;
-    private volatile Runnable leaveBlock = () -> {};
 
     Claim(
             Context context,
@@ -130,6 +132,14 @@ public final class Claim implements AutoCloseable {
     }
 
     /**
+     * Marks the claim as in use until it is closed, like that of a running block. Closing the client or the session then
+     * lets it expire instead of releasing it, so that the next holder does not start at once.
+     */
+    public void markInUse() {
+        ending.thenRun(session().enterBlock());
+    }
+
+    /**
      * Passes the claim to the session with the ID {@code to}, and ends it here as a release does. If the cluster rejects
      * that, the claim stays held. After an error with an unknown effect, it is lost, and still has to be closed.
      *
@@ -169,7 +179,7 @@ public final class Claim implements AutoCloseable {
     private CompletableFuture<Void> endTransferred() {
         releasing.compareAndSet(null, completedFuture(null));
         ended.cancel(new ClaimLostException(target + " was transferred", null));
-        leaveBlock.run();
+        ending.complete(null);
         return Futures.ended(release.closeOwnSession());
     }
 
@@ -196,7 +206,7 @@ public final class Claim implements AutoCloseable {
         boolean wasHeld = isHeld();
         ended.cancel(new ClaimLostException(target + " was released", null));
         // A block that releases its claim early no longer runs under it.
-        leaveBlock.run();
+        ending.complete(null);
 
         // A lost claim is released too, because its other locks and its own session remain.
         var released = release.send(holds.stream()
@@ -217,7 +227,8 @@ public final class Claim implements AutoCloseable {
 
     /** Runs a short action when the claim is lost, and watches for that, until the returned action runs. */
     Runnable onLoss(Runnable action) {
-        leaveBlock = session().enterBlock();
+        Runnable leaveBlock = session().enterBlock();
+        ending.thenRun(leaveBlock);
         Runnable stopWatching = keepAlive.watchForLosses();
         Runnable detach = ended.onCancel(reason -> {
             if (releasing.get() == null) {

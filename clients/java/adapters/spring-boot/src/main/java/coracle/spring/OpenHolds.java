@@ -10,13 +10,14 @@ import java.util.Map;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 
-/** The locks that are in use. Closing the client releases them, so Spring closes this first, which waits for them. */
+/** The locks that are in use. Closing the client ends them, so Spring closes this first, which waits for them. */
 public final class OpenHolds implements AutoCloseable {
     private static final Log LOG = LogFactory.getLog(OpenHolds.class);
 
     private final Duration timeout;
     private final Map<Claim, Thread> holders = new HashMap<>();
     private boolean isClosing;
+    private boolean isClosed;
 
     /** The timeout limits the wait in {@link #close}. */
     public OpenHolds(Duration timeout) {
@@ -25,7 +26,7 @@ public final class OpenHolds implements AutoCloseable {
 
     /** Returns whether the calling thread may take a lock. During the shutdown only a holder may, to finish its work. */
     public synchronized boolean isAccepting() {
-        return !isClosing || holders.containsValue(Thread.currentThread());
+        return !isClosing || (!isClosed && holders.containsValue(Thread.currentThread()));
     }
 
     /** Records a claim of the calling thread, or else releases it and returns false. */
@@ -45,7 +46,7 @@ public final class OpenHolds implements AutoCloseable {
         notifyAll();
     }
 
-    /** Waits until no other thread holds a lock, or logs the locks that remain after the timeout. */
+    /** Waits until no other thread holds a lock, and leaves those that remain after the timeout to expire. */
     @Override
     public synchronized void close() {
         isClosing = true;
@@ -59,9 +60,12 @@ public final class OpenHolds implements AutoCloseable {
         } catch (InterruptedException interrupt) {
             Thread.currentThread().interrupt();
         }
+
+        isClosed = true;
         var remaining = ofOtherThreads();
+        remaining.forEach(Claim::markInUse);
         if (!remaining.isEmpty()) {
-            LOG.warn("releasing locks that are still in use; to wait longer, raise coracle.locks.shutdown-timeout="
+            LOG.warn("locks that are still in use will expire; to wait longer, raise coracle.locks.shutdown-timeout="
                     + timeout + " locks=" + remaining);
         }
     }

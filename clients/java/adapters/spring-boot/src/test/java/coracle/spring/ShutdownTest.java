@@ -109,13 +109,14 @@ class ShutdownTest {
     }
 
     @Test
-    void releasesALockAfterTheTimeout(TestServer server, Coracle coracle) {
+    void letsALockExpireAfterTheTimeout(TestServer server, Coracle coracle) {
         starter(server)
-                .withPropertyValues("coracle.locks.shutdown-timeout=50ms")
+                .withPropertyValues("coracle.locks.shutdown-timeout=50ms", "coracle.locks.ttl=10s")
                 .run(context -> {
                     var lock = context.getBean(CoracleLockRegistry.class).obtain("deploy");
                     worker.submit(lock::lock).get();
                 });
-        assertThat(holders(coracle, "deploy")).isEmpty();
+        assertThat(holders(coracle, "deploy")).hasSize(1);
+        eventually(() -> assertThat(holders(coracle, "deploy")).isEmpty());
     }
 }
