@@ -1,9 +1,9 @@
 package coracle.spring;
 
-import static coracle.spring.Applications.awaitRefresh;
 import static coracle.spring.Applications.builder;
 import static coracle.spring.Applications.sameAsRestart;
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import coracle.client.Coracle;
 import coracle.client.testing.CoracleExtension;
@@ -17,14 +17,12 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.boot.autoconfigure.ImportAutoConfiguration;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.cloud.autoconfigure.RefreshAutoConfiguration;
 import org.springframework.cloud.context.refresh.ContextRefresher;
 import org.springframework.context.ConfigurableApplicationContext;
 
 /** Tests imports in an application's own files, with the profile {@code prod}. */
-@ExtendWith({CoracleExtension.class, OutputCaptureExtension.class})
+@ExtendWith(CoracleExtension.class)
 class PrecedenceTest {
     private static final String OTHER_CLUSTER = "may come from another cluster";
 
@@ -98,40 +96,31 @@ class PrecedenceTest {
     }
 
     @Test
-    void warnsIfAProfileFileNamesAnotherCluster(TestServer server, Coracle coracle, CapturedOutput log)
-            throws IOException {
-        try (var production = TestServer.start();
-                var client = production.newClient()) {
+    void failsIfAProfileFileNamesAnotherCluster(TestServer server, Coracle coracle) throws IOException {
+        try (var production = TestServer.start()) {
             coracle.kv().put("shop/a", "development");
-            client.kv().put("prod/b", "production");
             files("spring.config.import=coracle:shop/", "coracle.url=" + server.url() + "/");
             start(server).close();
-            assertThat(log).doesNotContain(OTHER_CLUSTER);
-            files(
-                    "spring.config.import=coracle:shop/",
-                    "spring.config.import=coracle:prod/\ncoracle.url=" + production.url());
-            try (var context = start(server)) {
-                assertThat(log)
-                        .contains(OTHER_CLUSTER, "import_url=[" + server.url() + "] client_url=[" + production.url())
-                        .doesNotContain("import=coracle:prod/");
-                // Each import keeps following the cluster that it came from.
-                client.kv().put("prod/b", "new");
-                awaitRefresh(coracle, context);
-                assertThat(values(context)).startsWith("development", "new");
-            }
+
+            files("spring.config.import=coracle:shop/", "coracle.url=" + production.url());
+            assertThatThrownBy(() -> start(server).close())
+                    .rootCause()
+                    .hasMessageContaining(OTHER_CLUSTER)
+                    .hasMessageContaining("import_url=[" + server.url() + "] client_url=[" + production.url());
         }
     }
 
     @Test
-    void warnsIfTheApplicationsOwnClientUsesAnotherCluster(TestServer server, CapturedOutput log) throws IOException {
+    void failsIfTheApplicationsOwnClientUsesAnotherCluster(TestServer server) throws IOException {
         files("spring.config.import=optional:coracle:shop/", "");
         try (var other = TestServer.start();
                 var client = other.newClient()) {
-            builder(Shop.class, server)
-                    .initializers(it -> it.getBeanFactory().registerSingleton("own", client))
-                    .run(arguments())
-                    .close();
-            assertThat(log).contains(OTHER_CLUSTER, "client_url=[" + other.url());
+            var application = builder(Shop.class, server)
+                    .initializers(it -> it.getBeanFactory().registerSingleton("own", client));
+            assertThatThrownBy(() -> application.run(arguments()).close())
+                    .rootCause()
+                    .hasMessageContaining(OTHER_CLUSTER)
+                    .hasMessageContaining("client_url=[" + other.url());
         }
     }
 }

@@ -52,9 +52,12 @@ final class ConfigWatcher {
     static void attach(ConfigurableApplicationContext context, ImportedEnvironment environment) {
         var watcher = new ConfigWatcher(context, environment);
         var thread = Thread.ofPlatform().name("coracle-config").daemon().unstarted(watcher::run);
+        var beans = context.getBeanFactory();
+        beans.registerSingleton(
+                "coracleClusterCheck", new ClusterCheck(watcher.imports, beans.getBeanProvider(Coracle.class)));
+
         context.addApplicationListener(event -> {
             if (event instanceof ApplicationStartedEvent started && started.getApplicationContext() == context) {
-                context.getBeanProvider(Coracle.class).ifUnique(it -> ClusterCheck.warnIfOther(watcher.imports, it));
                 RUNNING.add(watcher);
                 thread.start();
             } else if (event instanceof ContextClosedEvent && event.getSource() == context) {
