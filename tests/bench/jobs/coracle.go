@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	coracle "coracle.invalid/client"
 	"coracle.invalid/client/api"
@@ -82,7 +83,8 @@ func (s *coracleService) createQueue(ctx context.Context, load scenario) (_ queu
 		return nil, err
 	}
 	if load.name == "rejections" {
-		return &coracleRejections{coracleQueue: q}, nil
+		limited := api.QueueConfigRequest{Retention: new(api.Duration(14 * 24 * time.Hour))}
+		return &coracleRejections{coracleQueue: q}, q.producer.Queue(q.name).Configure(ctx, limited)
 	}
 	if load.usesTopic() {
 		return createTopic(ctx, q)
