@@ -18,7 +18,6 @@ impl Subscription {
     /// `First`, `Last` or `New`, earlier losses are not.
     pub(super) fn reset_gap_tracking(&mut self, txn: &Txn<'_>, name: &SubscriptionName, start: Start) {
         self.missed = None;
-        self.is_lapsed = None;
 
         if txn.level().numbers_losses() {
             let known = matches!(start, Start::After(_));
@@ -62,7 +61,7 @@ pub(super) fn report(
     }
 
     unconsumed::record_tallied(txn, name, subscription);
-    subscription.is_lapsed = None;
+    super::upgrade::end_lapse(txn, name, subscription);
 
     let ahead = unreported_ahead(txn.view(), name, subscription);
     if let Some((_, to)) = ahead {

@@ -15,8 +15,9 @@ use super::limits::Retention;
 use super::log::{TopicHandle, TopicState, decoded, global_key, put};
 use super::retired::{self, Checker};
 use super::timers::update_topic;
-use super::{RESOURCE_TYPE, Rejection, owed};
+use super::{RESOURCE_TYPE, Rejection, owed, upgrade};
 use crate::auth;
+use crate::shared::timer::ENTRY_COST_BUDGET;
 
 const LISTED: u8 = b'L';
 /// While the quota is not full, streams have this long to read a message.
@@ -87,6 +88,23 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, principal: &Principal, rejection: &Stor
     checker.run(txn);
 }
 
+/// Retires the messages that count towards the `bytes` of a role, for which forwarding is waiting.
+pub(super) fn retire_for_role(txn: &mut Txn<'_>, role: &str) {
+    let view = txn.view();
+    let is_counted =
+        |topic: &str| view.roles_allow(&[role.into()], &[Verb::Write.on(auth::object(RESOURCE_TYPE, topic))]);
+    let topics: Vec<_> =
+        listed(view).map(|(_, topic)| topic).take(MAX_SCANNED).filter(|it| is_counted(it)).collect();
+
+    let end = txn.cost() + ENTRY_COST_BUDGET / 2;
+    for topic in topics {
+        if txn.cost() >= end {
+            return;
+        }
+        give_way(txn, &topic, Millis(0), MAX_MESSAGES);
+    }
+}
+
 /// Returns the listed topics whose messages take the space that a write lacks, and how many of them each should retire.
 /// Returns `None` if the write was rejected for another reason.
 fn topics_that_help(
@@ -142,7 +160,7 @@ pub fn gives_way(view: View<'_>, topic: &str) -> bool {
 }
 
 fn can_give_way(view: View<'_>, topic: &TopicHandle<'_>, retention: &Retention) -> bool {
-    retention.gives_way() && owed::is_subscribed(view, topic.name)
+    retention.gives_way() && owed::is_subscribed(view, topic.name) && !upgrade::has_lapsed(view, topic.name)
 }
 
 /// Returns the age from which messages give way, or `None` if space is not short.

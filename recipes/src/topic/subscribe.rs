@@ -31,6 +31,7 @@ pub(super) fn subscribe(
     let mut keys = name.keys();
     let before = keys.load(txn.view());
     let chooses_dead_letter = change.dead_letter.is_some();
+    let names_queue = change.forward_to.is_some();
     let settings = changed_settings(name, before.as_ref(), change);
     check_settings(name, &settings)?;
 
@@ -59,7 +60,8 @@ pub(super) fn subscribe(
     subscription.is_dead_letter_denied.take_if(|_| chooses_dead_letter && settings.forward_to.is_none());
     subscription.settings = settings;
     if level.merges_forwarding() {
-        update_forwarding(txn, principal, name, &mut subscription, before.as_ref().map(|it| &it.settings));
+        let before = before.as_ref().map(|it| &it.settings);
+        update_forwarding(txn, principal, name, &mut subscription, before, names_queue);
     }
     interests::register(txn, name, &mut subscription);
     unconsumed::join(txn, name, &subscription);
@@ -121,6 +123,7 @@ fn update_forwarding(
     name: &SubscriptionName,
     subscription: &mut Subscription,
     before: Option<&Settings>,
+    names_queue: bool,
 ) {
     let settings = &subscription.settings;
     if settings.forward_to.is_none() {
@@ -134,7 +137,8 @@ fn update_forwarding(
         dead_letters::record_choice(txn.view(), principal, name, subscription);
     }
 
-    let is_taken_over = forwarding::can_take_over(txn.view(), principal, name, subscription);
+    // A change of another setting must not undo a revocation.
+    let is_taken_over = names_queue && forwarding::can_take_over(txn.view(), principal, name, subscription);
     if is_redirected || is_taken_over {
         subscription.forwarder_roles = Some(Vec::new());
         suspects::release_all(txn, name, subscription);
@@ -236,6 +240,7 @@ pub(super) fn seek(
         subscription.incarnation = Some(txn.revision().0);
     }
     subscription.cursor = start_position(txn.view(), name, start);
+    super::upgrade::end_lapse(txn, name, &mut subscription);
     subscription.reset_gap_tracking(txn, name, start);
     subscription.in_flight = 0;
     subscription.returned = 0;
@@ -266,6 +271,7 @@ pub(super) fn unsubscribe(txn: &mut Txn<'_>, name: &SubscriptionName) -> bool {
     losses::remove(txn, &Object::Subscription(name.clone()));
     forwarding::stop(txn, name);
     owed::on_unsubscribed(txn, name);
+    super::upgrade::end_lapse(txn, name, &mut subscription);
     retired::review(txn, &name.subject);
     true
 }

@@ -1,15 +1,23 @@
 //! Converts the subscriptions from lower feature levels.
 //!
-//! A subscription that is already losing messages when level 13 begins is *lapsed*: it is owed nothing until its next
-//! receive. It was probably abandoned, and its backlog would otherwise fill the quota because of the upgrade.
+//! A subscription that is losing messages when level 13 begins, and has been idle for the default age of a topic, is *lapsed*.
+//! It was probably abandoned, and its backlog would fill the quota because of the upgrade. So until its next receive, its
+//! topics behave as at level 12: the default limits remove its messages, and none gives way.
+//!
+//! | Key after the empty name | Value | Notes |
+//! |---|---|---|
+//! | `K` subject, name | empty | Each lapsed subscription |
 
-use coracle_store::{FeatureLevel, Txn, View};
+use coracle_store::{Cause, FeatureLevel, Key, Txn, View};
 
+use super::limits::DEFAULT_MAX_AGE;
+use super::log::{global_key, put_marker};
 use super::subscription::{self, Subscription, SubscriptionName};
 use super::timers::{TopicTimer, next_entry_time};
-use super::{RESOURCE_TYPE, dead_letters, forwarding, retired, suspects, unconsumed};
+use super::{RESOURCE_TYPE, dead_letters, forwarding, retired, subject_index, suspects, unconsumed};
 use crate::shared::{names, timer};
 
+const LAPSED: u8 = b'K';
 /// Maximum number of subscriptions and subjects that one entry examines for [`find_lapsed`].
 const MAX_EXAMINED: usize = 64;
 
@@ -34,13 +42,33 @@ pub(super) fn find_lapsed(txn: &mut Txn<'_>, after: Option<SubscriptionName>) {
 
         let mut keys = name.keys();
         if let Some(subscription) = keys.load(txn.view())
+            && subscription.last_read.unwrap_or(subscription.created).after(DEFAULT_MAX_AGE) <= txn.now()
             && subscription.has_unreported_gap(txn.view(), &name)
         {
+            put_marker(txn, lapsed_key(&name));
             keys.store(txn, &Subscription { is_lapsed: Some(true), ..subscription });
         }
     }
 
     timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &TopicTimer::FindLapsed(name).encode());
+}
+
+/// Returns whether a lapsed subscription matches a topic, whatever its filter.
+pub(super) fn has_lapsed(view: View<'_>, topic: &str) -> bool {
+    !subject_index::covering(view, &global_key(LAPSED, &[]), topic).is_empty()
+}
+
+/// Ends the lapse of a subscription that is being used or deleted, if it has one.
+pub(super) fn end_lapse(txn: &mut Txn<'_>, name: &SubscriptionName, subscription: &mut Subscription) {
+    if subscription.is_lapsed.take().is_some() {
+        txn.delete(&lapsed_key(name), Cause::Command);
+        let review = TopicTimer::Review { subject: name.subject.clone(), after: "".into() };
+        timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &review.encode());
+    }
+}
+
+fn lapsed_key(name: &SubscriptionName) -> Key {
+    global_key(LAPSED, &[&*name.subject, &*name.name].map(names::encode).concat())
 }
 
 /// Returns the next subscription of the same subject, or else the next subject with an empty name.

@@ -261,7 +261,7 @@ async fn an_import_skips_version_control_and_excluded_files() {
             ("c kv ls p/ -o raw", keys),
             (&format!("{import} --dry-run -o raw"), ""),
             (&format!("{import} --dry-run -o raw --include-vcs --exclude /sub"), "p/.git/config\np/link\n"),
-            ("fails c kv put k -oraw </dev/null", "…warning: no value was given…"),
+            ("fails c kv put k -oraw </dev/null", "…no value was given…"),
         ],
     );
 }

@@ -159,7 +159,7 @@ async fn a_backup_larger_than_the_memory_is_verified_and_not_restored() {
     let folder = folder.path();
     fs::write(folder.join("large.snap"), include_bytes!("large.snap")).unwrap();
     for (line, code, expected_text) in
-        [("verify large.snap", 0, ""), ("restore large.snap --data new", 1, "not enough memory")]
+        [("verify large.snap", 0, ""), ("restore --trial large.snap --data new", 1, "not enough memory")]
     {
         let mut limited = tokio::process::Command::new("sh");
         limited

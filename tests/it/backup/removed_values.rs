@@ -72,14 +72,14 @@ async fn backup_rows(cluster: &Cluster) -> String {
 }
 
 /// Writes the secret and overwrites it, and returns the revision of that.
-async fn leak(cluster: &Cluster) -> u64 {
+async fn leak(cluster: &Cluster, is_versioned: bool) -> u64 {
     let http = cluster.nodes[0].http();
     http.put("/v1/kv/pw", SECRET).expect(201).await;
     let (revision, _) = overwrite(http).await;
     // This change shares a row of the checkpoint with the ones before it.
     http.put("/v1/kv/later", "x").expect(201).await;
     let found = leaks(cluster, revision).await;
-    assert_eq!(found.len(), 7, "all but the backup: {found:?}");
+    assert_eq!(found.len(), 7 + usize::from(is_versioned), "a backup has only versions: {found:?}");
     revision
 }
 
@@ -97,7 +97,7 @@ async fn documented_procedure_removes_a_versioned_secret() {
     let mut cluster = Cluster::start(1).await;
     let url = cluster.nodes[0].url();
     printed(cluster.folder(), &url, "kv versioning set p").await;
-    let revision = leak(&cluster).await;
+    let revision = leak(&cluster, true).await;
     printed(cluster.folder(), &url, "kv versioning purge pw").await;
     printed(cluster.folder(), &url, "compact --keep 0").await;
     assert_removed(&mut cluster, revision).await;
@@ -106,7 +106,7 @@ async fn documented_procedure_removes_a_versioned_secret() {
 #[tokio::test(flavor = "multi_thread")]
 async fn native_compaction_removes_the_replaced_value() {
     let mut cluster = Cluster::start(1).await;
-    let revision = leak(&cluster).await;
+    let revision = leak(&cluster, false).await;
     printed(cluster.folder(), &cluster.nodes[0].url(), &format!("compact --revision {revision}")).await;
     assert_removed(&mut cluster, revision).await;
 }
@@ -115,7 +115,7 @@ async fn native_compaction_removes_the_replaced_value() {
 async fn etcd_compaction_removes_the_replaced_value_and_keeps_its_event() {
     for memory in ["--history-memory=4MiB", "--history-memory=0"] {
         let mut cluster = Cluster::start_with(1, &[memory]).await;
-        let revision = leak(&cluster).await;
+        let revision = leak(&cluster, false).await;
         let http = cluster.nodes[0].http().clone();
         http.post("/v3/kv/compaction", json!({"revision": revision}).to_string()).expect(200).await;
         http.get(&format!("/v1/kv/pw?revision={}", revision - 1)).expect_error(410, "compacted").await;

@@ -79,12 +79,12 @@ fn startup_errors_use_the_json_log_format() {
     std::fs::write(folder.join("good.toml"), "log_format = 'json'").expect("written");
     std::fs::write(folder.join("bad.toml"), "alisten = 1\nlog_format = 'json'").expect("written");
     std::fs::write(folder.join("broken.toml"), "a = \n[").expect("written");
-    let variable = [("CORACLE_LOG_FORMAT", "json"), ("CORACLE_QUOTTA", "1")];
+    let variable = [("CORACLE_LOG_FORMAT", "json"), ("CORACLE_GREETING", "1")];
     let cases: [(&str, &[_], i32, &[&str]); 11] = [
         ("--log-format json", &[], 1, &["cannot listen for clients"]),
         ("--log-format json --log-level off", &[], 1, &["cannot listen for clients"]),
-        ("--history-count 0", &variable, 1, &["CORACLE_QUOTTA", "--history-count 0", "cannot listen"]),
-        ("--print-config", &variable, 0, &["CORACLE_QUOTTA"]),
+        ("--history-count 0", &variable, 1, &["CORACLE_GREETING", "--history-count 0", "cannot listen"]),
+        ("--print-config", &variable, 0, &["CORACLE_GREETING"]),
         ("--log-format json --quota lots", &[], 2, &["bad value for quota"]),
         ("--learner", &variable, 2, &["--learner requires --join"]),
         ("--config bad.toml", &[], 2, &["unknown setting"]),

@@ -96,7 +96,7 @@ impl Barrier {
         let index = reply.number("index");
         let leave = if self.kind == "double" {
             let (reply, leave) =
-                self.ask(&format!("leave?id={who}{by}&generation={generation}&wait=2s")).await;
+                self.ask(&format!("leave?id={who}{by}&generation={generation}&wait=2s&strict=false")).await;
             assert_eq!((reply.status, reply.number("inside")), (200, 0), "{reply:?}");
             Some(leave)
         } else {

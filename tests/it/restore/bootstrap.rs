@@ -13,14 +13,8 @@ async fn items(node: &Node, path: &str) -> Vec<Value> {
     node.http().get(path).expect(200).await.json()["items"].as_array().unwrap().clone()
 }
 
-/// A node that starts from a fixture soon drops the messages whose retention has ended since the recording. This waits for
-/// that, and then gives the queue `recent` a dead letter and a delivery, which the test can rely on at any date.
-async fn replace_expired_messages(node: &Node) {
-    wait::until("the fixture's dead letter is dropped", || async {
-        node.http().get("/v1/queues/mail.dead").expect(200).await.json()["dropped"] == 1
-    })
-    .await;
-
+/// Gives the queue `recent` a dead letter and a delivery, which the test can rely on at any date.
+async fn add_recent_messages(node: &Node) {
     node.http().put("/v1/queues/recent", r#"{"visibility":"12h"}"#).expect(201).await;
     node.http().post("/v1/queues/recent/messages", "dead").expect(201).await;
     let delivery = node.http().post("/v1/queues/recent/receive", "").expect(200).await.json();
@@ -48,7 +42,7 @@ async fn restore_keeps_data_and_releases_claims() {
     let node = &mut cluster.nodes[0];
     crate::storage::formats::unpack(include_bytes!("../../fixtures/format-1/stopped.lz4"), node.data());
     node.restart().await;
-    replace_expired_messages(node).await;
+    add_recent_messages(node).await;
     node.http().post("/v1/settings", r#"{"history_count":777}"#).expect(200).await;
     node.http().post("/v1/rates/mail/take?rate=1/24h", "").expect(200).await;
     node.http().put("/v1/schedules/launch", r#"{"at":"2200-01-01T00:00:00Z"}"#).expect(201).await;

@@ -29,7 +29,7 @@ async fn a_claim_lasts_until_the_background_processes_have_exited() {
     fixture.script("leave", LEAVE);
     let (mut lock, step) = fixture.start_job("coracle lock x -- ./leave 'exit 7'").await;
     fixture.has("said", "waiting for its background processes").await;
-    fixture.run("! coracle lock x --wait 0 -- true").await;
+    assert_ne!(fixture.start("coracle lock x --wait 0 -- true").code().await, Some(0));
 
     fixture.run("touch go").await;
     assert_eq!(lock.code().await, Some(7));

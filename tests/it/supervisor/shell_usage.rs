@@ -26,7 +26,10 @@ async fn omitted_settings_are_kept() {
             ("c topic config t --drop-oldest --max-bytes 1MiB --curl | sh >out", ""),
             (bounds, "max age no bound max bytes 1048576 max messages 9\n"),
             ("quiet topic config t --reset; quiet topic config t --max-per-key 1", ""),
-            (bounds, "max age no bound max bytes 67108864 max per key 1\n"),
+            (
+                bounds,
+                "max age no bound max bytes default (64MiB, never removes a message that is still needed) max per key 1\n",
+            ),
             ("quiet topic subscription set t s --exclusive --filter a", ""),
             ("quiet topic subscription set t s --visibility 7s", ""),
             (subscription, "mode exclusive visibility 7s filter a\n"),
@@ -125,13 +128,11 @@ async fn printed_curl_has_the_effect_of_its_command() {
     let all: Vec<u8> = (0..=255).collect();
     for value in [&b"@text"[..], b"", b"-it's 100%\\n\r\n", &all, &vec![b'x'; 200_000]] {
         std::fs::write(fixture.path("value"), value).unwrap();
-        prints(
-            &fixture,
-            &[
-                ("c kv put a --curl <value | sh >out; c kv get a | cmp - value", ""),
-                ("c kv put b --curl -f value | sh >out; c kv get b | cmp - value", ""),
-            ],
-        );
+        prints(&fixture, &[("c kv put b --curl -f value | sh >out; c kv get b | cmp - value", "")]);
+        // An empty standard input is an error.
+        if !value.is_empty() {
+            prints(&fixture, &[("c kv put a --curl <value | sh >out; c kv get a | cmp - value", "")]);
+        }
     }
     prints(
         &fixture,

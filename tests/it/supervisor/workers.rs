@@ -129,7 +129,7 @@ async fn failed_job_backs_off_unless_the_queue_has_its_own_backoff() {
         fail().await;
     }
     assert_eq!(fixture.queue("ready").await, 1);
-    http.put("/v1/queues/q", r#"{"max_deliveries":0}"#).expect(200).await;
+    http.put("/v1/queues/q", r#"{"retry":null}"#).expect(200).await;
     fail().await;
     assert_eq!(fixture.queue("delayed").await, 1);
 }

@@ -12,6 +12,8 @@ async fn new_features_wait_while_the_level_is_held(release: Release, old: Versio
 
     Version::Holding.replace(node).await;
     node.http().put("/v1/queues/q", limit).expect_error(501, "not_implemented").await;
+    let bounded = r#"{"overflow":"reject","keep_handled":false}"#;
+    node.http().put("/v1/topics/t", bounded).expect_error(501, "not_implemented").await;
     node.http().put("/v1/queues/q", r#"{"max_deliveries":2}"#).expect(201).await;
 
     Version::New.replace(node).await;

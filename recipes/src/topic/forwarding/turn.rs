@@ -15,6 +15,7 @@ use super::spared;
 use crate::queue::ForwardWriter;
 use crate::shared::timer::ENTRY_COST_BUDGET;
 use crate::topic::position::MessagePosition;
+use crate::topic::shortage;
 use crate::topic::skip::Lookups;
 use crate::topic::subscription::SubscriptionName;
 
@@ -79,6 +80,12 @@ pub(super) fn take(
         Some(wait) => Some(wait),
         None => behind::first(txn.view(), queue).map(|_| Wait::Turn),
     };
+
+    if let Some(Wait::Role(role)) = &wait
+        && txn.view().role_may_write_at(role).is_none()
+    {
+        shortage::retire_for_role(txn, role);
+    }
 
     let mark = txn.history_mark();
     // If no other subscription waits behind the message, its removal is not worth a turn.

@@ -140,7 +140,10 @@ fn full(view: View<'_>, subject: Subject<'_>) -> Option<AttentionItem> {
     let details = topic::read(view, subject.name)?;
     let log = details.log?;
     let retention = details.retention.filter(|it| it.overflow == Overflow::Reject)?;
-    if log.unretired_bytes() > 0 && topic::gives_way(view, subject.name) {
+    let can_make_room = log.unretired_bytes() > 0
+        && topic::gives_way(view, subject.name)
+        && topic::awaiting_subscription(view, subject.name).is_none();
+    if can_make_room {
         return None;
     }
 

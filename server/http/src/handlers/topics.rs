@@ -99,7 +99,13 @@ async fn configure(
                 .take_if(|_| config.overflow != Some(api::Overflow::Reject) && !patch.sets("keep_handled"));
             retention(&config)
         });
-        async { Ok(app::configure(&call.state, caller, &name, wanted?).await?) }
+        async {
+            let wanted = wanted?;
+            if wanted.removes_handled.is_some() && patch.sets("keep_handled") {
+                call.state.require_rule(FeatureLevel::keeps_owed_messages, call.deadline).await?;
+            }
+            Ok(app::configure(&call.state, caller, &name, wanted).await?)
+        }
     };
 
     let done = settings::change(&call.state, &caller, topic::settings_key(&name), read, write).await?;

@@ -5,8 +5,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use coracle_client::Coracle;
 use coracle_client::api::queue::{QueueKind, QueueSpec};
 use coracle_client::api::{
-    Instant, Overflow, ScheduleConfig, ServiceSpec, Span, SubscriptionInfo, SubscriptionSpec, Topic,
-    TopicConfig,
+    ErrorCode, HeldBack, Instant, Overflow, ScheduleConfig, ServiceSpec, Span, SubscriptionInfo,
+    SubscriptionSpec, Topic, TopicConfig,
 };
 use coracle_server::effective::{self, DEFAULT_MAX_AGE, DEFAULT_MAX_BYTES, Versioning};
 
@@ -98,7 +98,10 @@ fn topic_cuts(stored: &Topic, after: &TopicConfig) -> [(&'static str, bool); 4] 
     let oldest = stored.first_time.map_or_default(age);
 
     // A default removes handled messages, so a topic can be beyond it. Returning to one is a cut, and so is setting one.
-    let max_age = |it: &TopicConfig| Some(it.max_age.unwrap_or(DEFAULT_MAX_AGE)).filter(|age| !age.is_zero());
+    let max_age = |it: &TopicConfig| {
+        let default = it.max_per_key.is_none().then_some(DEFAULT_MAX_AGE);
+        it.max_age.or(default).filter(|age| !age.is_zero())
+    };
     let max_bytes =
         |it: &TopicConfig| Some(it.max_bytes.unwrap_or(DEFAULT_MAX_BYTES)).filter(|bytes| *bytes > 0);
     let age_before = max_age(&before).filter(|_| before.max_age.is_some() || after.max_age.is_none());
@@ -129,7 +132,9 @@ pub async fn subscription<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[
         return Err(Usage("forward_to: a subscription cannot forward into a barrier queue".into()));
     }
 
-    let before = found(subscription.info().await)?.map(subscription_settings);
+    let stored = found(subscription.info().await)?;
+    let is_denied = stored.as_ref().is_some_and(|it| it.held_back == Some(HeldBack::PermissionDenied));
+    let before = stored.map(subscription_settings);
     if before.is_some() {
         wanted.from = None;
     }
@@ -147,7 +152,7 @@ pub async fn subscription<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[
         Ok(true)
     };
 
-    let mut step = Step::new(before, after, write)?;
+    let mut step = Step::new(before, after, write)?.denied(is_denied);
     step.warning = warning;
     Ok(step)
 }
@@ -174,7 +179,10 @@ async fn queue_kind(client: &Coracle, name: &str, entries: &[Entry]) -> Option<Q
 pub async fn schedule<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {
     let wanted: ScheduleConfig = entry.parse()?;
     let schedule = client.schedule(&entry.name);
-    let before = found(schedule.show().await)?.map(|it| it.config);
+    let stored = found(schedule.show().await)?;
+    let blocked = stored.as_ref().and_then(|it| it.blocked.as_deref());
+    let is_denied = blocked.is_some_and(|why| why.starts_with(ErrorCode::PermissionDenied.as_str()));
+    let before = stored.map(|it| it.config);
     // A file that was applied before this time must still work on a new cluster.
     if before.is_none() && effective::is_past_schedule(&entry.name, wanted.clone()) {
         report!(
@@ -194,7 +202,8 @@ pub async fn schedule<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entr
         return Err(Usage("queue: a schedule cannot send to a barrier queue".into()));
     }
 
-    Step::new(before, after, async move { schedule.configure(&wanted).await.map(|_| true) })
+    Ok(Step::new(before, after, async move { schedule.configure(&wanted).await.map(|_| true) })?
+        .denied(is_denied))
 }
 
 pub async fn service<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {

@@ -69,6 +69,14 @@ impl<'a> Step<'a> {
         Self { has_secret, ..self }
     }
 
+    /// Marks an object that has stopped because its author has lost access. Writing it again makes the caller its author.
+    pub fn denied(mut self, is_denied: bool) -> Self {
+        if is_denied {
+            self.before["stopped"] = "permission_denied".into();
+        }
+        self
+    }
+
     pub fn planned(&self) -> Outcome {
         match &self.before {
             Value::Null if self.after.is_null() => Outcome::Skipped,

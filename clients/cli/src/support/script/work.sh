@@ -5,8 +5,8 @@ while :; do
   receipt=$(header coracle-receipt); tries=$(header coracle-deliveries);
   [ -n "$receipt" ] || continue;
   code=0;
-  case $(header coracle-warning) in
-    *batch*) echo 'this script cannot process a batch; run coracle queue work without --curl' >&2; code=126;;
+  case $(header coracle-batch) in
+    true) echo 'this script cannot process a batch; run coracle queue work without --curl' >&2; code=126;;
     *) CORACLE_URL=$url CORACLE_QUEUE=$name CORACLE_MESSAGE_ID=$(header coracle-message-id) CORACLE_DELIVERIES=$tries
       CORACLE_RECEIPT=$receipt env "$@" <"$tmp/body" || code=$?;;
   esac;

@@ -244,6 +244,21 @@ fn a_write_rate_paces_the_forwarding_that_a_team_sets_up_or_replays() {
 }
 
 #[test]
+fn forwarded_messages_give_way_to_the_byte_limit_of_the_team() {
+    let mut driver =
+        cluster(FeatureLevel::NEWEST, RoleLimits { bytes: Some(50_000), ..RoleLimits::default() });
+    as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
+
+    let mut arrived = Vec::new();
+    for number in 0..100 {
+        let message = NewTopicMessage { body: format!("{number:2000}").into_bytes().into(), ..draft(0) };
+        try_publish(&mut driver, "a.t", vec![message]).unwrap();
+        (0..3).for_each(|_| arrived.extend(drain(&mut driver, "a.q")));
+    }
+    assert_eq!(arrived, (0..100).collect::<Vec<_>>());
+}
+
+#[test]
 fn a_backlog_of_forwarding_never_blocks_the_own_writes_of_its_team() {
     let mut driver =
         cluster(FeatureLevel::NEWEST, RoleLimits { write_rate: Some(10_000), ..RoleLimits::default() });

@@ -7,7 +7,7 @@ fn raise(driver: &mut Driver) {
 }
 
 #[test]
-fn a_subscription_that_was_already_losing_is_owed_nothing_until_it_receives() {
+fn a_subscription_that_was_already_losing_keeps_losing_until_it_receives() {
     for upgrade in [raise, Driver::restore] {
         let mut driver = Driver::at(FeatureLevel::MERGED_FORWARDING);
         let abandoned = subscribe(&mut driver, "old", "abandoned");
@@ -27,6 +27,37 @@ fn a_subscription_that_was_already_losing_is_owed_nothing_until_it_receives() {
         pass(&mut driver, 2 * DAY);
         assert_eq!(consume(&mut driver, &abandoned).len(), 5);
     }
+}
+
+#[test]
+fn a_shortage_takes_nothing_from_a_lapsed_subscription() {
+    let mut driver = with_quota(FeatureLevel::MERGED_FORWARDING, 4 * MIB);
+    let lapsed = subscribe(&mut driver, "t", "lapsed");
+    publish(&mut driver, "t", 1, 1);
+    pass(&mut driver, 2 * DAY);
+    raise(&mut driver);
+
+    publish(&mut driver, "t", 18, 200_000);
+    pass(&mut driver, 60_000);
+    assert_eq!(consume(&mut driver, &lapsed).len(), 18);
+
+    // Now that they are handled, they give way.
+    pass(&mut driver, 60_000);
+    assert!(retained(&driver, "t") < 18);
+}
+
+#[test]
+fn a_subscription_that_was_active_recently_does_not_lapse() {
+    let mut driver = Driver::at(FeatureLevel::MERGED_FORWARDING);
+    let away = subscribe(&mut driver, "*", "away");
+    configure(&mut driver, "short", Retention { max_messages: Some(1), ..Retention::default() });
+    publish(&mut driver, "short", 2, 1);
+    raise(&mut driver);
+
+    publish(&mut driver, "plain", 5, 1);
+    pass(&mut driver, 2 * DAY);
+    assert_eq!(lost(&driver, &away), 1);
+    assert_eq!(retained(&driver, "plain"), 5);
 }
 
 #[test]

@@ -75,7 +75,7 @@ async fn take_step(app: &App, step: Step, blocked: Option<Box<str>>) -> bool {
         // Only the state machine's rejections have a revision.
         Err(error) if error.revision.is_none() => return false,
         Err(error) if error.code == ErrorCode::PermissionDenied => {
-            "its author's roles may no longer write its target; grant that again, or set the schedule again"
+            "permission_denied: its author's roles may no longer write its target; grant that again, or set the schedule again"
                 .to_owned()
         }
         // The error's detail can have counts that readers of the schedule may not see.

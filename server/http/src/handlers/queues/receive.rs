@@ -30,6 +30,7 @@ pub fn routes() -> Routes {
                 "Coracle-Receipt",
                 "Coracle-Message-Id",
                 "Coracle-Deliveries",
+                "Coracle-Batch",
                 "Coracle-Valid-For",
                 "Coracle-Topic",
                 "Coracle-Seq",
@@ -185,7 +186,9 @@ fn raw(mut done: AppReply<QueueReceived>, is_once: bool) -> Reply<api::queue::Re
     };
 
     let value = message.value.as_bytes();
-    let mut response = match done.outcome.batches.remove(&message.id) {
+    let batch = done.outcome.batches.remove(&message.id);
+    let is_batch = batch.is_some();
+    let mut response = match batch {
         Some(items) => Reply::hand_chunked(done.revision, DeferredJson::summary_with_items(value, items)),
         None => respond::raw_value(done.revision, &message.content_type, value).into(),
     };
@@ -208,6 +211,9 @@ fn raw(mut done: AppReply<QueueReceived>, is_once: bool) -> Reply<api::queue::Re
     }
     add("coracle-message-id", &message.id.to_string());
     add("coracle-deliveries", &message.deliveries.to_string());
+    if is_batch {
+        add("coracle-batch", "true");
+    }
     if let Some(source) = &message.source {
         add("coracle-topic", &topic_header(&source.topic));
         add("coracle-seq", &source.seq.to_string());

@@ -51,9 +51,11 @@ impl<T: DeserializeOwned + JsonSchema + Send> Payload for SettingsBody<T> {
     const SCHEMA: Option<SchemaOf> = OptionalJson::<T>::SCHEMA;
 
     fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self> {
-        // The typed form reports mistakes at their place in the client's own text.
-        let has_body = OptionalJson::<T>::parse(bytes, headers, call)?.unless_blank()?.is_some();
-        let fields = has_body.then(|| Fields::parse_body(bytes)).transpose().map_err(bad_body)?;
+        let fields = Fields::parse_body(bytes).ok();
+        // The typed form reports mistakes at their place in the client's own text, but not all of its fields can be null.
+        if fields.as_ref().is_none_or(|fields| !fields.values().any(|value| is_null(value))) {
+            OptionalJson::<T>::parse(bytes, headers, call)?.unless_blank()?;
+        }
         Ok(Self(fields, PhantomData))
     }
 }
@@ -69,9 +71,16 @@ impl<T: JsonSchema> SettingsBody<T> {
         reset.iter().filter(|name| *name != ALL).try_for_each(|name| check_setting::<T>(name))?;
 
         let mut values = self.0.unwrap_or_default();
-        reset.extend(values.extract_if(.., |_, value| value.get() == "null").map(|(name, _)| name));
+        for (name, _) in values.extract_if(.., |_, value| is_null(value)) {
+            check_setting::<T>(&name).map_err(|_| bad_body(format!("unknown field `{name}`")))?;
+            reset.push(name);
+        }
         Ok(SettingsPatch { values, reset, settings: PhantomData })
     }
+}
+
+fn is_null(value: &RawValue) -> bool {
+    value.get() == "null"
 }
 
 fn check_setting<T: JsonSchema>(name: &str) -> HandlerResult<()> {

@@ -45,8 +45,10 @@ pub fn topic(name: &str, topic: TopicDetails) -> api::Topic {
 pub fn config(retention: &Retention) -> api::TopicConfig {
     let Retention { max_age, max_bytes, max_messages, max_per_key, overflow, removes_handled, .. } =
         retention;
+    // A table has no age limit by default.
+    let has_default_age = retention.has_default_age() || (max_per_key.is_some() && max_age.is_none());
     api::TopicConfig {
-        max_age: (!retention.has_default_age()).then(|| max_age.map_or_default(wire::span)),
+        max_age: (!has_default_age).then(|| max_age.map_or_default(wire::span)),
         max_bytes: (!retention.has_default_size()).then(|| max_bytes.unwrap_or(0)),
         keep_handled: (*overflow == Overflow::Reject && removes_handled.is_none()).then_some(true),
         max_messages: *max_messages,

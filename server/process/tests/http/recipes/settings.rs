@@ -5,9 +5,10 @@ use serde_json::{Value, json};
 use crate::support::server::{TestServer, start};
 
 /// The path of each kind of object, and two settings with values that are not their defaults.
-fn objects() -> [(&'static str, [(&'static str, Value); 2]); 5] {
+fn objects() -> [(&'static str, [(&'static str, Value); 2]); 6] {
     [
         ("/v1/queues/q", [("retention", json!("1h")), ("max_deliveries", json!(3))]),
+        ("/v1/queues/r", [("overflow", json!("drop_oldest")), ("single_active", json!(true))]),
         ("/v1/topics/t", [("max_per_key", json!(1)), ("max_bytes", json!(5000))]),
         ("/v1/topics/t/subscriptions/s", [("filter", json!("eu.*")), ("max_deliveries", json!(3))]),
         ("/v1/services/web", [("protect", json!(0.75)), ("strategy", json!("random"))]),
@@ -51,6 +52,7 @@ async fn an_omitted_setting_keeps_its_value_and_each_can_be_reset() {
             );
         }
         server.expect(400, "PUT", &format!("{path}?reset=colour"), "{}").await;
+        server.expect(400, "PUT", path, r#"{"colour":null}"#).await;
     }
 }
 
@@ -83,4 +85,11 @@ async fn a_filter_that_would_discard_a_backlog_is_rejected() {
     let rejected = server.expect(409, "PUT", path, r#"{"filter":"eu.*"}"#).await;
     assert_eq!(rejected.code(), "subscription_not_empty");
     server.expect(200, "PUT", path, r#"{"filter":"us.*"}"#).await;
+}
+
+#[tokio::test]
+async fn a_topic_that_is_no_longer_a_table_has_the_default_age() {
+    let server = start(|_| {}).await;
+    put(&server, "/v1/topics/t", json!({ "max_per_key": 1 })).await;
+    assert_eq!(put(&server, "/v1/topics/t", json!({ "max_per_key": null })).await["max_age"], Value::Null);
 }

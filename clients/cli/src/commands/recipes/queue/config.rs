@@ -114,6 +114,10 @@ pub async fn run(connection: &Connection, args: QueueConfigArgs) -> Result<(), F
 /// Validates a JSON argument, and returns exactly the settings that it names.
 fn parse_settings(json: &str) -> Result<Fields, Failure> {
     let bytes = input::value(json)?.bytes;
-    input::json::<QueueSpec>(&bytes, "a configuration")?;
-    input::json(&bytes, "a configuration")
+    let fields: Fields = input::json(&bytes, "a configuration")?;
+    // Not all fields of the typed form can be null.
+    if fields.values().all(|value| value.get() != "null") {
+        input::json::<QueueSpec>(&bytes, "a configuration")?;
+    }
+    Ok(fields)
 }

@@ -42,11 +42,16 @@ fn forwarding_waits_for_its_access_and_holds_back_no_other_subscription() {
 }
 
 #[test]
-fn declaring_a_denied_subscription_again_takes_it_over() {
+fn naming_the_queue_of_a_denied_subscription_again_takes_it_over() {
     let mut driver = cluster(FeatureLevel::NEWEST, RoleLimits::default());
     as_team(&mut driver, |driver| forward(driver, "a.t", "a.q"));
     set_team_role(&mut driver, Role::default());
     publish(&mut driver, "a.t", 0..3);
+    declare(
+        &mut driver,
+        "a.t",
+        SettingsChange { visibility: Some(Millis(5_000)), ..SettingsChange::default() },
+    );
     assert_eq!(drain(&mut driver, "a.q"), [0; 0]);
 
     forward(&mut driver, "a.t", "a.q");
