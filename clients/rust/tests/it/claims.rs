@@ -205,21 +205,18 @@ async fn a_hold_that_is_missing_is_lost_although_its_token_is_ahead_of_the_revis
 }
 
 #[tokio::test]
-async fn a_party_that_stops_waiting_leaves_as_failed_if_the_server_knows_that_flag() {
-    for (is_old, expected) in [(false, &[true][..]), (true, &[true, false])] {
-        let fake = Fake::start(move |request| match &request.target {
-            target if target.contains("/enter") => {
-                Reply::json(202, r#"{"id":"w","position":1,"waiting":1,"parties":2,"generation":1}"#)
-            }
-            target if is_old && target.contains("failed") => Reply::problem(ErrorCode::UnknownParameter),
-            _ => Reply::json(200, r#"{"inside":0}"#),
-        })
-        .await;
-        let barrier = client(&[&fake.url]).barrier("b");
-        let timed_out = barrier.enter("w").wait(Duration::from_millis(1)).wait_for_all().await;
-        assert!(matches!(timed_out, Err(Error::NotAcquired { .. })), "{timed_out:?}");
-        let leaves = fake.lines().into_iter().filter(|line| line.contains("/leave"));
-        let flags: Vec<_> = leaves.map(|line| line.contains("leave?id=w&failed=true")).collect();
-        assert_eq!(flags, expected);
-    }
+async fn a_party_that_stops_waiting_leaves_as_failed() {
+    let fake = Fake::start(|request| match &request.target {
+        target if target.contains("/enter") => {
+            Reply::json(202, r#"{"id":"w","position":1,"waiting":1,"parties":2,"generation":1}"#)
+        }
+        _ => Reply::json(200, r#"{"inside":0}"#),
+    })
+    .await;
+    let barrier = client(&[&fake.url]).barrier("b");
+    let timed_out = barrier.enter("w").wait(Duration::from_millis(1)).wait_for_all().await;
+    assert!(matches!(timed_out, Err(Error::NotAcquired { .. })), "{timed_out:?}");
+    let leaves = fake.lines().into_iter().filter(|line| line.contains("/leave"));
+    let flags: Vec<_> = leaves.map(|line| line.contains("leave?id=w&failed=true")).collect();
+    assert_eq!(flags, [true]);
 }

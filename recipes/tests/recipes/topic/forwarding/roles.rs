@@ -57,6 +57,11 @@ fn publish_backlog(driver: &mut Driver) {
     try_publish(driver, "a.t", (0..50).map(large).collect()).unwrap();
 }
 
+/// Sets a limit on the topic, so that its forwarded messages do not give way, and still count towards the role's bytes.
+fn keep_forwarded_messages(driver: &mut Driver) {
+    retain(driver, "a.t", Retention { max_messages: Some(1_000), ..Retention::default() });
+}
+
 #[test]
 fn a_byte_limit_outlasts_the_token_that_set_up_the_forwarding() {
     for level in [FeatureLevel::FORWARDING, FeatureLevel::NEWEST] {
@@ -65,6 +70,7 @@ fn a_byte_limit_outlasts_the_token_that_set_up_the_forwarding() {
         driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
         delete_team_token(&mut driver);
 
+        keep_forwarded_messages(&mut driver);
         publish_backlog(&mut driver);
         driver.wait(20);
         assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
@@ -87,6 +93,7 @@ fn a_byte_limit_applies_to_whoever_widens_the_filter() {
         declare(driver, "a.t", SettingsChange { resets: true, ..Default::default() });
     });
 
+    keep_forwarded_messages(&mut driver);
     publish_backlog(&mut driver);
     driver.wait(20);
     assert_eq!(topic::held_back(driver.store.view(), &name("a.t")), Some(HeldBack::RoleLimit));
