@@ -23,6 +23,7 @@ mod page;
 mod problem;
 pub mod queue;
 mod recipes;
+mod renewals;
 #[cfg(feature = "schema")]
 pub mod schema;
 mod session;
@@ -82,6 +83,7 @@ pub use recipes::topic::{
     SubscriptionSpec, Topic, TopicBatch, TopicConfig, TopicDeleted, TopicDelivery, TopicDeliveryInfo,
     TopicFrame, TopicMessage, TopicMessages,
 };
+pub use renewals::{InstanceRenewal, MAX_RENEWALS, RenewalResults, Renewals, SessionRenewal};
 pub use session::{
     Attached, AttachmentCounts, Claim, Hold, Lost, OnExpire, Progress, Session, SessionBrief, SessionClosed,
     SessionCreate, SessionCreated, SessionRenew, SessionRenewed, SessionState, Wait,

@@ -290,7 +290,7 @@ pub(crate) fn selection(name: &str) -> Selection {
 }
 
 fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejection> {
-    let Publish { topic: name, messages, expect_last_seq } = publish;
+    let Publish { topic: name, mut messages, expect_last_seq } = publish;
     check_topic(&name)?;
     check_bounds("publish_messages", messages.len(), 1, MAX_PUBLISH_BATCH)?;
     messages.iter().try_for_each(check_draft)?;
@@ -314,8 +314,10 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
     let before = log.bytes;
     let count = messages.len() as u64;
     let published = PublishSummary::of(&messages);
-    let trace = txn.message_trace();
-    topic.append(txn, &mut log, messages, trace);
+    for message in &mut messages {
+        message.trace = txn.message_trace(message.trace);
+    }
+    topic.append(txn, &mut log, messages);
     let first = log.last_seq + 1 - count;
     let last = log.last_seq;
 

@@ -38,6 +38,7 @@ _COMBINED = _json(
     sends=[{"headers": {"idempotency-key": f"#-{n}"}, "base64": "eA=="} for n in range(100)]
 )
 _RECEIPTS = _json(receipts=[f"1-{n}-1" for n in range(100)])
+_SESSIONS = _json(sessions=[{"id": f"{n + 1:016x}"} for n in range(500)])
 _LOCKS = _json(items=[{"name": f"#-{n}"} for n in range(64)])
 # The routes that take a list. A `#` in a body becomes a number that no other request has.
 BATCHES: dict[str, tuple[str, bytes]] = {
@@ -48,6 +49,7 @@ BATCHES: dict[str, tuple[str, bytes]] = {
     "acks": ("POST /v1/queues/jobs/ack", _RECEIPTS),
     "nacks": ("POST /v1/queues/jobs/nack", _RECEIPTS),
     "renewals": ("POST /v1/queues/jobs/renew", _RECEIPTS),
+    "session_renewals": ("POST /v1/renewals", _SESSIONS),
     "lock_sets": ("POST /v1/locks?ttl=1m", _LOCKS),
     "transactions": ("POST /v1/txn", _json(then=_PUTS)),
     "etcd_transactions": ("POST /v3/kv/txn", _json(success=_ETCD_PUTS, failure=_ETCD_PUTS)),

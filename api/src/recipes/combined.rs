@@ -43,7 +43,7 @@ pub struct CombinedResults {
     pub results: Vec<CombinedResult>,
 }
 
-/// The response that a send would have got alone.
+/// The response that a send or a renewal would have got alone.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -53,7 +53,7 @@ pub struct CombinedResult {
     /// The seconds of the `Retry-After` header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<u64>,
-    /// The result of the send, or a problem.
+    /// The result, or a problem.
     #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, serde_json::Value>"))]
     pub body: Box<RawValue>,
 }

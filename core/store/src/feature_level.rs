@@ -435,5 +435,7 @@ rules! {
         /// A change of settings can require that the stored ones are unchanged, and can reset a subscription's filter, its
         /// dead-letter topic or a service's strategy alone. Below, the server proposes none of that.
         changes_single_settings,
+        /// Each message of a send or a publish can have its own trace context. Below, all have that of the request.
+        traces_single_messages,
     }
 }

@@ -38,9 +38,10 @@ impl Trace {
 }
 
 impl Txn<'_> {
-    /// Returns the trace context that the messages of this entry keep.
+    /// Returns the trace context that a new message keeps: its `own`, or else that of this entry.
     #[must_use]
-    pub fn message_trace(&self) -> Option<Trace> {
-        self.state.trace.filter(|_| self.level().follows_messages())
+    pub fn message_trace(&self, own: Option<Trace>) -> Option<Trace> {
+        let own = own.filter(|_| self.level().traces_single_messages());
+        own.or(self.state.trace).filter(|_| self.level().follows_messages())
     }
 }

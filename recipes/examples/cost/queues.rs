@@ -38,6 +38,7 @@ impl Queue {
             dedup_id: None,
             headers: Vec::new(),
             item: None,
+            trace: None,
         };
 
         let send = Send {

@@ -26,7 +26,15 @@ fn run(fixture: &mut Fixture, operation: Operation) -> Outcome {
 fn publish(fixture: &mut Fixture, topic: &str, count: usize) {
     let content_type = ContentType::Text;
     let body = VALUE.into();
-    let draft = NewTopicMessage { key: None, ttl: None, headers: Vec::new(), content_type, body, dead: None };
+    let draft = NewTopicMessage {
+        key: None,
+        ttl: None,
+        headers: Vec::new(),
+        content_type,
+        body,
+        dead: None,
+        trace: None,
+    };
     let messages = vec![draft; count];
     run(fixture, Operation::Publish(Publish { topic: topic.into(), messages, expect_last_seq: None }));
 }

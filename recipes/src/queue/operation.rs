@@ -1,7 +1,7 @@
 //! The operations and the configuration of queues.
 
 use coracle_store::command::Attach;
-use coracle_store::{ContentType, FeatureLevel, Millis, Revision, SessionId, Value};
+use coracle_store::{ContentType, FeatureLevel, Millis, Revision, SessionId, Trace, Value};
 use minicbor::{Decode, Encode};
 
 use super::barrier::{BarrierQueueConfig, Control};
@@ -167,6 +167,9 @@ pub struct Message {
     /// For a barrier queue, the producer's ID for the item. It is unique within a generation.
     #[n(8)]
     pub item: Option<Box<str>>,
+    /// The message's own trace context, instead of that of the request.
+    #[n(9)]
+    pub trace: Option<Trace>,
 }
 
 /// A name and value that are delivered with a message.

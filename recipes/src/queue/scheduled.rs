@@ -70,6 +70,7 @@ pub(crate) fn send_scheduled(
         dedup_id: None,
         headers,
         item: None,
+        trace: None,
     };
 
     let sender = send::Sender { session: None, names_generation: false, schedule: Some(sender) };

@@ -112,7 +112,7 @@ pub(super) fn send_one(
         dedup_id: message.dedup_id.as_deref().filter(|_| queue_txn.indexes_waiting_messages()),
         schedule,
         names_generation,
-        trace: queue_txn.txn.message_trace(),
+        trace: queue_txn.txn.message_trace(message.trace),
         ..NewMessage::plain(&message.value, message.content_type.clone(), message.headers.clone())
     };
 
@@ -164,7 +164,7 @@ fn quota_bytes(queue_txn: &QueueTxn<'_, '_>, message: &Message) -> usize {
         + timers.iter().filter(|there| **there).count()
         + dedup_keys * usize::from(message.dedup_id.is_some());
     let texts = 3 * text(&message.group) + 3 * text(&message.dedup_id) + 3 * text(&message.item);
-    let trace = queue_txn.txn.message_trace().map_or(0, |trace| 2 * trace.0.len());
+    let trace = queue_txn.txn.message_trace(message.trace).map_or(0, |trace| 2 * trace.0.len());
     message.value.len() + headers + texts + trace + keys * key
 }
 

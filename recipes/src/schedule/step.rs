@@ -178,5 +178,6 @@ fn topic_message(definition: &Definition, headers: [(&str, &str); 3]) -> topic::
         content_type: definition.content_type.clone(),
         body: definition.value.clone(),
         dead: None,
+        trace: None,
     }
 }

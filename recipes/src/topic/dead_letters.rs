@@ -216,14 +216,14 @@ fn publish(
         reason,
         earlier_subscriptions: before,
     };
-    let draft = NewTopicMessage { key, ttl: None, headers, content_type, body, dead: Some(dead) };
+    let draft = NewTopicMessage { key, ttl: None, headers, content_type, body, dead: Some(dead), trace };
 
     let topic = TopicHandle::new(&to);
     let mut log = topic.open(txn);
     let retention = limits_for(txn, &topic.retention(txn.view()).unwrap_or_default(), &draft);
 
     let published = PublishSummary::of(std::slice::from_ref(&draft));
-    topic.append(txn, &mut log, vec![draft], trace);
+    topic.append(txn, &mut log, vec![draft]);
     unconsumed::mark_unreceived(txn, &topic, log.last_seq);
     let kept = retention::enforce(txn, &topic, &mut log, &retention, &published);
     debug_assert!(kept.is_ok(), "`DropOldest` never rejects a publish");

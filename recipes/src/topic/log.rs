@@ -1,6 +1,6 @@
 //! The storage of one topic's message log: its keys, and how messages are appended and removed.
 
-use coracle_store::{Cause, ContentType, Epoch, Key, Record, Revision, Timestamp, Trace, Txn, Value, View};
+use coracle_store::{Cause, ContentType, Epoch, Key, Record, Revision, Timestamp, Txn, Value, View};
 use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
 
@@ -289,13 +289,7 @@ impl<'n> TopicHandle<'n> {
     }
 
     /// Appends messages as one publish.
-    pub fn append(
-        &self,
-        txn: &mut Txn<'_>,
-        log: &mut TopicState,
-        drafts: Vec<NewTopicMessage>,
-        trace: Option<Trace>,
-    ) {
+    pub fn append(&self, txn: &mut Txn<'_>, log: &mut TopicState, drafts: Vec<NewTopicMessage>) {
         let revision = txn.revision();
         let epoch = txn.view().epoch();
         let epoch_start = txn.view().epoch_start();
@@ -316,7 +310,7 @@ impl<'n> TopicHandle<'n> {
 
         for draft in drafts {
             log.last_seq += 1;
-            let NewTopicMessage { key, ttl, headers, content_type, body, dead } = draft;
+            let NewTopicMessage { key, ttl, headers, content_type, body, dead, trace } = draft;
             let expires = ttl.map(|ttl| txn.now().after(ttl));
             let message = Message { time: txn.now(), number, key, expires, headers, body, dead, trace };
             log.count += 1;

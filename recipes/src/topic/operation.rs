@@ -90,6 +90,9 @@ pub struct NewTopicMessage {
     /// Set if a subscription dead-lettered the message. Clients cannot set it.
     #[n(5)]
     pub dead: Option<DeadLetterInfo>,
+    /// The message's own trace context, instead of that of the request.
+    #[n(6)]
+    pub trace: Option<Trace>,
 }
 
 /// A stored message. Its revision and content type are on the key's record.

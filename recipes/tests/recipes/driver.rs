@@ -181,6 +181,7 @@ pub fn message() -> Message {
         dedup_id: None,
         headers: Vec::new(),
         item: None,
+        trace: None,
     }
 }
 

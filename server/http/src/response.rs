@@ -1,5 +1,6 @@
 //! Builds responses: JSON bodies, errors, headers, list cursors and stream frames.
 
+pub mod combined;
 pub mod cursor;
 pub mod event;
 pub mod event_kinds;

@@ -93,7 +93,7 @@ impl QueueTxn<'_, '_> {
         // A finalizer follows no item any more, but the call that has settled the last one.
         let trace = self
             .first_item_trace(of)
-            .or_else(|| self.txn.message_trace().filter(|_| role != BarrierMessageRole::Batch));
+            .or_else(|| self.txn.message_trace(None).filter(|_| role != BarrierMessageRole::Batch));
         let draft = NewMessage { trace, ..NewMessage::plain(&value, content_type, headers.to_vec()) };
         let arrival = ItemArrival { slot, number: of, id: None, role, is_portable: None };
         let (id, body) = self.write_body(draft, Some(arrival));

@@ -35,6 +35,7 @@ fn publish(topic: &str) -> Operation {
         content_type: ContentType::Binary,
         body: vec![0; MESSAGE_BYTES].into(),
         dead: None,
+        trace: None,
     }];
     topic::Operation::Publish(Publish { topic: topic.into(), messages, expect_last_seq: None }).into()
 }

@@ -36,7 +36,8 @@ fn send(message: Message, replaces: Option<bool>) -> Operation {
 
 fn publish(key: Option<Box<str>>, body: Value) -> Operation {
     let content_type = ContentType::Text;
-    let message = NewTopicMessage { key, ttl: None, headers: Vec::new(), content_type, body, dead: None };
+    let message =
+        NewTopicMessage { key, ttl: None, headers: Vec::new(), content_type, body, dead: None, trace: None };
     topic::Operation::Publish(Publish { topic: "t".into(), messages: vec![message], expect_last_seq: None })
         .into()
 }

@@ -59,6 +59,7 @@ impl Source {
                         content_type,
                         body,
                         dead: None,
+                        trace: None,
                     };
                     let publish =
                         topic::Publish { topic: "t".into(), messages: vec![message], expect_last_seq: None };

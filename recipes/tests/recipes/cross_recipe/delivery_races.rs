@@ -70,8 +70,15 @@ fn subscriptions(driver: &mut Driver) -> Receive {
     let headers = Vec::new();
     let content_type = ContentType::Text;
     let body = Vec::new().into();
-    let messages =
-        vec![topic::NewTopicMessage { key: None, ttl: None, headers, content_type, body, dead: None }];
+    let messages = vec![topic::NewTopicMessage {
+        key: None,
+        ttl: None,
+        headers,
+        content_type,
+        body,
+        dead: None,
+        trace: None,
+    }];
     driver
         .run(&Publish(topic::Publish { topic: "t".into(), messages, expect_last_seq: None }).into())
         .unwrap();

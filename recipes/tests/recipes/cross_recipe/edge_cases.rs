@@ -107,6 +107,7 @@ fn publish(topic: &str) -> Operation {
         content_type: ContentType::Text,
         headers: Vec::new(),
         dead: None,
+        trace: None,
     };
     Operation::Topic(topic::Operation::Publish(Publish {
         topic: topic.into(),

@@ -97,6 +97,7 @@ fn a_retried_receive_gets_the_bodies_from_the_topic() {
         content_type: ContentType::Text,
         body: vec![b'a'; BODY_BYTES].into(),
         dead: None,
+        trace: None,
     };
     let publish = Publish { topic: "t".into(), messages: vec![message], expect_last_seq: None };
     driver.run(&Operation::Topic(topic::Operation::Publish(publish))).unwrap();

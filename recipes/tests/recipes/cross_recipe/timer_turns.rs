@@ -27,6 +27,7 @@ fn publish_expiring(driver: &mut Driver, topic: &str, count: usize, ttl: u64) {
         content_type: ContentType::Text,
         body: b"x".to_vec().into(),
         dead: None,
+        trace: None,
     };
     let publish = Publish { topic: topic.into(), messages: vec![message; count], expect_last_seq: None };
     driver.run(&Operation::Topic(topic::Operation::Publish(publish))).unwrap();

@@ -329,6 +329,7 @@ fn send(script: &mut Script, words: &mut script::CommandArgs, queue: Box<str>) -
         dedup_id: words.maybe("dedup").map(Into::into),
         headers: Vec::new(),
         item: words.maybe("id").map(Into::into),
+        trace: None,
     };
     let one = |value: String| Message { value: value.into_bytes().into(), ..message.clone() };
     let messages = values.into_iter().map(one).collect();

@@ -31,6 +31,7 @@ fn publish(driver: &mut Driver, topic: &str, count: usize, bytes: usize) {
         content_type: ContentType::Text,
         body: vec![b'x'; bytes].into(),
         dead: None,
+        trace: None,
     };
     for first in (0..count).step_by(1_000) {
         let messages = (first..count.min(first + 1_000)).map(draft).collect();

@@ -58,6 +58,7 @@ fn draft(number: u32) -> NewTopicMessage {
         content_type: ContentType::Text,
         body,
         dead: None,
+        trace: None,
     }
 }
 

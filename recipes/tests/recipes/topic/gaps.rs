@@ -22,6 +22,7 @@ fn publish(driver: &mut Driver, topic: &str, keys: impl Iterator<Item = String>)
         content_type: ContentType::Text,
         body: b"x".to_vec().into(),
         dead: None,
+        trace: None,
     };
     let messages = keys.map(draft).collect();
     run(driver, Operation::Publish(Publish { topic: topic.into(), messages, expect_last_seq: None }));

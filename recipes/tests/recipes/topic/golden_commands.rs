@@ -296,7 +296,15 @@ fn draft(key: Option<&str>, ttl: Option<Millis>, body: &str) -> NewTopicMessage 
     };
     let content_type = ContentType::Text;
     let body = body.as_bytes().into();
-    NewTopicMessage { key: key.map(Into::into), ttl, headers: Vec::new(), content_type, body, dead: None }
+    NewTopicMessage {
+        key: key.map(Into::into),
+        ttl,
+        headers: Vec::new(),
+        content_type,
+        body,
+        dead: None,
+        trace: None,
+    }
 }
 
 fn retention(words: &mut script::CommandArgs) -> Option<Retention> {

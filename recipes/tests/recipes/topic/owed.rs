@@ -52,6 +52,7 @@ fn draft(key: &str, bytes: usize) -> NewTopicMessage {
         content_type: ContentType::Binary,
         body: vec![0; bytes].into(),
         dead: None,
+        trace: None,
     }
 }
 

@@ -102,6 +102,7 @@ fn draft((key, ttl, body, _): &ModelMessage) -> NewTopicMessage {
         content_type: ContentType::Text,
         body: body.as_bytes().into(),
         dead: None,
+        trace: None,
     }
 }
 

@@ -56,6 +56,7 @@ fn publish(driver: &mut Driver, topic: &str, key: &str, ttl: Option<Millis>) -> 
         content_type: ContentType::Text,
         body: Vec::new().into(),
         dead: None,
+        trace: None,
     };
     let publish = Publish { topic: topic.into(), messages: vec![message], expect_last_seq: None };
     match driver.run(&Operation::Publish(publish).into()) {

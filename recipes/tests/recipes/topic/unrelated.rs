@@ -21,6 +21,7 @@ fn publish(driver: &mut Driver, topic: &str, key: Option<&str>, count: usize) {
         content_type: ContentType::Text,
         body: vec![b'x'; 300].into(),
         dead: None,
+        trace: None,
     };
     let publish = Publish { topic: topic.into(), messages: vec![message; count], expect_last_seq: None };
     driver.run(&Any::Topic(Operation::Publish(publish))).unwrap();

@@ -2,6 +2,7 @@
 
 mod body;
 pub mod read;
+mod renewals;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -25,7 +26,7 @@ use crate::response::wire;
 pub fn group() -> RouteGroup {
     let description = "Lifetimes for keys and claims. If a session is not renewed, everything attached to it ends at \
         once.";
-    RouteGroup::new("Sessions", description, &[read::routes, routes])
+    RouteGroup::new("Sessions", description, &[read::routes, routes, renewals::routes])
 }
 
 fn routes() -> Routes {

@@ -26,6 +26,25 @@ pub async fn respond(carrier: &Context, request: HandlerResult<Request>) -> Resp
         }
         Err(error) => Err(error),
     };
+    let response = conclude(carrier, handled, &id, record.as_deref_mut());
+
+    if let Some(record) = &mut record {
+        record.status = Some(response.status());
+    }
+    response
+}
+
+/// Serializes the result of a part that is no request of its own.
+pub fn finish(carrier: &Context, handled: HandlerResult<Response>) -> Response {
+    conclude(carrier, handled, &RequestId::next(), None)
+}
+
+fn conclude(
+    carrier: &Context,
+    handled: HandlerResult<Response>,
+    id: &RequestId,
+    record: Option<&mut RequestRecord>,
+) -> Response {
     let mut response = handled.unwrap_or_else(HttpError::into_response);
 
     // The state machine can deny the request, and the audit log must show that.
@@ -34,11 +53,7 @@ pub async fn respond(carrier: &Context, request: HandlerResult<Request>) -> Resp
         response = response_guard::finish(guard, response);
     }
     if let Some(PendingProblem(problem)) = response.extensions_mut().remove() {
-        response = problem_response(state, *problem, &id, record.as_deref_mut());
-    }
-
-    if let Some(record) = &mut record {
-        record.status = Some(response.status());
+        response = problem_response(&carrier.state, *problem, id, record);
     }
     response
 }

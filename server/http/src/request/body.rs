@@ -207,7 +207,13 @@ fn reserve(app: &App, reservation: &mut BudgetReservation, size: BodySize) -> Ha
 
 /// Reserves the memory that a request takes besides its body.
 pub fn reserve_more(call: &mut Context, bytes: usize) -> HandlerResult<()> {
-    require_room(&call.state, call.body_reservation.grow(&call.state.body_budget, bytes))
+    let has_room = try_reserve_more(call, bytes);
+    require_room(&call.state, has_room)
+}
+
+/// Like [`reserve_more`], for a request that can also do with less.
+pub fn try_reserve_more(call: &mut Context, bytes: usize) -> bool {
+    call.body_reservation.grow(&call.state.body_budget, bytes)
 }
 
 fn require_room(app: &App, has_room: bool) -> HandlerResult<()> {

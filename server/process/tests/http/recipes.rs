@@ -10,6 +10,7 @@ mod lock_break;
 mod lock_nesting;
 mod message_traces;
 mod queues;
+mod renewals;
 mod service_lists;
 mod service_watches;
 mod services;

@@ -159,6 +159,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/services/{name}/instances/{id}/report", Small),
     ("DELETE PUT", "/v1/services/{name}/instances/{id}/weight", Small),
     ("GET", "/v1/services/{name}/pick", Large("service_responses_have_bounded_cost")),
+    ("POST", "/v1/renewals", Object),
     ("GET", "/v1/sessions", Paged),
     ("POST", "/v1/sessions", Small),
     ("DELETE", "/v1/sessions/{id}", Small),

@@ -78,6 +78,7 @@ async fn publish(load_context: &LoadContext, client: &Client) -> Vec<Sending> {
             content_type: ContentType::Binary,
             body: body(client, format_args!("{}.{part}", sends.len())),
             dead: None,
+            trace: None,
         };
         let topic = rng.pick(&TOPICS);
         let messages = (0..rng.pick(&[1, 1, 3])).map(draft).collect::<Vec<_>>();

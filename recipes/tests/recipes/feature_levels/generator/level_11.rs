@@ -126,6 +126,7 @@ impl Generator {
             content_type: ContentType::Text,
             body: self.value(),
             dead: None,
+            trace: None,
         };
         one(topic::Operation::Publish(topic::Publish {
             topic: TOPIC.into(),

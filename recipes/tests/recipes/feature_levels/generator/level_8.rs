@@ -258,8 +258,15 @@ impl Generator {
                 let headers = Vec::new();
                 let content_type = ContentType::Text;
                 let body = self.value();
-                let message =
-                    topic::NewTopicMessage { key: None, ttl: None, headers, content_type, body, dead: None };
+                let message = topic::NewTopicMessage {
+                    key: None,
+                    ttl: None,
+                    headers,
+                    content_type,
+                    body,
+                    dead: None,
+                    trace: None,
+                };
                 topic::Operation::Publish(topic::Publish {
                     topic: NAME.into(),
                     messages: vec![message; 2],

@@ -19,7 +19,7 @@ use crate::handlers::keys::escape_key;
 use crate::handlers::prelude::*;
 use crate::handlers::shared::combined;
 use crate::handlers::shared::holds::{self, PreparedHold};
-use crate::handlers::shared::messages::{Batch, META, Messages, is_single};
+use crate::handlers::shared::messages::{Batch, META, Messages, is_single, own_trace};
 use crate::request::headers::header_text;
 use crate::request::lifetime::{TTL_MAX, TTL_MIN};
 use crate::request::{body, query};
@@ -120,8 +120,8 @@ async fn send(
     QueryParams(params): QueryParams<SendParams>,
     Write(call, caller, body): Write<Messages<wire::SendMany>>,
 ) -> ApiResult<SentOneOrMany> {
-    let (RawValue(value, content_type), headers) = match body {
-        Messages::One(value, headers) => (value, check_headers(headers)?),
+    let (RawValue(value, content_type), trace, headers) = match body {
+        Messages::One(value, headers) => (value, own_trace(&headers), check_headers(headers)?),
         Messages::Batch(many) => {
             let sent = Box::pin(send_many(&call, caller, name, params.session, params.options, many)).await?;
             return Ok(sent.widen(SentOneOrMany::Many));
@@ -146,7 +146,8 @@ async fn send(
 
     let delay = delay.unwrap_or_default();
     let ttl = ttl.map(|ttl| Millis(ttl.as_millis()));
-    let message = Message { value, content_type, priority, group, delay, ttl, dedup_id, headers, item };
+    let message =
+        Message { value, content_type, priority, group, delay, ttl, dedup_id, headers, item, trace };
     let wanted = params.options.request(&name, vec![message], attach)?;
 
     if let Some(prepared) = prepared {
@@ -301,6 +302,7 @@ fn parse_item(item: wire::Send, most: u64) -> HandlerResult<Message> {
         delay: checked_duration("delay", delay, 0..=MAX_DURATION.0)?.unwrap_or(Millis(0)),
         ttl: checked_duration("ttl", ttl, 1..=MAX_DURATION.0)?,
         dedup_id: dedup_id.map(Into::into),
+        trace: own_trace(&headers),
         headers: check_headers(headers)?,
         item: id.map(Into::into),
     })

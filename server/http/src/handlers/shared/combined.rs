@@ -16,14 +16,13 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use crate::endpoint::operation::SchemaOf;
 use crate::handlers::prelude::*;
 use crate::handlers::queues::bounds::check_size;
-use crate::message::take_whole;
 use crate::middleware::part;
 use crate::request::body::{self, BodyKind, Payload};
 use crate::request::call::ContextSlot;
 use crate::request::conditions::IDEMPOTENCY_KEY;
 use crate::request::extract::WithBody;
 use crate::request::query::QueryString;
-use crate::response::json;
+use crate::response::combined::write_results;
 use crate::response::problem::bad_header;
 
 /// The memory of one send while it waits: its request, its context and its handler's future.
@@ -140,18 +139,7 @@ fn header_map(headers: impl IntoIterator<Item = (String, String)>) -> HandlerRes
 
 fn results(revision: Revision, responses: Vec<Response>) -> Reply<CombinedResults> {
     let mut out = br#"{"results":"#.to_vec();
-    json::list(&mut out, responses, |out, mut response| {
-        out.extend_from_slice(br#"{"status":"#);
-        json::number(out, response.status().as_u16().into());
-        if let Some(seconds) = response.headers().get(header::RETRY_AFTER) {
-            json::field(out, "retry_after");
-            out.extend_from_slice(seconds.as_bytes());
-        }
-
-        json::field(out, "body");
-        out.extend_from_slice(&take_whole(response.body_mut()).expect("only a hold is a stream"));
-        out.push(b'}');
-    });
+    write_results(&mut out, responses);
     out.push(b'}');
     Reply::hand_written(revision, out)
 }

@@ -4,7 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use coracle_api::TraceParent;
 use coracle_app::auth::AuthRequirement;
+use coracle_store::Trace;
 use coracle_store::auth::SessionAccess;
 use http::HeaderMap;
 
@@ -91,4 +93,10 @@ impl ReceiverParams {
             .await?;
         Ok(self.session)
     }
+}
+
+/// Returns the trace context in a message's header `traceparent`. An invalid one is ignored, as W3C Trace Context requires.
+pub fn own_trace(headers: &BTreeMap<String, String>) -> Option<Trace> {
+    let parent: TraceParent = headers.get("traceparent")?.parse().ok()?;
+    Some(Trace(parent.to_bytes()))
 }

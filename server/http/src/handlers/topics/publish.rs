@@ -10,7 +10,7 @@ use http::HeaderMap;
 use crate::handlers::prelude::*;
 use crate::handlers::queues::bounds::check_size;
 use crate::handlers::shared::combined;
-use crate::handlers::shared::messages::{Batch, META, Messages, is_single};
+use crate::handlers::shared::messages::{Batch, META, Messages, is_single, own_trace};
 use crate::request::body;
 use crate::request::headers::header_text;
 
@@ -141,6 +141,7 @@ pub fn draft(
     body: Value,
 ) -> NewTopicMessage {
     NewTopicMessage {
+        trace: own_trace(&headers),
         key: key.map(Into::into),
         ttl: ttl.map(|ttl| Millis(ttl.as_millis())),
         headers: headers.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),

@@ -10,6 +10,7 @@ use coracle_store::command::{Attach, Comparison, Condition, Delete, DeleteRange,
 use coracle_store::{Key, Millis, Operation, ResourceType, Revision, SessionId, Value, limits};
 
 use crate::handlers::keys::{check_key, lifetime};
+use crate::handlers::shared::messages::own_trace;
 use crate::handlers::topics::publish::stored_value;
 use crate::handlers::{queues, topics};
 use crate::request::guards::held_condition;
@@ -140,6 +141,7 @@ fn send(
         delay: millis(message.delay.unwrap_or_default()),
         ttl: message.ttl.map(millis),
         dedup_id: message.dedup_id.map(Into::into),
+        trace: own_trace(&headers),
         headers: queues::send::check_headers(headers)?,
         item: None,
     };

@@ -16,7 +16,7 @@ const PUBLIC: &str = "home console_file docs.list docs.get livez readyz version 
 /// Operations that name no object in their path or query, or that have their own tests.
 const FOR_THE_KNOWN: &str = "auth.me auth.logout auth.status.get limits members.list members.get txn events locks.create \
     versions.policies changes history attention attention.dismiss sessions.list sessions.create sessions.get sessions.delete \
-    sessions.renew sessions.hold auth.rotate auth.own-tokens.list auth.own-tokens.put auth.own-tokens.delete";
+    sessions.renew sessions.renew_all sessions.hold auth.rotate auth.own-tokens.list auth.own-tokens.put auth.own-tokens.delete";
 const BREAK: &str = "locks.delete semaphores.delete queues.break";
 const PURGE: &str = "barriers.delete barriers.delete_many counters.delete counters.delete_many fences.delete \
     fences.delete_many latches.delete latches.delete_many queues.delete queues.messages.delete queues.purge topics.delete \

@@ -170,3 +170,22 @@ async fn a_hold_is_transferred_only_to_a_session_whose_owner_may_hold_it() {
     admin.allow("bob", &["read,write locks/*"]).await;
     ann.expect_ok(&transfer, "").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_of_several_renewals_has_its_own_access_check() {
+    let (_running, admin) = start_with_auth().await;
+    let ann = admin.token_with_rules("ann", &["admin */a.*"]).await;
+    let bob = admin.token_with_rules("bob", &["admin */b.*"]).await;
+    ann.expect_ok("PUT /v1/services/a.web/instances/i?ttl=1h", r#"{"address":"h"}"#).await;
+    bob.expect_ok("PUT /v1/services/b.web/instances/i?ttl=1h", r#"{"address":"h"}"#).await;
+
+    let body = json!({
+        "sessions": [{ "id": ann.session("ttl=1h").await }, { "id": bob.session("ttl=1h").await }],
+        "instances": [{ "service": "a.web", "id": "i" }, { "service": "b.web", "id": "i" }],
+    });
+    let results = bob.expect_ok("POST /v1/renewals", &body.to_string()).await;
+    assert_eq!(results["sessions"][0]["body"]["code"], "session_expired");
+    assert_eq!(results["sessions"][1]["status"], 200);
+    assert_eq!(results["instances"][0]["body"]["code"], "permission_denied");
+    assert_eq!(results["instances"][1]["status"], 200);
+}

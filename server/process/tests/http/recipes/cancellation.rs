@@ -214,6 +214,7 @@ async fn an_item_released_between_reads_is_reported() {
         dedup_id: None,
         headers: Vec::new(),
         item: None,
+        trace: None,
     };
     let wanted = Send {
         queue: "parts".into(),

@@ -75,3 +75,28 @@ async fn an_untraced_message_gets_no_other_trace() {
     assert_eq!(received["items"][0]["value"], "b");
     assert_eq!(received["items"][0].get("traceparent"), None);
 }
+
+#[tokio::test]
+async fn an_item_with_a_traceparent_header_has_that_trace() {
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
+    let items = [json!({ "traceparent": OTHER_TRACE }), json!({}), json!({ "traceparent": "none" })]
+        .map(|headers| json!({ "value": "a", "headers": headers }));
+
+    for (object, source, step) in [
+        ("/v1/queues/q", "/v1/queues/q", json!({ "op": "send", "queue": "q" })),
+        ("/v1/topics/t", "/v1/topics/t/subscriptions/s", json!({ "op": "publish", "topic": "t" })),
+    ] {
+        post_in(&server, TRACE, &format!("{object}/batch"), &json!({ "items": items }).to_string()).await;
+        let then = items.clone().map(|mut item| {
+            item.as_object_mut().unwrap().extend(step.as_object().unwrap().clone());
+            item
+        });
+        post_in(&server, TRACE, "/v1/txn", &json!({ "then": then }).to_string()).await;
+
+        let received = server.expect(200, "POST", &format!("{source}/receive?max=6"), "").await.json();
+        let traces: Vec<_> =
+            received["items"].as_array().unwrap().iter().map(|it| &it["traceparent"]).collect();
+        assert_eq!(traces, [OTHER_TRACE, TRACE, TRACE].repeat(2), "{object}");
+    }
+}

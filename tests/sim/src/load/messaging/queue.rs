@@ -74,7 +74,18 @@ impl Queue {
 /// A message with default options.
 pub fn message(value: Value) -> Message {
     let (priority, group, delay, ttl, dedup_id, headers, item) = Default::default();
-    Message { value, content_type: ContentType::Binary, priority, group, delay, ttl, dedup_id, headers, item }
+    Message {
+        value,
+        content_type: ContentType::Binary,
+        priority,
+        group,
+        delay,
+        ttl,
+        dedup_id,
+        headers,
+        item,
+        trace: None,
+    }
 }
 
 /// The operation on this queue in an entry, and its outcome unless it was rejected.

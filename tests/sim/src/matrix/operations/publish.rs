@@ -58,6 +58,7 @@ pub async fn publish_batch(
             content_type: ContentType::Binary,
             body,
             dead: None,
+            trace: None,
         });
     }
 

@@ -40,6 +40,7 @@ pub fn message(value: Value) -> Message {
         dedup_id: None,
         headers: Vec::new(),
         item: None,
+        trace: None,
     }
 }
 

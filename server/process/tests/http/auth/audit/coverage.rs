@@ -24,7 +24,7 @@ const ORDINARY: &str = "barriers.await barriers.close barriers.enter barriers.le
     semaphores.acquire semaphores.release semaphores.renew \
     semaphores.transfer services.instances.create services.instances.delete services.instances.put \
     services.instances.drain services.instances.renew services.instances.report sessions.create \
-    sessions.delete sessions.hold sessions.renew topics.messages.create topics.publish_batch topics.subscriptions.ack \
+    sessions.delete sessions.hold sessions.renew sessions.renew_all topics.messages.create topics.publish_batch topics.subscriptions.ack \
     topics.publish_combined topics.subscriptions.nack topics.subscriptions.receive topics.subscriptions.renew txn";
 
 /// The same for etcd's methods, with its reads.

@@ -180,6 +180,7 @@ impl Dataset {
             dedup_id: None,
             headers: Vec::new(),
             item: None,
+            trace: None,
         };
         let send = |queue: Box<str>, bytes| {
             let messages = vec![message(bytes)];
@@ -201,8 +202,15 @@ impl Dataset {
             let headers = Vec::new();
             let content_type = ContentType::Text;
             let body = vec![b'x'; bytes].into();
-            let draft =
-                topic::NewTopicMessage { key: None, ttl: None, headers, content_type, body, dead: None };
+            let draft = topic::NewTopicMessage {
+                key: None,
+                ttl: None,
+                headers,
+                content_type,
+                body,
+                dead: None,
+                trace: None,
+            };
             let publish = topic::Publish { topic, messages: vec![draft], expect_last_seq: None };
             recipes::Operation::Topic(topic::Operation::Publish(publish))
         };
