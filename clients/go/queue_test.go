@@ -30,12 +30,13 @@ func TestAResentItemDoesNotEnterTheNextGeneration(t *testing.T) {
 	queue := client.Queue(time.Now().Format("resent-150405.000000"))
 	barrier := api.QueueBarrierRequest{Size: new(int64(1)), Delivery: api.QueueDeliveryBatch}
 	expect(t, queue.Configure(ctx, api.QueueConfigRequest{Kind: api.QueueKindBarrier, Barrier: &barrier}))
+	first := coracle.Generation(must(queue.Get(ctx)).Filling.Generation)
 	for i, header := range []string{"first", "lower", "Upper"} {
-		sent := must(queue.Send(ctx, coracle.Text("x"), coracle.ItemID("a"), coracle.Generation(1), coracle.Header(header, "x")))
+		sent := must(queue.Send(ctx, coracle.Text("x"), coracle.ItemID("a"), first, coracle.Header(header, "x")))
 		equal(t, sent.Duplicate, i > 0)
 	}
 	late := []coracle.Message{{Options: []coracle.Option{coracle.ItemID("b")}}}
-	expect(t, errorOf(queue.SendAll(ctx, late, coracle.Generation(1))), coracle.ErrGenerationMismatch)
+	expect(t, errorOf(queue.SendAll(ctx, late, first)), coracle.ErrGenerationMismatch)
 }
 
 func TestCancelMessagesReportsWhatMayStillRun(t *testing.T) {

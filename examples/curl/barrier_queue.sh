@@ -9,7 +9,7 @@ for name in nightly start; do curl -s "$A/v1/queues/curl-example-$name" -X DELET
 
 # Three regions report. After the last one, the reports are processed in order, and then the summary.
 want 20 "$(status "$Q" -X PUT -d '{"kind":"barrier","barrier":{"contains":["north","south","west"],"strict":true,"finalizer":{"value":"summary"}}}')"
-want '"generation":1' "$(curl -s "$Q/messages?id=north" -d 1)"
+round=$(curl -s "$Q/messages?id=north" -d 1 | sed 's/.*"generation":\([0-9]*\).*/\1/')
 want '"duplicate":true' "$(curl -s "$R/messages?id=north" -d 1)"
 curl -s "$Q/messages?id=west" -d 3 >/dev/null
 
@@ -19,7 +19,7 @@ want '"items":[]' "$(curl -s "$Q/receive?max=10" -X POST)"
 
 # The last report releases all of them at once. A later report belongs to the next generation.
 curl -s "$Q/messages?id=south" -d 2 >/dev/null
-want '"generation":2' "$(curl -s "$R/messages?id=north" -d 4)"
+want "\"generation\":$((round + 1))" "$(curl -s "$R/messages?id=north" -d 4)"
 want '"size":3' "$(curl -s "$Q")"
 
 # Each item is delivered after the previous one is acknowledged.

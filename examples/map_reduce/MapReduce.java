@@ -60,10 +60,13 @@ final class MapReduce {
                 .mapToObj(index -> "part-" + index)
                 .toList();
         var barrier = new Requests.QueueBarrier().contains(ids).delivery("batch");
-        coracle.queue("results")
-                .configure(new Requests.QueueConfig().kind("barrier").barrier(barrier));
+        var config = new Requests.QueueConfig().kind("barrier").barrier(barrier);
+        var results = coracle.queue("results").configure(config);
+        String generation = String.valueOf(results.filling().generation());
         var tasks = IntStream.range(0, parts.size())
-                .mapToObj(index -> Message.of(parts.get(index)).header("part", ids.get(index)));
+                .mapToObj(index -> Message.of(parts.get(index))
+                        .header("part", ids.get(index))
+                        .header("generation", generation));
         coracle.queue("tasks").sendAll(tasks.toList());
     }
 

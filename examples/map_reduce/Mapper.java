@@ -17,6 +17,7 @@ final class Mapper {
                     .visibility(Duration.ofSeconds(3))
                     .work(1, task -> {
                         String part = task.headers().get("part");
+                        long generation = Long.parseLong(task.headers().get("generation"));
                         if (task.deliveries() > 1) {
                             coracle.counter("repeated-tasks").add(1);
                         }
@@ -26,7 +27,7 @@ final class Mapper {
                                 .send(
                                         Message.of(Counts.format(Counts.of(task.text())))
                                                 .id(part),
-                                        WriteOption.generation(1));
+                                        WriteOption.generation(generation));
                         hangIf(mode.equals("hang-after-send"), part);
                     });
             // The input ends when the parent process does.

@@ -73,7 +73,7 @@ class Coracle:
             "--initial-cluster",
             cluster,
         ]
-        return [self._program, "serve", *identity, *addresses]
+        return [self._program, "serve", *identity, *addresses, "--peer-allow-plain"]
 
     def put(self, machine: Machine, key: str, value: str) -> None:
         expect(machine, "PUT", f"/v1/kv/{key}", value)

@@ -37,6 +37,8 @@ pub struct Node {
     pub program: Option<PathBuf>,
     /// Whether to run `coracle etcd` instead of `coracle serve`.
     pub has_etcd_flags: bool,
+    /// The `--peer-listen` of `coracle serve`, if it is not the peer address.
+    pub peer_listen: Option<String>,
     process: Option<Child>,
     http: HttpClient,
 }
@@ -59,6 +61,7 @@ impl Node {
             variables: Vec::new(),
             program: None,
             has_etcd_flags: false,
+            peer_listen: None,
             process: None,
             http: HttpClient::new(&format!("http://127.0.0.1:{listen}")),
         }
@@ -155,7 +158,8 @@ impl Node {
                 ["--listen-peer-urls", "--initial-advertise-peer-urls"].map(|flag| (flag, peer.clone()));
             ("etcd", "--data-dir", [&[("--listen-client-urls", self.url())], &peer[..]].concat())
         } else {
-            ("serve", "--data", vec![("--listen", self.address()), ("--peer-listen", self.peer_address())])
+            let peer = self.peer_listen.clone().unwrap_or_else(|| self.peer_address());
+            ("serve", "--data", vec![("--listen", self.address()), ("--peer-listen", peer)])
         };
         let mut line: Vec<OsString> = vec![command.into(), "--name".into(), (&self.name).into()];
         line.extend([data.into(), self.data.clone().into()]);

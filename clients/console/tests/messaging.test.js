@@ -104,26 +104,27 @@ withAuth('seeks a subscription to each kind of position', async ({ api, open }) 
 
 withoutAuth('releases only the generation that was shown, and only once', async ({ api, open }) => {
   const queue = '/v1/queues/fan-in';
-  await api.put(queue, { kind: 'barrier', barrier: { contains: ['north', 'south'] } });
+  const { filling } = await api.put(queue, { kind: 'barrier', barrier: { contains: ['north', 'south'] } });
+  const first = filling.generation;
   const page = await open('#/queues/fan-in');
   await click(page, 'Send message');
   await fill(page, 'Item ID', 'north');
-  await sees(dialog(page), 'id=north&generation=1');
+  await sees(dialog(page), `id=north&generation=${first}`);
   await confirm(page, 'Send');
 
   await click(page, 'Release now');
   await sees(dialog(page), 'missing: south', 'cannot be undone');
   for (const id of ['south', 'north']) await api.post(`${queue}/messages?id=${id}`, 'x');
   await click(dialog(page), 'Release');
-  await sees(dialog(page), 'Nothing was sent. Generation 1 has ended');
+  await sees(dialog(page), `Nothing was sent. Generation ${first} has ended`);
   await confirm(page, 'Cancel');
 
-  await sees(page, 'collecting generation 2: 1 of 2');
+  await sees(page, `collecting generation ${first + 1}: 1 of 2`);
   await click(page, 'Release now');
   await loseResponse(page, 'Release');
   await api.post(`${queue}/messages?id=north`, 'x');
   await confirm(page, 'Release');
-  await sees(page, 'Released generation 2 with 1 item.');
+  await sees(page, `Released generation ${first + 1} with 1 item.`);
   assert.equal((await api.get(queue)).filling.generation, 3);
   await api.delete(queue);
 });
@@ -155,6 +156,6 @@ withAuth('offers each action only with its permissions, and asks for the token o
   await click(writer, 'Release now');
   await fill(writer, 'Fencing token', String(token));
   await confirm(writer, 'Release');
-  await sees(writer, 'Released generation 1');
+  await sees(writer, /Released generation \d+/);
   await api.delete('/v1/queues/offered');
 });

@@ -121,13 +121,13 @@ withoutAuth('explains delays, a single active consumer and barriers', async ({ a
   await go(page, '#/queues?contains=q-barrier');
   await sees(page.getByRole('table'), '4 of 5, missing: south');
   await go(page, `#/queues/q-barrier/${items[1]}`);
-  await sees(answer(page), 'is held until the release of generation 1: 4 of 5, missing: south.');
+  await sees(answer(page), /is held until the release of generation \d+: 4 of 5, missing: south\./);
   await barrier.send('1', 'id=south');
   await barrier.receive();
   await sees(answer(page), 'the barrier is strict, and an earlier item is still in flight');
   for (const region of regions) items.push(await barrier.send('2', `id=${region}`));
   await go(page, `#/queues/q-barrier/${items.at(-1)}`);
-  await sees(answer(page), 'was released with generation 2, but waits for generation 1, which has 5 items left');
+  await sees(answer(page), /was released with generation \d+, but waits for generation \d+, which has 5 items left/);
 });
 
 withoutAuth('searches, pages and deletes messages', async ({ api, open }) => {

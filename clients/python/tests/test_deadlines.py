@@ -76,9 +76,10 @@ def test_a_waiting_message_is_replaced_and_cancelled(coracle, headers):
 def test_a_resent_item_enters_no_other_generation(coracle):
     queue = coracle.queue("q")
     queue.configure(kind="barrier", barrier={"size": 1, "delivery": "self"})
-    queue.send("1", id="a", generation=1)
-    queue.send("1", id="a", generation=1)
-    queue.send_many([{"value": "1", "id": "a"}], generation=1)
+    first = queue.show().filling.generation
+    queue.send("1", id="a", generation=first)
+    queue.send("1", id="a", generation=first)
+    queue.send_many([{"value": "1", "id": "a"}], generation=first)
     with pytest.raises(cc.ProblemError, match="generation_mismatch"):
-        queue.send_and_wait("1", id="a", generation=7)
+        queue.send_and_wait("1", id="a", generation=first + 7)
     assert queue.show().length == 1

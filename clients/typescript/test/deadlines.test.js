@@ -54,10 +54,11 @@ test('a waiting message can be replaced and canceled', async (t) => {
 test('an item that is resent after the release does not enter the next generation', async (t) => {
   const queue = connect(t).queue('parts');
   await queue.configure({ kind: 'barrier', barrier: { size: 1, delivery: 'batch' } });
-  const item = { id: 'a', generation: 1 };
+  const { generation } = (await queue.show()).filling;
+  const item = { id: 'a', generation };
   await queue.send('x', item);
   for (const headers of [undefined, { A: 'b' }]) assert.ok((await queue.send('x', { ...item, headers })).duplicate);
-  await assert.rejects(queue.sendAll([{ id: 'b', value: 'x' }], { generation: 1 }), { code: 'generation_mismatch' });
+  await assert.rejects(queue.sendAll([{ id: 'b', value: 'x' }], { generation }), { code: 'generation_mismatch' });
 });
 
 test('a deadline applies if there is none to keep', async (t) => {

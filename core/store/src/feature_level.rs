@@ -437,5 +437,7 @@ rules! {
         changes_single_settings,
         /// Each message of a send or a publish can have its own trace context. Below, all have that of the request.
         traces_single_messages,
+        /// The generations of a new barrier queue count up from its creation revision. Below, they count up from 1.
+        never_reuses_generations,
     }
 }

@@ -201,7 +201,7 @@ settings! {
         trusted_proxy_header: proxies::ProxyHeader = "x-forwarded-for" "HEADER" "Header in which the proxies in --trusted-proxy report the client's address: x-forwarded-for or forwarded. The other one is ignored, because clients can forge it";
     }
     "Cluster bootstrap and joining" {
-        initial_cluster: InitialMembers = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them. With --join, they bootstrap only if all of them respond and are empty, and otherwise join [default: a single-node cluster]" => LegacySettings::initial_members;
+        initial_cluster: InitialMembers = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them. They bootstrap only if all of them respond and are empty [default: a single-node cluster]" => LegacySettings::initial_members;
         cluster_token: String = "coracle" "TEXT" "Text that distinguishes clusters whose --initial-cluster is the same. Use the same value on each initial member. It is not a password" => |former, text| Ok(former.token(text));
         join: Vec<String> = "" "URL,..." "Client URLs of members of an existing cluster. A node with an empty data directory joins that cluster, and becomes a voter once it has caught up [default: none]" => validation::urls;
         join_peer: Vec<String> = "" "HOST:PORT,..." "Peer addresses of members of an existing cluster. A node with an empty data directory joins that cluster in the place that `etcdctl member add` has reserved for its peer address, and needs no access token [default: none]" => validation::peers;
@@ -235,7 +235,7 @@ settings! {
     "Peer authentication and TLS" {
         peer_secret_file: Option<PathBuf> = "" "FILE" "File with the shared secret with which nodes authenticate each other. Create it with `coracle cert secret`. During a rotation it has one secret per line [default: none]";
         default_peer_secret_file: Option<PathBuf> = "" "FILE" "Fallback for --peer-secret-file, meant for packages and images. It is used if it exists and neither --peer-secret-file nor --peer-tls-cert is set. A node that bootstraps a single-node cluster generates it; with several initial members it must already exist [default: none]";
-        peer_allow_plain: bool = "false" "" "Accept peers that have neither a secret nor a certificate. Use it only while adding those to a running cluster, or to turn peer authentication off";
+        peer_allow_plain: bool = "false" "" "Accept peers that have neither a secret nor a certificate. Use it while adding those to a running cluster, or to run without peer authentication on a trusted network";
         peer_tls_cert: Option<PathBuf> = "" "FILE" "Certificate (PEM) that this node presents to its peers. Setting it enables mTLS between nodes [default: none]";
         peer_tls_key: Option<PathBuf> = "" "FILE" "Private key (PEM) of --peer-tls-cert";
         peer_tls_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the certificates of all nodes";
@@ -392,10 +392,15 @@ impl Config {
         self.initial_cluster.0.iter().any(|member| member.name == self.name)
     }
 
-    /// Whether a node with an empty data directory tells its peers so while it tries to join
-    /// (`docs/internals/design/membership.md`).
+    /// Whether a node with an empty data directory waits, and tells its peers so, until it has joined or all initial members
+    /// are empty (`docs/internals/design/membership.md`). With etcd's flags, a majority bootstraps, as in etcd.
     #[must_use]
     pub fn waits_on_peer_port(&self) -> bool {
+        self.joins_by_name() || (self.initial_cluster.0.len() > 1 && !self.is_from_etcd())
+    }
+
+    /// Whether a node joins in the place that its name has in the cluster.
+    fn joins_by_name(&self) -> bool {
         self.auto_replace || (!self.join.is_empty() && !self.initial_cluster.0.is_empty())
     }
 

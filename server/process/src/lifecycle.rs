@@ -196,6 +196,7 @@ impl Server {
         let audit_file = open_audit_file(&config)?;
 
         let own_ip = data_dir.resolve_identity(&mut config).await;
+        auth::peer_port::check(&data_dir, &config).await.map_err(RunError::PeerAuth)?;
         let mut listeners = ports::clients(&mut config, &acceptor).await?;
         let _peer_port = ports::choose_peer_port(&mut config)?;
         let address = config.listen;
@@ -333,7 +334,6 @@ async fn prepare_data_dir(config: &mut Config) -> Result<DataDirState, RunError>
     }
 
     auth::resolve_peer_secret(&data_dir, config).map_err(RunError::AuthBootstrap)?;
-    auth::peer_port::check(&data_dir, config).await.map_err(RunError::PeerAuth)?;
     Ok(data_dir)
 }
 
@@ -362,6 +362,10 @@ async fn enter_cluster(
     if matches!(data_dir, DataDirState::New) && config.waits_on_peer_port() {
         // The wait may be long. A client whose connection is refused tries the next node at once.
         listeners.clear();
+        if !config.joins() {
+            // Report an unusable token file before the wait.
+            auth::write_bootstrap_request(data_dir, config, true).map_err(RunError::AuthBootstrap)?;
+        }
     }
 
     data_dir.bootstrap_or_join(config, options).await?;

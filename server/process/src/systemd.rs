@@ -52,7 +52,7 @@ impl Systemd {
             socket.is_some() && config.initial_cluster.0.len() > 1 && config.is_initial_member();
         Self {
             socket,
-            waits_for_others: config.joins(),
+            waits_for_others: config.waits_on_peer_port(),
             is_bootstrapping: is_one_of_several && matches!(DataDirState::inspect(config), DataDirState::New),
             stop_within: config.shutdown_delay.as_duration() + config.shutdown_grace.as_duration(),
         }

@@ -8,6 +8,8 @@ use coracle_tests::cluster::Cluster;
 use coracle_tests::files;
 use coracle_tests::node::{Node, START_TIMEOUT};
 
+use super::one_configuration::assert_waits;
+
 async fn writes(node: &Node) {
     wait::within("a write", START_TIMEOUT, || async {
         let reply = node.http().put("/v1/kv/a", "1").timeout(Duration::from_secs(3)).send().await?;
@@ -72,27 +74,16 @@ async fn foreign_node_does_not_stop_members_with_data() {
     assert!(cluster.nodes.iter_mut().all(Node::is_running));
 }
 
-/// One of three initial members has different settings. It stops and reports the difference, and the others continue.
 #[tokio::test(flavor = "multi_thread")]
-async fn bootstrap_typo_stops_only_the_misconfigured_node() {
+async fn a_bootstrap_waits_until_a_member_with_other_settings_is_corrected() {
     let mut cluster = Cluster::prepare(3);
-    cluster.nodes[2].add_args(&["--cluster-token", "slip"]);
-    // Start in the order that makes the correctly configured members meet the misconfigured one first.
+    cluster.nodes[2].add_args(&["--cluster-token=slip"]);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    assert_waits(&mut cluster.nodes[0], "n3 has another --initial-cluster or --cluster-token").await;
+
+    cluster.nodes[2].kill9();
+    cluster.nodes[2].remove_flag("--cluster-token=slip");
     cluster.nodes[2].start();
-    cluster.nodes[0].start();
-    wait::within("the nodes have contacted each other", START_TIMEOUT, || async {
-        let log = cluster.nodes[0].log();
-        anyhow::ensure!(log.contains("--cluster-token differs"), "{log}");
-        anyhow::Ok(())
-    })
-    .await;
-    cluster.nodes[1].start();
-    assert!(!cluster.nodes[2].wait_for_exit(START_TIMEOUT).await.success());
-    let output = cluster.nodes[2].log();
-    assert!(output.contains("--cluster-token differs"), "{output}");
-    assert!(!output.contains("slip"), "{output}");
     cluster.ready().await;
     writes(&cluster.nodes[1]).await;
-    assert!(cluster.nodes[0].is_running());
-    assert!(cluster.nodes[1].is_running());
 }

@@ -9,6 +9,8 @@ use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::{files, program};
 
+use super::one_configuration::{assert_waits, lose_disk};
+
 /// Writes through a running node, so that there is data to lose.
 async fn write(cluster: &Cluster, through: usize, prefix: &str) {
     for n in 0..20 {
@@ -23,17 +25,49 @@ async fn write(cluster: &Cluster, through: usize, prefix: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_directory_under_the_old_name_is_refused() {
+async fn a_wiped_member_waits_to_be_joined() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     write(&cluster, leader, "before").await;
-    cluster.converged().await;
     let wiped = cluster.follower().await;
-    cluster.nodes[wiped].kill9();
-    fs::remove_dir_all(cluster.nodes[wiped].data()).expect("wiped");
-    let output = cluster.nodes[wiped].expect_start_failure().await;
-    assert!(output.contains("rejected by member"), "{output}");
+    lose_disk(&mut cluster.nodes[wiped]);
+    cluster.nodes[wiped].start();
+    assert_waits(&mut cluster.nodes[wiped], "must join it with --join").await;
     write(&cluster, leader, "after").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wiped_majority_starts_no_second_cluster() {
+    let mut cluster = Cluster::start(3).await;
+    write(&cluster, 0, "before").await;
+    cluster.nodes[0].kill9();
+    cluster.nodes[1..].iter_mut().for_each(lose_disk);
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    for node in &mut cluster.nodes[1..] {
+        assert_waits(node, "n1 at").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wiped_first_node_that_has_lost_its_peer_secret_starts_no_second_cluster() {
+    let mut cluster = Cluster::prepare(1);
+    let first = &mut cluster.nodes[0];
+    let secret = first.data().join("peer.secret");
+    let peer = first.peer_address();
+    first.add_args(&["--default-peer-secret-file", secret.to_str().unwrap(), "--advertise-peer", &peer]);
+    first.peer_listen = Some(peer.replace("127.0.0.1", "0.0.0.0"));
+    first.restart().await;
+
+    let url = first.url();
+    let copy = cluster.folder().join("copied.secret");
+    fs::copy(secret, &copy).unwrap();
+    let arguments = ["--join", &url, "--peer-secret-file", copy.to_str().unwrap()];
+    let mut second = Node::new("n2", cluster.folder()).with_args(&arguments);
+    second.restart().await;
+
+    lose_disk(&mut cluster.nodes[0]);
+    let output = cluster.nodes[0].expect_start_failure().await;
+    assert!(output.contains("an existing cluster with another peer secret"), "{output}");
 }
 
 /// The rollback is detected even if the peers learned of the node's progress only moments earlier.
@@ -177,27 +211,4 @@ async fn joining_node_never_bootstraps() {
     assert!(output.contains("photos"), "{output}");
     let members = cluster.nodes[0].http().get("/v1/members").expect(200).await.json();
     assert_eq!(members["items"].as_array().map(Vec::len), Some(2), "{members}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn initial_members_with_different_settings_never_form_a_majority() {
-    let mut cluster = Cluster::prepare(2);
-    for (index, token) in ["one", "two"].iter().enumerate() {
-        cluster.nodes[index].add_args(&["--cluster-token", token]);
-        cluster.nodes[index].start();
-    }
-    // One may stop after the other rejects it. Neither may become ready.
-    let end = std::time::Instant::now() + Duration::from_secs(5);
-    while std::time::Instant::now() < end {
-        for node in &mut cluster.nodes {
-            if !node.is_running() {
-                assert!(node.log().contains("cluster"), "{}", node.log());
-                continue;
-            }
-            if let Ok(reply) = node.http().get("/readyz").timeout(Duration::from_secs(3)).send().await {
-                assert_eq!(reply.status, 503, "{reply:?}");
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
 }

@@ -64,7 +64,7 @@ async fn assert_have_data(nodes: &[Node]) {
     }
 }
 
-fn lose_disk(node: &mut Node) {
+pub fn lose_disk(node: &mut Node) {
     node.kill9();
     fs::remove_dir_all(node.data()).unwrap();
 }
@@ -73,7 +73,7 @@ async fn id(node: &Node) -> String {
     node.status().await.unwrap()["member_id"].as_str().unwrap().to_owned()
 }
 
-async fn assert_waits(node: &mut Node, reason: &str) {
+pub async fn assert_waits(node: &mut Node, reason: &str) {
     wait_for_log(node, reason).await;
     // Long enough for a wrong bootstrap.
     tokio::time::sleep(Duration::from_secs(3)).await;

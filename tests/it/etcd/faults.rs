@@ -195,8 +195,14 @@ async fn ready_initial_members_are_listed_with_their_urls() {
 #[tokio::test(flavor = "multi_thread")]
 async fn member_list_does_not_wait_for_an_absent_initial_member() {
     let mut cluster = Cluster::prepare(3);
+    let member = |node: &Node| format!("{}=http://{}", node.name, node.peer_address());
+    let members = cluster.nodes.iter().map(member).collect::<Vec<_>>().join(",");
     for node in &mut cluster.nodes[..2] {
-        node.add_args(&["--request-timeout", "10m"]);
+        // Only with etcd's flags does a majority bootstrap.
+        node.has_etcd_flags = true;
+        node.clear_arguments();
+        node.add_args(&["--initial-cluster", &members, "--advertise-client-urls", &node.url()]);
+        node.set_variable("CORACLE_REQUEST_TIMEOUT", "10m");
         node.start();
     }
     cluster.ready().await;

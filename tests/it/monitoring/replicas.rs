@@ -10,10 +10,9 @@ use futures::StreamExt;
 async fn all_nodes_raise_the_alarm_and_only_the_diverged_one_is_unready() {
     let mut cluster = Cluster::prepare(3);
     let refused: Vec<_> = (200..210).map(|index| index.to_string()).collect();
-    cluster.nodes[..2].iter_mut().for_each(Node::start);
-    cluster.ready().await;
     cluster.nodes[2].add_args(&["--refuse-entry", &refused.join(",")]);
-    cluster.nodes[2].restart().await;
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.ready().await;
     // State hashes are recorded at every 1024th revision.
     let http = cluster.nodes[0].http();
     let put = |n| async move {

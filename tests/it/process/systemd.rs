@@ -85,7 +85,11 @@ async fn first_initial_member_is_ready_alone_but_restarted_member_needs_a_majori
     let mut cluster = Cluster::prepare(3);
     let mut systemd = Systemd::new();
     systemd.start(&mut cluster.nodes[0]);
-    assert!(systemd.hears(READY).contains("STATUS=no leader"), "{:?}", systemd.heard);
+    assert!(systemd.hears(READY).contains("STATUS=waiting to bootstrap"), "{:?}", systemd.heard);
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    cluster.ready().await;
+    cluster.nodes[1..].iter_mut().for_each(Node::kill9);
+    systemd.hears("STATUS=no leader");
     let (code, output) = asked_if_ready(&cluster.nodes[0].url(), &[]);
     assert_eq!(code, Some(5), "{output}");
     // Regression: the cause was truncated at 200 characters, or the command gave up just before the node reported it.

@@ -129,7 +129,8 @@ async fn a_generation_is_released_once_and_in_order_while_leaders_are_killed() {
         ..Barrier::default()
     };
     let config = QueueSpec { kind: QueueKind::Barrier, barrier: Some(barrier), ..QueueSpec::default() };
-    client.queue("gather").set_config(&config).await.expect("configured");
+    let queue = client.queue("gather").set_config(&config).await.expect("configured");
+    let start = queue.filling.expect("a barrier queue").generation;
     let sending = {
         let queue = client.queue("gather");
         tokio::spawn(async move {
@@ -168,9 +169,9 @@ async fn a_generation_is_released_once_and_in_order_while_leaders_are_killed() {
     assert_eq!(kills, 3, "the faults came too late");
     let first: Vec<_> =
         received.iter().filter(|(_, _, deliveries)| *deliveries == 1).map(|(g, o, _)| (*g, *o)).collect();
-    let expected: Vec<_> = (1..=GENERATIONS).flat_map(|g| (0..SIZE).map(move |o| (g, o))).collect();
+    let expected: Vec<_> = (start..start + GENERATIONS).flat_map(|g| (0..SIZE).map(move |o| (g, o))).collect();
     assert_eq!(first, expected, "{received:?}");
-    for (generation, text) in (1..).zip(&finals) {
+    for (generation, text) in (start..).zip(&finals) {
         let counts: serde_json::Value = serde_json::from_str(text).expect("JSON");
         assert_eq!(counts["generation"], generation, "{finals:?}");
         assert_eq!((&counts["size"], &counts["acked"]), (&SIZE.into(), &SIZE.into()), "{finals:?}");

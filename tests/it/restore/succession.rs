@@ -228,22 +228,3 @@ async fn an_abandoned_recovery_does_not_stop_a_cluster_that_was_bootstrapped_aga
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn lost_members_that_bootstrap_with_empty_disks_stop_when_the_successor_returns() {
-    let mut cluster = started_with_a_key(Cluster::prepare(3)).await;
-    cluster.nodes.iter_mut().for_each(Node::kill9);
-    let [lost @ .., survivor] = &mut cluster.nodes[..] else { unreachable!() };
-    recover(survivor, "old", &[]).await;
-    survivor.kill9();
-    for node in &mut *lost {
-        fs::remove_dir_all(node.data()).unwrap();
-        node.start();
-    }
-    put(&lost[0], "in-a-second-cluster").await;
-
-    survivor.restart().await;
-    for node in lost {
-        stops_as_replaced(node).await;
-    }
-    survivor.http().get("/v1/kv/kept").expect(200).await;
-}

@@ -14,10 +14,10 @@ use crate::support::exit::{ERROR, Failure, USAGE};
 
 const EXAMPLES: &str = "Examples:
   coracle serve
-  coracle serve --data /var/lib/coracle --listen 10.0.0.1:7070 --peer-listen 10.0.0.1:7071
-  coracle serve --join http://10.0.0.1:7070      on another machine: add a member to that cluster
+  coracle serve --data /var/lib/coracle --listen 10.0.0.1:7070 --peer-listen 10.0.0.1:7071 --peer-secret-file peer.secret
+  coracle serve --join http://10.0.0.1:7070 --peer-secret-file peer.secret      on another machine: add a member
   coracle serve --name n1 --initial-cluster n1=10.0.0.1:7071,n2=10.0.0.2:7071,n3=10.0.0.3:7071 \\
-      --listen 10.0.0.1:7070 --peer-listen 10.0.0.1:7071
+      --listen 10.0.0.1:7070 --peer-listen 10.0.0.1:7071 --peer-secret-file peer.secret
   coracle serve --config coracle.toml --print-config
 
 Each flag can also be set as the environment variable CORACLE_<FLAG> or as a key in the TOML file. Flags take \

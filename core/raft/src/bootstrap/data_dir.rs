@@ -65,6 +65,7 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
     };
     identity.initial_directories.clone_from(&options.initial_directories);
     identity.requires_peer_auth = Some(!options.keyring.current().allows_plain);
+    identity.has_local_peer_port = options.peer_listen.ip().is_loopback();
 
     identity
         .write(data)
@@ -90,11 +91,15 @@ pub fn report(identity: &NodeIdentity, options: &Options, key: &MemberKey) -> Di
     }
 }
 
-/// Records whether this start requires peers to authenticate. The directory must be locked.
+/// Records whether this start requires peers to authenticate, or lets other machines connect. The directory must be locked.
 pub fn record_peer_auth(identity: &NodeIdentity, options: &Options) {
-    let requires_peer_auth = Some(!options.keyring.current().allows_plain);
-    if requires_peer_auth != identity.requires_peer_auth
-        && let Err(error) = (NodeIdentity { requires_peer_auth, ..identity.clone() }).write(&options.data)
+    let current = NodeIdentity {
+        requires_peer_auth: Some(!options.keyring.current().allows_plain),
+        has_local_peer_port: identity.has_local_peer_port && options.peer_listen.ip().is_loopback(),
+        ..identity.clone()
+    };
+    if current != *identity
+        && let Err(error) = current.write(&options.data)
     {
         // A node must be able to start on a full disk.
         tracing::warn!(%error, "cannot record whether peer authentication is in use; retrying at the next start");

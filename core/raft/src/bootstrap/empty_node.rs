@@ -1,4 +1,4 @@
-//! Decides whether a node with an empty data directory, which could also join, may bootstrap
+//! Decides whether a node with an empty data directory may bootstrap
 //! (`docs/internals/design/membership.md`).
 //!
 //! It may if there was a moment at which every initial member was empty, and it already had this directory then. Either it
@@ -115,7 +115,7 @@ impl EmptyNode {
                 }
             }
             if self.knows_of_data.load(Ordering::Acquire) {
-                obstacles = vec!["the cluster exists, so this node must join it. If a majority has lost its data, see docs/operations/disaster-recovery.md".into()];
+                obstacles = vec!["the cluster exists, so this node must join it with --join. If it was a member and has lost its data, see docs/operations/disaster-recovery.md".into()];
             }
 
             if !obstacles.is_empty() {

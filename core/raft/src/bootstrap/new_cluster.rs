@@ -61,6 +61,11 @@ impl NodeInner {
 
         let _ = self.raft.shutdown().await;
         data_dir::remove_node_files(&options.data);
+        let Some(member) = member else {
+            return Err(StartError::Refused(format!(
+                "cannot bootstrap a new cluster: {from} belongs to an existing cluster with another peer secret, and expects a member at this address. If this machine was that member and has lost its data, copy the peer secret from another member, and see docs/operations/disaster-recovery.md. Otherwise choose another --peer-listen."
+            )));
+        };
         Err(StartError::Refused(format!(
             "cannot bootstrap a new cluster: {from} belongs to an existing cluster that expects its member {member} at this address. If this machine was that member and has lost its data, run `coracle cluster replace {member}` on that cluster, and start this node with --join http://{from}:7070. Otherwise choose another --peer-listen."
         )))

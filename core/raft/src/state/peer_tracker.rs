@@ -59,7 +59,7 @@ pub struct PeerTracker {
     /// A member of this cluster has been accepted as a peer, so this node is not the misconfigured one.
     has_met_member: AtomicBool,
     /// The node ID that a member of another cluster last expected at this address, and the IP that it dialed from.
-    sought: Mutex<Option<(NodeId, IpAddr)>>,
+    sought: Mutex<Option<(Option<NodeId>, IpAddr)>>,
     /// The members whose log is known to have the same origin as this node's.
     verified: RwLock<BTreeSet<NodeId>>,
 }
@@ -176,7 +176,7 @@ impl PeerTracker {
 
     /// Returns the node ID and source IP of the last [`LocalNode::on_foreign_dial`].
     #[must_use]
-    pub fn last_foreign_dial(&self) -> Option<(NodeId, IpAddr)> {
+    pub fn last_foreign_dial(&self) -> Option<(Option<NodeId>, IpAddr)> {
         *self.sought.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -324,8 +324,8 @@ impl LocalNode for PeerTracker {
         self.foreign_clusters.initial_cluster()
     }
 
-    fn on_foreign_dial(&self, by: &Hello, from: IpAddr) {
-        *self.sought.lock().unwrap_or_else(PoisonError::into_inner) = Some((by.to, from));
+    fn on_foreign_dial(&self, expected: Option<NodeId>, from: IpAddr) {
+        *self.sought.lock().unwrap_or_else(PoisonError::into_inner) = Some((expected, from));
     }
 
     fn restored(&self, peer: &Hello) -> Option<RestoredCluster> {

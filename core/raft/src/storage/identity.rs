@@ -72,6 +72,8 @@ pub struct NodeIdentity {
     /// Whether the node required its peers to authenticate when it last ran. `None` before its first start, and if a
     /// release up to 0.1.3 has written the file.
     pub requires_peer_auth: Option<bool>,
+    /// Whether the peer port has only listened on loopback since the directory was created. False if that is unknown.
+    pub has_local_peer_port: bool,
     /// See [`crate::Options::initial_directories`].
     pub initial_directories: Vec<Fingerprint>,
 }
@@ -114,6 +116,9 @@ impl NodeIdentity {
         );
         let _ = writeln!(text, "directory {}", self.directory_id);
 
+        if self.has_local_peer_port {
+            text.push_str("local-peer-port true\n");
+        }
         if self.origin != 0 {
             let _ = writeln!(text, "origin {:032x}", self.origin);
         }
@@ -154,6 +159,7 @@ impl NodeIdentity {
                     identity.initial_directories.push(Fingerprint(rest.parse().map_err(|_| damaged())?));
                 }
                 "peer-auth" => identity.requires_peer_auth = Some(rest.parse().map_err(|_| damaged())?),
+                "local-peer-port" => identity.has_local_peer_port = rest.parse().map_err(|_| damaged())?,
                 "node" => identity.node = rest.parse().map_err(|_| damaged())?,
                 "founder" => identity.is_initial_member = rest.parse().map_err(|_| damaged())?,
                 "votes" => identity.votes = rest.parse().map_err(|_| damaged())?,
@@ -198,6 +204,7 @@ mod tests {
             incarnation: Some(Incarnation(0xab)),
             directory_id: 3,
             requires_peer_auth: Some(true),
+            has_local_peer_port: true,
             initial_directories: vec![Fingerprint(4), Fingerprint(u64::MAX)],
         }
     }

@@ -179,7 +179,7 @@ impl<S: PeerService> PeerServerShared<S> {
     async fn serve(&self, socket: Socket, address: SocketAddr) -> io::Result<()> {
         let deadline = Instant::now() + self.limits.handshake;
         let late = |_| io::ErrorKind::TimedOut;
-        let opened = timeout_at(deadline, self.handshake.open(socket)).await;
+        let opened = timeout_at(deadline, self.handshake.open(socket, address.ip())).await;
         let Some((reader, first)) = opened.map_err(late)?? else { return Ok(()) };
 
         if first.kind == FrameKind::Join {

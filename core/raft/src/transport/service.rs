@@ -38,8 +38,9 @@ pub trait LocalNode: Send + Sync + 'static {
     /// differs.
     fn initial_cluster(&self) -> String;
 
-    /// Called when a node of another cluster dials this address and expects one of its own members.
-    fn on_foreign_dial(&self, by: &Hello, from: IpAddr);
+    /// Called when a node of another cluster dials this address and expects one of its own members. That member is
+    /// unknown if the node has another peer secret.
+    fn on_foreign_dial(&self, expected: Option<NodeId>, from: IpAddr);
 
     /// Returns the description to send to a node of another cluster, if this cluster was restored or recovered.
     fn restored(&self, _peer: &Hello) -> Option<RestoredCluster> {

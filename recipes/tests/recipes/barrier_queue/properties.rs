@@ -177,7 +177,7 @@ impl Run {
                 self.model.finalizers.clear();
                 self.model.released_names.clear();
                 self.named_sends.clear();
-                self.model.number = 1;
+                self.model.number = self.store.revision().0;
                 self.model.finalizer_flying = false;
                 self.receipts.clear();
             }

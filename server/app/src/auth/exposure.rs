@@ -71,7 +71,9 @@ fn client_port(config: &Config, is_auth_enabled: bool) -> PortExposure {
     }
 }
 
-fn is_reachable(address: SocketAddr) -> bool {
+/// Whether other machines can connect to a port that listens on this address.
+#[must_use]
+pub fn is_reachable(address: SocketAddr) -> bool {
     !address.ip().to_canonical().is_loopback()
 }
 

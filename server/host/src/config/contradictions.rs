@@ -113,7 +113,7 @@ fn check_membership(config: &Config) -> Result<(), String> {
 
     // An existing data directory records the node's name.
     let knows_itself = !config.is_given("name") && config.data.join("IDENTITY").exists();
-    if config.waits_on_peer_port() && !config.is_given("name") && !knows_itself {
+    if config.joins_by_name() && !config.is_given("name") && !knows_itself {
         return Err(
             "--name is required with --auto-replace, and with both --initial-cluster and --join".to_owned()
         );

@@ -90,13 +90,6 @@ fn warn_of_access(config: &Config, warn: &mut impl FnMut(bool, &str)) {
         config.tls_client_ca.is_some() && !config.is_given("tls_client_auth"),
         "--tls-client-ca alone does not request client certificates: add --tls-client-auth required",
     );
-    warn(
-        config.peer_allow_plain
-            && config.peer_secret_file.is_none()
-            && config.default_peer_secret_file.is_none()
-            && config.peer_tls_cert.is_none(),
-        "--peer-allow-plain without --peer-secret-file or --peer-tls-cert turns peer authentication off, and does nothing after this start",
-    );
 
     warn(
         config.is_given("trusted_proxy_header") && config.trusted_proxy.is_empty(),

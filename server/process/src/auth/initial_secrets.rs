@@ -8,7 +8,6 @@ use std::path::Path;
 
 use coracle_app::auth::admin;
 use coracle_host::Config;
-use coracle_raft::storage::member_key;
 
 use super::admin_token_request::{self, AdminTokenRequest, write_private};
 use crate::bootstrap::data_dir::DataDirState;
@@ -25,19 +24,14 @@ pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Resu
     let has_proof = config.peer_secret_file.is_some() || config.peer_tls_cert.is_some();
     let Some(file) = config.default_peer_secret_file.clone().filter(|_| !has_proof) else { return Ok(()) };
     if file.try_exists().is_ok_and(|is_there| !is_there) {
-        // A backup does not record whether its cluster had a secret. A node creates its key at its first start.
-        let is_restored = matches!(data_dir, DataDirState::Initialized(it) if it.origin != 0 && it.requires_peer_auth.is_none())
-            && !config.data.join(member_key::FILE).exists();
-        let may_bootstrap = matches!(data_dir, DataDirState::New)
-            && (!config.joins() || (config.is_initial_member() && !config.peer_allow_plain));
-        if !(may_bootstrap || (is_restored && !config.peer_allow_plain)) {
+        if !data_dir.may_start_cluster(config) || config.peer_allow_plain {
             return Ok(());
         }
 
         let has_peers = matches!(data_dir, DataDirState::Initialized(it) if it.members.len() > 1);
         if has_peers || config.initial_cluster.0.len() > 1 {
             return Err(format!(
-                "the initial members need a shared peer secret: create it with `coracle cert secret FILE`, and give it to each member as {} or with --peer-secret-file. To leave the peer port unauthenticated, set --default-peer-secret-file to an empty value",
+                "the initial members need a shared peer secret: create it with `coracle cert secret FILE`, and give it to each member as {} or with --peer-secret-file. To leave the peer port unauthenticated, pass --peer-allow-plain",
                 file.display()
             ));
         }
@@ -45,7 +39,7 @@ pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Resu
         let secret = coracle_tls::Secret::draw().map_err(|error| error.0)?;
         create_data_dir(config, &file, "peer.secret")?;
         write_private(&file, &secret, None).map_err(|error| {
-            format!("{}. Provide the peer secret in that file. To leave the peer port unauthenticated, set --default-peer-secret-file to an empty value", write_error(&file, &error))
+            format!("{}. Provide the peer secret in that file. To leave the peer port unauthenticated, pass --peer-allow-plain", write_error(&file, &error))
         })?;
         tracing::info!("generated a peer secret: each node that joins needs a copy of {}", file.display());
     }

@@ -9,7 +9,7 @@ use coracle_host::addresses;
 use coracle_host::config::{self, Config};
 use coracle_raft::storage::REMOVED;
 use coracle_raft::storage::identity::NodeIdentity;
-use coracle_raft::storage::member_key::prevents_first_start;
+use coracle_raft::storage::member_key::{self, prevents_first_start};
 use coracle_raft::types::Member;
 use coracle_raft::{EmptyNode, Options};
 use coracle_recipes::Recipes;
@@ -40,6 +40,20 @@ impl DataDirState {
             // never bootstraps.
             Ok(None) if std::fs::read_dir(&config.data).map_or(true, |e| e.flatten().all(trace)) => Self::New,
             _ => Self::Invalid,
+        }
+    }
+
+    /// Whether this start may be the first of a new or restored cluster.
+    pub fn may_start_cluster(&self, config: &Config) -> bool {
+        match self {
+            Self::New => !config.joins() || config.is_initial_member(),
+            // A backup does not record whether its cluster had a secret. A node creates its key at its first start.
+            Self::Initialized(identity) => {
+                identity.origin != 0
+                    && identity.requires_peer_auth.is_none()
+                    && !config.data.join(member_key::FILE).exists()
+            }
+            Self::Invalid => false,
         }
     }
 
@@ -103,6 +117,9 @@ impl DataDirState {
                     directories = empty.wait_to_bootstrap(), if config.waits_on_peer_port() => options.initial_directories = directories?,
                     admitted = joining.join() => (options.member.name, options.start) = admitted.map_err(RunError::Join)?,
                 }
+            }
+            Self::New if config.waits_on_peer_port() => {
+                options.initial_directories = EmptyNode::new(options.clone(), false)?.wait_to_bootstrap().await?;
             }
             // With settings that never change, `--join` may lead to old members. A recovered node must run to stop them.
             Self::Initialized(identity) if identity.origin != 0 && config.waits_on_peer_port() => {}

@@ -27,7 +27,7 @@ pub enum QueueCommand {
         after_help = "Examples:\n  coracle queue send mail hello\n  coracle queue send mail < letter.txt\n  \
                             coracle queue send mail --lines < addresses.txt\n  \
                             coracle queue send mail hello --group ann --delay 5m --dedup-id 7\n  \
-                            coracle queue send gather part --id part-7 --generation 1 --wait 10m      send to a barrier queue, wait for its release"
+                            coracle queue send gather part --id part-7 --generation 812 --wait 10m      send to a barrier queue, wait for its release"
     )]
     Send(QueueSendArgs),
     /// Receive messages, each with a receipt for acknowledging it

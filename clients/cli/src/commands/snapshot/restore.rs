@@ -74,7 +74,7 @@ their cluster is serving. To examine a copy of a live cluster's data, pass --tri
 
 Example:
   coracle recover --from /var/lib/coracle --data /var/lib/coracle-new
-  coracle serve --data /var/lib/coracle-new --listen 10.0.0.1:7070 --peer-listen 10.0.0.1:7071"
+  coracle serve --data /var/lib/coracle-new --listen 10.0.0.1:7070 --peer-listen 10.0.0.1:7071 --peer-secret-file peer.secret"
 )]
 pub struct RecoverArgs {
     /// Data directory of a member that is not running

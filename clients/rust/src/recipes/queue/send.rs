@@ -77,7 +77,7 @@ impl SendMessage {
     }
 
     /// Names the only generation that a barrier queue item may enter, which makes an item with an [ID](Self::id) safe to
-    /// resend. The first generation is 1. Requires feature level 10.
+    /// resend. Read the number from the queue.
     pub fn generation(mut self, generation: u64) -> Self {
         self.generation = Some(generation);
         self

@@ -17,6 +17,7 @@ use crate::transport::client::PeerClient;
 use crate::transport::log_throttle::KeyedLogThrottle;
 use crate::transport::service::LocalNode;
 use crate::transport::tls::Acceptor;
+use crate::transport::tls::negotiation::is_unknown_secret;
 use crate::transport::wire::{FrameKind, FrameReader, PeerFrame, put_frame};
 use crate::types::NodeId;
 
@@ -33,11 +34,19 @@ impl InboundHandshake {
     }
 
     /// Authenticates an accepted socket, and reads its first frame. Returns `None` if the peer closed it.
-    pub async fn open(&self, socket: Socket) -> io::Result<Option<(FrameReader<Connection>, PeerFrame)>> {
+    pub async fn open(
+        &self,
+        socket: Socket,
+        from: IpAddr,
+    ) -> io::Result<Option<(FrameReader<Connection>, PeerFrame)>> {
         let keyring = &self.peers.dial().keyring;
         let stream =
-            socket.secure(|tcp| async { Ok(keyring.watch(self.acceptor.accept(tcp).await?)) }).await?;
-        let mut reader = FrameReader::new(stream);
+            socket.secure(|tcp| async { Ok(keyring.watch(self.acceptor.accept(tcp).await?)) }).await;
+        if stream.as_ref().is_err_and(is_unknown_secret) {
+            self.local().on_foreign_dial(None, from);
+        }
+
+        let mut reader = FrameReader::new(stream?);
         Ok(reader.next().await?.map(|frame| (reader, frame)))
     }
 
@@ -86,7 +95,7 @@ impl InboundHandshake {
     ) -> io::Result<Result<Hello, RejectReason>> {
         match hello.check(&self.local().local_info()) {
             Err(RejectReason::ForeignCluster { theirs, .. }) if hello.process != 0 => {
-                self.local().on_foreign_dial(&hello, address.ip());
+                self.local().on_foreign_dial(Some(hello.to), address.ip());
                 if let Some(restored) = self.local().restored(&hello) {
                     return Ok(Err(RejectReason::Restored(Box::new(restored))));
                 }

@@ -172,9 +172,7 @@ async fn accept_tls(
         |protocols: &[Vec<u8>]| protocols.iter().any(|it| it.starts_with(Secret::PROTOCOL.as_bytes()));
     let found = servers.iter().find(|server| server.alpn_protocols.iter().any(|it| offered.contains(it)));
     let reason = match found {
-        None if is_of_secret(&offered) => {
-            Some("the other node uses a peer secret that this node does not have")
-        }
+        None if is_of_secret(&offered) => Some(UNKNOWN_SECRET),
         None if is_of_secret(&servers[0].alpn_protocols) => {
             Some("the other side has no peer secret, and this node requires one")
         }
@@ -201,6 +199,13 @@ fn with_preferred_key_exchange(
     };
     let preferred = offered.iter().find(|name| servers.iter().any(|server| supports(server, **name)));
     servers.iter().filter(|server| preferred.is_none_or(|name| supports(server, *name))).cloned().collect()
+}
+
+const UNKNOWN_SECRET: &str = "the other node uses a peer secret that this node does not have";
+
+/// Returns whether [`Acceptor::accept`] has rejected a node for using another peer secret.
+pub(crate) fn is_unknown_secret(error: &io::Error) -> bool {
+    error.to_string() == UNKNOWN_SECRET
 }
 
 /// Describes a connection error for operators.

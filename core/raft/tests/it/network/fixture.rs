@@ -97,7 +97,7 @@ impl LocalNode for Myself {
         format!("initial_members of {}", self.cluster)
     }
 
-    fn on_foreign_dial(&self, _: &Hello, _: std::net::IpAddr) {}
+    fn on_foreign_dial(&self, _: Option<u64>, _: std::net::IpAddr) {}
 
     fn validate_peer(&self, peer: &Hello) -> Result<(), RejectReason> {
         (self.judge.lock().unwrap())(peer)

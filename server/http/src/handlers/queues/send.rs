@@ -56,7 +56,7 @@ pub fn routes() -> Routes {
 
 const GENERATION: Param = positive().problems(&[ErrorCode::GenerationMismatch]).description(
     "In a barrier queue, the only generation that the item may enter, which makes an item with an `id` safe to \
-     resend. The first generation is 1.",
+     resend. Read it from the queue's `filling`.",
 );
 const REPLACE: Param = param().description(
     "Replace the undelivered message with the same `dedup_id`, if there is one. The new message is never a duplicate.",

@@ -29,3 +29,28 @@ async fn a_node_without_credentials_does_not_start_beside_members_that_require_t
         assert_eq!(check_members(&Config::default(), &[&address]).await.is_ok(), may_start);
     }
 }
+
+#[tokio::test]
+async fn a_cluster_opens_its_peer_port_to_other_machines_only_with_credentials_or_on_request() {
+    let existing = NodeIdentity { requires_peer_auth: Some(false), ..NodeIdentity::default() };
+    let local = NodeIdentity { has_local_peer_port: true, ..existing.clone() };
+    let restored = NodeIdentity { origin: 1, ..NodeIdentity::default() };
+    let wide = ("peer_listen", "0.0.0.0:7071");
+
+    for (identity, flags, may_start) in [
+        (None, &[][..], true),
+        (None, &[wide], false),
+        (None, &[wide, ("peer_allow_plain", "true")], true),
+        (None, &[wide, ("peer_secret_file", "s")], true),
+        (None, &[wide, ("join", "http://127.0.0.1:1")], true),
+        (Some(&existing), &[wide], true),
+        (Some(&local), &[], true),
+        (Some(&local), &[wide], false),
+        (Some(&restored), &[wide], false),
+    ] {
+        let data_dir = identity.cloned().map_or(DataDirState::New, DataDirState::Initialized);
+        let all = flags.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
+        let config = Config::load(all, [], None).unwrap();
+        assert_eq!(check(&data_dir, &config).await.is_ok(), may_start, "{identity:?} {flags:?}");
+    }
+}

@@ -45,6 +45,8 @@ struct Task {
 #[derive(Default)]
 pub struct Model {
     barrier: BarrierQueueConfig,
+    /// Whether a send has reported the first generation's number.
+    is_numbered: bool,
     /// The number of the generation being filled. The next three fields also describe that generation.
     number: u64,
     items: Vec<Item>,
@@ -63,7 +65,7 @@ impl Model {
         queue: Queue,
         barrier: BarrierQueueConfig,
     ) -> Result<Self, Violation> {
-        let mut model = Self { barrier, number: 1, ..Self::default() };
+        let mut model = Self { barrier, ..Self::default() };
         for entry in &load_context.ledger().entries {
             model
                 .gather(entry)
@@ -128,6 +130,9 @@ impl Model {
 
     fn arrive(&mut self, message: Message, sent: Sent) -> Verdict {
         let known = self.items.iter_mut().find(|it| message.item.is_some() && it.sent.item == message.item);
+        if !std::mem::replace(&mut self.is_numbered, true) {
+            self.number = sent.generation.unwrap_or_default();
+        }
         let expected = (Some(self.number), known.as_ref().map(|it| it.id));
         let reported = (sent.generation, sent.duplicate.then_some(sent.id));
         ensure!(

@@ -92,7 +92,7 @@ public sealed class WriteOption permits FencingToken {
 
     /**
      * Sends to this generation of a barrier queue, and never to another; otherwise {@code generation_mismatch}. An item
-     * with an {@link Message#id} can then be resent at any time. A new queue starts with generation 1.
+     * with an {@link Message#id} can then be resent at any time. Read the number from the queue.
      */
     public static WriteOption generation(long generation) {
         return new WriteOption(call -> call.query("generation", generation));

@@ -32,7 +32,7 @@ class ResendingTest {
     void anItemNeverEntersAnotherGeneration(Coracle coracle) {
         var queue = coracle.queue("q");
         queue.configure(new Requests.QueueConfig().kind("barrier").barrier(new Requests.QueueBarrier().size(1)));
-        var first = WriteOption.generation(1);
+        var first = WriteOption.generation(queue.show().orElseThrow().filling().generation());
         queue.send(Message.of("1").id("a"), first);
         assertTrue(queue.send(Message.of("1").id("a"), first).duplicate());
         var late = assertThrows(
