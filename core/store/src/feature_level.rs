@@ -439,5 +439,7 @@ rules! {
         traces_single_messages,
         /// The generations of a new barrier queue count up from its creation revision. Below, they count up from 1.
         never_reuses_generations,
+        /// Deregistering or draining a removed instance ends its kept overrides. Below, the instance is not found.
+        deregisters_kept_instances,
     }
 }

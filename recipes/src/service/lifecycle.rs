@@ -141,6 +141,9 @@ pub fn renew(
 pub fn deregister(txn: &mut Txn<'_>, named: &InstanceRef) -> Result<Outcome, StoreRejection> {
     check(named)?;
     let keys = ServiceKeys::new(&named.service);
+    if let Some(kept) = overrides::end_kept(txn, &keys, named) {
+        return Ok(Outcome::Deregistered(kept.into()));
+    }
     let was = find(txn, &keys, named)?;
     remove(txn, &keys, named, was)
 }
@@ -174,6 +177,9 @@ pub fn drain(txn: &mut Txn<'_>, named: &InstanceRef, deadline: Millis) -> Result
     check(named)?;
     check_duration("deadline", deadline)?;
     let keys = ServiceKeys::new(&named.service);
+    if let Some(kept) = overrides::end_kept(txn, &keys, named) {
+        return Ok(Outcome::Deregistered(kept.into()));
+    }
     let was = find(txn, &keys, named)?;
     let now = txn.now();
     if deadline.0 == 0 {

@@ -101,6 +101,17 @@ pub(super) fn keep(txn: &mut Txn<'_>, keys: &ServiceKeys, id: &str, was: &Instan
     keys.set_kept(txn, id, Some(&kept));
 }
 
+/// Removes and returns the kept record of an instance. A request for one registration leaves it, because a process that
+/// stops after its registration has expired must not enable its successor.
+pub(super) fn end_kept(txn: &mut Txn<'_>, keys: &ServiceKeys, named: &InstanceRef) -> Option<Instance> {
+    if !txn.level().deregisters_kept_instances() || named.generation.is_some() {
+        return None;
+    }
+    let kept = keys.kept(txn.view(), &named.id)?;
+    keys.set_kept(txn, &named.id, None);
+    Some(kept)
+}
+
 fn has_override(instance: &Instance) -> bool {
     instance.maintenance.is_some() || instance.weight_override.is_some()
 }

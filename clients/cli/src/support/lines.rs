@@ -98,7 +98,6 @@ struct LineSender<'a, F> {
 impl<F: AsyncFn(Vec<Value>) -> Result<(), Error>> LineSender<'_, F> {
     async fn send_input(&mut self, input: &Arc<File>) -> Result<(), Failure> {
         let mut splitter = LineSplitter::default();
-        let mut has_warned = false;
         loop {
             let chunk = tokio::select! {
                 biased;
@@ -111,7 +110,6 @@ impl<F: AsyncFn(Vec<Value>) -> Result<(), Error>> LineSender<'_, F> {
 
             let mut lines = Vec::new();
             let outcome = splitter.push(&chunk, &mut lines);
-            has_warned = has_warned || report_first_warning(&lines);
             self.send_lines(&lines).await?;
             outcome.map_err(Failure::Other)?;
 
@@ -168,12 +166,6 @@ impl<F: AsyncFn(Vec<Value>) -> Result<(), Error>> LineSender<'_, F> {
         self.progress.last_line = last_line;
         Ok(())
     }
-}
-
-/// Returns whether a line has a warning.
-fn report_first_warning(lines: &[Line]) -> bool {
-    let first = lines.iter().find_map(|line| Some((line.warning?, line.number)));
-    first.inspect(|(warning, number)| report!("coracle: warning: {warning} line={number}")).is_some()
 }
 
 fn may_fit_in_parts(error: &Error) -> bool {

@@ -290,3 +290,14 @@ fn a_purge_or_deletion_neither_counts_nor_discards_the_items_of_a_settled_batch(
         }
     }
 }
+
+#[test]
+fn a_queue_that_is_created_again_accepts_no_item_of_an_earlier_round() {
+    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Batch));
+    let monday = fan_in.filling();
+    fan_in.send(&["mon-a"], Some(monday));
+
+    fan_in.run(Operation::Delete("q".into()));
+    fan_in.configure(of_size(2, DeliveryMode::Batch));
+    assert!(fan_in.filling() > monday);
+}

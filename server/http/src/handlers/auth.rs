@@ -71,7 +71,6 @@ impl SecretBody for api::Init {
 
 async fn init(Write(call, caller, body): Write<api::Init>) -> ApiResult<api::TokenInfo> {
     let secret = given_or_new_secret(Some(body.token))?;
-    let caller = without_idempotency(caller);
     let digest = admin::digest(&secret);
     let is_repeated =
         admin::find::<AccessToken>(&call.state, admin::ADMIN).is_ok_and(|(it, _)| it.digest == digest);
@@ -186,7 +185,7 @@ async fn new_token(
     let (secret, token) = token_from_json(config)?;
     let precondition = if params.replace { Precondition::None } else { Precondition::Absent };
     let change = admin::AuthRecord::change(token, name.clone(), precondition)?;
-    let done = admin::change(&call.state, without_idempotency(caller), vec![change]).await?;
+    let done = admin::change(&call.state, caller, vec![change]).await?;
     new_token_response(&call, &name, secret, &done)
 }
 
@@ -205,9 +204,11 @@ pub fn token_from_json(config: api::TokenConfig) -> HandlerResult<(Secret, Acces
     Ok((secret, token))
 }
 
-/// A replayed reply would not match the token that this request generated.
-fn without_idempotency(caller: Caller) -> Caller {
-    Caller { idempotency: None, ..caller }
+/// The error for a repeated request whose first response cannot be built again, because the cluster stores no secrets.
+fn already_applied() -> HttpError {
+    let detail = "a request with this Idempotency-Key was already applied, and its response is not stored; \
+        to get a new token, send the request with another key";
+    ApiError::new(ErrorCode::ReplyForgotten, detail).with_unknown_effect().into()
 }
 
 fn given_or_new_secret(given: Option<Secret>) -> HandlerResult<Secret> {
@@ -258,6 +259,11 @@ fn new_token_response<T>(
     secret: Secret,
     done: &AppReply<T>,
 ) -> ApiResult<api::TokenInfo> {
+    let is_stored = admin::find::<AccessToken>(&call.state, name).is_ok_and(|(it, _)| it.digest == admin::digest(&secret));
+    if done.replayed && !is_stored {
+        return Err(already_applied());
+    }
+
     let body = resources::read_json::<AccessToken>(call, name).map_err(ApiError::with_unknown_effect)?;
     let mut with_secret = body.clone();
     with_secret.token = Some(secret);

@@ -2,6 +2,7 @@
 //!
 //! Tests check that the bytes equal those of the wire types in `coracle-api`.
 
+use core::fmt::NumBuffer;
 use std::io;
 
 use base64::Engine as _;
@@ -11,21 +12,7 @@ use coracle_store::{ContentType, Key, Record, SessionId, Timestamp};
 
 /// Appends an unsigned number.
 pub fn number(out: &mut Vec<u8>, number: u64) {
-    out.extend_from_slice(digits(&mut [0; 20], number));
-}
-
-/// Formats an unsigned number into `digits`, and returns the part that was used.
-pub fn digits(digits: &mut [u8; 20], mut number: u64) -> &[u8] {
-    let mut at = digits.len();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + u8::try_from(number % 10).unwrap_or(0);
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
-    &digits[at..]
+    out.extend_from_slice(number.format_into(&mut NumBuffer::new()).as_bytes());
 }
 
 /// Appends a string with its quotes.

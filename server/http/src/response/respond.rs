@@ -1,5 +1,7 @@
 //! Builds responses and their headers: JSON, raw values, HTML pages and deferred responses.
 
+use core::fmt::NumBuffer;
+
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -156,8 +158,8 @@ pub fn item_headers(headers: &mut HeaderMap, record: &Record) {
 }
 
 pub fn etag(revision: Revision) -> HeaderValue {
-    let mut buffer = [0; 20];
-    let digits = json::digits(&mut buffer, revision.0);
+    let mut buffer = NumBuffer::new();
+    let digits = revision.0.format_into(&mut buffer).as_bytes();
     let mut text = [b'"'; 22];
     text[1..=digits.len()].copy_from_slice(digits);
     HeaderValue::from_bytes(&text[..digits.len() + 2]).unwrap_or(HeaderValue::from_static("\"\""))
@@ -165,7 +167,7 @@ pub fn etag(revision: Revision) -> HeaderValue {
 
 /// Formats a number as a header value. The conversion in the `http` crate takes four times as long.
 pub fn number(number: u64) -> HeaderValue {
-    HeaderValue::from_bytes(json::digits(&mut [0; 20], number)).unwrap_or(HeaderValue::from_static("0"))
+    HeaderValue::from_str(number.format_into(&mut NumBuffer::new())).unwrap_or(HeaderValue::from_static("0"))
 }
 
 fn content_type(kind: &ContentType) -> HeaderValue {

@@ -50,7 +50,7 @@ pub async fn is_broadcast(app: &App, caller: &Caller, queue: &str, decisive: boo
 /// The error for using `after` on a queue without broadcast delivery.
 #[must_use]
 pub fn not_broadcast_error(app: &App, queue: &str) -> ApiError {
-    let what = "after (only with barrier.delivery=broadcast)";
+    let what = "receiving a broadcast";
     rejection_error(&Rejection::WrongKind(config(app, queue).kind, what.into()))
 }
 
@@ -80,6 +80,10 @@ pub async fn read_generation(
         loop {
             let watches = watch_stable(&app, |view| queue::release_selections(view, &queue).into());
             let found = Box::pin(find(&app, &queue, after)).await?;
+            // An empty response would look as if the release were still to come.
+            if found.0.is_none() && !has_delivery_mode(&app, &queue, DeliveryMode::Broadcast) {
+                return Err(not_broadcast_error(&app, &queue));
+            }
             if found.0.is_some() || Instant::now() >= end {
                 return Ok(found);
             }

@@ -130,7 +130,6 @@ async fn logout(Write(call, caller, ()): Write) -> ApiResult<Deleted> {
 async fn rotate(Write(call, caller, body): Write<api::Rotation>) -> ApiResult<api::TokenInfo> {
     let api::Rotation { overlap, token, .. } = body;
     let secret = super::given_or_new_secret(token)?;
-    let caller = super::without_idempotency(caller);
     let done = self_service::rotate(&call.state, &call.auth, caller, admin::digest(&secret), overlap).await?;
     Ok(super::new_token_response(&call, &done.outcome, secret, &done)?.status(StatusCode::OK))
 }
@@ -153,7 +152,6 @@ async fn new_token(
 ) -> ApiResult<api::TokenInfo> {
     let api::OwnTokenConfig { ttl, token, .. } = body;
     let secret = super::given_or_new_secret(token)?;
-    let caller = super::without_idempotency(caller);
     let done =
         self_service::issue(&call.state, &call.auth, caller, &label, admin::digest(&secret), ttl).await?;
     super::new_token_response(&call, &done.outcome, secret, &done)

@@ -61,7 +61,7 @@ async fn run(Write(mut call, caller, txn): Write<AuthTxn>) -> ApiResult<AuthTxnR
 
     // Hashing many passwords may have used up the request's time.
     call.deadline = call.fresh_deadline();
-    let caller = super::without_idempotency(caller).with_deadline(call.deadline);
+    let caller = caller.with_deadline(call.deadline);
     let mut changes = plan(&call, &wanted).await?;
     let done = loop {
         match admin::change(&call.state, caller.clone(), changes.clone()).await {
@@ -76,6 +76,9 @@ async fn run(Write(mut call, caller, txn): Write<AuthTxn>) -> ApiResult<AuthTxnR
         }
     };
 
+    if done.replayed && !changes.is_empty() {
+        return Err(super::already_applied());
+    }
     Ok(reply(&call, &done, &changes, &wanted))
 }
 

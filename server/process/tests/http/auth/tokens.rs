@@ -131,3 +131,21 @@ async fn expiry_and_last_use_are_visible() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_repeated_idempotency_key_replaces_a_token_once() {
+    let server = crate::support::server::start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/auth/roles/r", r#"{"allow":["read *"]}"#).await;
+    let given = format!(r#"{{"roles":["r"],"token":"cor_{}"}}"#, "5a17c3e9".repeat(8));
+
+    for (name, body, repeated) in [("generated", r#"{"roles":["r"]}"#, 410), ("given", &given, 201)] {
+        let mut client = crate::support::client::Client::connect(server.address).await;
+        let path = format!("/v1/auth/tokens/{name}?replace=true");
+        let key = [("Idempotency-Key", name)];
+        assert_eq!(client.call("PUT", &path, &key, body.as_bytes()).await.status, 201);
+
+        let before = server.state();
+        assert_eq!(client.call("PUT", &path, &key, body.as_bytes()).await.status, repeated);
+        assert_eq!(server.state().0, before.0);
+    }
+}

@@ -112,3 +112,12 @@ async fn a_raw_batch_that_is_acknowledged_on_delivery_has_its_items() {
     assert_eq!(values(&body["items"]), parts);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_receiver_that_waits_for_a_broadcast_learns_that_the_queue_has_expired() {
+    let server = start(|_| {}).await;
+    let config = r#"{"kind":"barrier","ttl":"5s","barrier":{"size":2,"delivery":"broadcast"}}"#;
+    server.expect(201, "PUT", "/v1/queues/q", config).await;
+    let problem = server.expect(409, "POST", "/v1/queues/q/receive?wait=10s", "").await.json();
+    assert!(problem["detail"].as_str().unwrap().contains("it has expired"), "{problem}");
+}
