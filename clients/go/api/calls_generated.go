@@ -2246,6 +2246,11 @@ func (c *Client) SessionsRenew(ctx context.Context, id string, body *SessionRene
 	return call[SessionRenewed](ctx, c, wire.New("POST", "/v1/sessions/{id}/renew", id).JSON(body).Params(params))
 }
 
+// SessionsRenewAll sends POST /v1/renewals. Renew several sessions and service instances.
+func (c *Client) SessionsRenewAll(ctx context.Context, body Renewals) (*RenewalResults, error) {
+	return call[RenewalResults](ctx, c, wire.New("POST", "/v1/renewals").JSON(body))
+}
+
 // SettingsParams are the query parameters of [Client.Settings].
 type SettingsParams struct {
 	IfHeld []string `query:"if_held"`

@@ -719,6 +719,16 @@ type ClusterSettings struct {
 	HistoryMemoryBytes int64 `json:"history_memory_bytes,omitzero"`
 }
 
+// CombinedResult: The response that a send or a renewal would have got alone.
+type CombinedResult struct {
+	// The result, or a problem.
+	Body map[string]any `json:"body"`
+	// The HTTP status.
+	Status int64 `json:"status"`
+	// The seconds of the Retry-After header.
+	RetryAfter int64 `json:"retry_after,omitzero"`
+}
+
 // Compare: One comparison in a transaction. It checks a key, a held claim, a session or a counter.
 type Compare struct {
 	// The name of the counter to compare with value. A counter that was never written is 0.
@@ -1366,6 +1376,16 @@ type InstancePage struct {
 	Revision int64 `json:"revision"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+}
+
+// InstanceRenewal: A service instance to renew.
+type InstanceRenewal struct {
+	// The instance's ID.
+	ID string `json:"id"`
+	// The service's name.
+	Service string `json:"service"`
+	// Proceed only if the registration has this generation.
+	Generation *int64 `json:"generation,omitzero"`
 }
 
 // InstanceRenewed: Response to renewing an instance.
@@ -3155,6 +3175,22 @@ type Released struct {
 	Count int64 `json:"count,omitzero"`
 }
 
+// RenewalResults: The response that each renewal would have got alone, in request order.
+type RenewalResults struct {
+	// One result per instance.
+	Instances []CombinedResult `json:"instances"`
+	// One result per session.
+	Sessions []CombinedResult `json:"sessions"`
+}
+
+// Renewals: From 1 to 500 sessions and instances to renew. None may occur twice.
+type Renewals struct {
+	// The service instances.
+	Instances []InstanceRenewal `json:"instances,omitzero"`
+	// The sessions.
+	Sessions []SessionRenewal `json:"sessions,omitzero"`
+}
+
 // Renewed: Response to renewing or transferring a lock.
 type Renewed struct {
 	// The fencing token of the hold.
@@ -3776,6 +3812,14 @@ type SessionRenew struct {
 	Meta map[string]string `json:"meta,omitzero"`
 	// New progress to report.
 	Progress *ProgressRequest `json:"progress,omitzero"`
+}
+
+// SessionRenewal: A session to renew.
+type SessionRenewal struct {
+	// The session's ID.
+	ID string `json:"id"`
+	// The last revision seen. Only what the session lost after it is reported.
+	After *int64 `json:"after,omitzero"`
 }
 
 // SessionRenewed: Response to renewing a session.

@@ -823,6 +823,11 @@ export class Api extends ApiBase {
     return this.call('POST /v1/sessions/{id}/renew', params, options, { kind: 'renewal', body: 'json' });
   }
 
+  /** Renew several sessions and service instances. */
+  sessionsRenewAll(params: { body: api.Renewals }, options?: CallOptions): Promise<api.RenewalResults> {
+    return this.call('POST /v1/renewals', params, options, { kind: 'once', body: 'json' });
+  }
+
   /** Change the cluster's settings. */
   settings(params: { body: api.SettingsChange }, options?: WriteOptions): Promise<api.ClusterSettings> {
     return this.call('POST /v1/settings', params, options, { body: 'json' });

@@ -463,6 +463,16 @@ export interface ClusterSettings {
   history_memory_bytes?: number;
 }
 
+/** The response that a send or a renewal would have got alone. */
+export interface CombinedResult {
+  /** The result, or a problem. */
+  body: Record<string, unknown>;
+  /** The HTTP status. */
+  status: number;
+  /** The seconds of the `Retry-After` header. */
+  retry_after?: number;
+}
+
 /** One comparison in a transaction. It checks a `key`, a `held` claim, a `session` or a `counter`. */
 export interface Compare {
   /** The name of the counter to compare with `value`. A counter that was never written is 0. */
@@ -1026,6 +1036,16 @@ export interface InstancePage {
   revision: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+}
+
+/** A service instance to renew. */
+export interface InstanceRenewal {
+  /** The instance's ID. */
+  id: string;
+  /** The service's name. */
+  service: string;
+  /** Proceed only if the registration has this generation. */
+  generation?: number | undefined;
 }
 
 /** Response to renewing an instance. */
@@ -2683,6 +2703,22 @@ export interface Released {
   count?: number;
 }
 
+/** The response that each renewal would have got alone, in request order. */
+export interface RenewalResults {
+  /** One result per instance. */
+  instances: CombinedResult[];
+  /** One result per session. */
+  sessions: CombinedResult[];
+}
+
+/** From 1 to 500 sessions and instances to renew. None may occur twice. */
+export interface Renewals {
+  /** The service instances. */
+  instances?: readonly InstanceRenewal[] | undefined;
+  /** The sessions. */
+  sessions?: readonly SessionRenewal[] | undefined;
+}
+
 /** Response to renewing or transferring a lock. */
 export interface Renewed {
   /** The fencing token of the hold. */
@@ -3324,6 +3360,14 @@ export interface SessionRenew {
   meta?: Record<string, string> | undefined;
   /** New progress to report. */
   progress?: ProgressRequest | undefined;
+}
+
+/** A session to renew. */
+export interface SessionRenewal {
+  /** The session's ID. */
+  id: string;
+  /** The last revision seen. Only what the session lost after it is reported. */
+  after?: number | undefined;
 }
 
 /** Response to renewing a session. */

@@ -48,6 +48,13 @@ Compare = TypedDict("Compare", {
 }, total=False)
 
 
+class InstanceRenewal(TypedDict, total=False):
+    """A service instance to renew."""
+    id: Required[str]
+    service: Required[str]
+    generation: int
+
+
 class LatchConfig(TypedDict, total=False):
     """Body of `PUT /v1/latches/{name}`."""
     count: int
@@ -259,6 +266,12 @@ class Registration(TypedDict, total=False):
     zone: str
 
 
+class Renewals(TypedDict, total=False):
+    """From 1 to 500 sessions and instances to renew."""
+    instances: Sequence[InstanceRenewal]
+    sessions: Sequence[SessionRenewal]
+
+
 class RoleConfig(TypedDict, total=False):
     """Body of `PUT /v1/auth/roles/{name}`."""
     allow: Sequence[str]
@@ -328,6 +341,12 @@ class SessionRenew(TypedDict, total=False):
     """The optional body of `POST /v1/sessions/{id}/renew`."""
     meta: Mapping[str, str]
     progress: ProgressRequest
+
+
+class SessionRenewal(TypedDict, total=False):
+    """A session to renew."""
+    id: Required[str]
+    after: int
 
 
 class SettingsChange(TypedDict, total=False):

@@ -1699,6 +1699,14 @@ class AsyncApi(PlainCalls):
             "if_held": if_held}, json=body,
         )
 
+    async def sessions_renew_all(
+        self, body: bodies.Renewals,
+    ) -> models.RenewalResults:
+        """Renew several sessions and service instances."""
+        return await self._call(
+            "POST", "/v1/renewals", models.RenewalResults, {}, json=body,
+        )
+
     async def settings(
         self, body: bodies.SettingsChange, *, if_held: Sequence[str] | None = None,
     ) -> models.ClusterSettings:
@@ -2169,6 +2177,7 @@ class Api(PlainCalls):
     sessions_list = blocking(AsyncApi.sessions_list)
     sessions_list_brief = blocking(AsyncApi.sessions_list_brief)
     sessions_renew = blocking(AsyncApi.sessions_renew)
+    sessions_renew_all = blocking(AsyncApi.sessions_renew_all)
     settings = blocking(AsyncApi.settings)
     summary = blocking(AsyncApi.summary)
     topics_delete = blocking(AsyncApi.topics_delete)

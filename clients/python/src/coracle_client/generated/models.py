@@ -238,6 +238,13 @@ class ClusterSettings(Model):
     history_memory_bytes: int | None
 
 
+class CombinedResult(Model):
+    """The response that a send or a renewal would have got alone."""
+    body: dict[str, Any]
+    status: int
+    retry_after: int | None
+
+
 class Counted(Model):
     """Response to adding to, setting or deleting a counter."""
     previous: int
@@ -1262,6 +1269,12 @@ class Released(Model):
     released_to: list[str]
     revision: int
     count: int | None
+
+
+class RenewalResults(Model):
+    """The response that each renewal would have got alone, in request order."""
+    instances: list[CombinedResult]
+    sessions: list[CombinedResult]
 
 
 class Renewed(Model):

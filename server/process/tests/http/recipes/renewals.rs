@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::support::server::{TestServer, start};
 
 async fn renew(server: &TestServer, status: u16, body: &Value) -> Value {
-    server.expect(status, "POST", "/v1/renewals", &body.to_string()).await.json()
+    server.expect(status, "POST", "/v1/renewals", body.to_string()).await.json()
 }
 
 #[tokio::test]
@@ -63,6 +63,6 @@ async fn a_request_has_one_to_500_different_items() {
     let instance = json!({ "service": "web", "id": "a" });
     renew(&server, 413, &json!({ "sessions": sessions(500), "instances": [instance] })).await;
     renew(&server, 400, &json!({})).await;
-    renew(&server, 400, &json!({ "sessions": [sessions(1), sessions(1)].concat() })).await;
+    renew(&server, 400, &json!({ "sessions": ([sessions(1), sessions(1)].concat()) })).await;
     renew(&server, 400, &json!({ "instances": [instance, instance] })).await;
 }

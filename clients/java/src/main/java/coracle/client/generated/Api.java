@@ -1266,6 +1266,11 @@ public final class Api {
         return Blocking.await(() -> async.sessionsRenew(id, body, query));
     }
 
+    /** Renew several sessions and service instances. <code>POST /v1/renewals</code>. */
+    public Model.RenewalResults sessionsRenewAll(Requests.Renewals body) {
+        return Blocking.await(() -> async.sessionsRenewAll(body));
+    }
+
     /** Change the cluster's settings. <code>POST /v1/settings</code>. */
     public Model.ClusterSettings settings(Requests.SettingsChange body) { return settings(body, new Query()); }
     /** Accepts if_held. */
@@ -2517,6 +2522,10 @@ public final class Api {
                 Query query) {
             return context.call(Call.post("/v1/sessions/" + Text.segment(id) + "/renew")
                     .queries(query.parameters).json(body).unkeyed(), Model.SessionRenewed::fromJson);
+        }
+
+        public CompletableFuture<Model.RenewalResults> sessionsRenewAll(Requests.Renewals body) {
+            return context.call(Call.post("/v1/renewals").json(body).unkeyed(), Model.RenewalResults::fromJson);
         }
 
         public CompletableFuture<Model.ClusterSettings> settings(Requests.SettingsChange body) { return settings(body, new Query()); }

@@ -1480,6 +1480,50 @@ public final class Model {
         }
     }
 
+    /** The response that a send or a renewal would have got alone. */
+    public static final class CombinedResult implements JsonResponse {
+        private final Map<String, Object> body;
+        private final long status;
+        private final @Nullable Long retryAfter;
+
+        private CombinedResult(Fields in) {
+            this.body = in.map("body", Fields.ANY);
+            this.status = in.required("status", Fields.LONG);
+            this.retryAfter = in.optional("retry_after", Fields.LONG);
+        }
+
+        public static CombinedResult fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new CombinedResult(in);
+        }
+
+        /** The result, or a problem. */
+        public Map<String, Object> body() { return body; }
+
+        /** The HTTP status. */
+        public long status() { return status; }
+
+        /** The seconds of the <code>Retry-After</code> header. */
+        public @Nullable Long retryAfter() { return retryAfter; }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("body", body(), "status", status(), "retry_after", retryAfter());
+        }
+
+        @Override public String toString() {
+            return "CombinedResult[" + String.join(", ", "body=" + body(), "status=" + status(),
+                    "retryAfter=" + retryAfter()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
     /** Response to adding to, setting or deleting a counter. */
     public static final class Counted implements JsonResponse {
         private final long previous;
@@ -8135,6 +8179,44 @@ public final class Model {
         @Override public String toString() {
             return "Released[" + String.join(", ", "releasedTo=" + releasedTo(), "revision=" + revision(),
                     "count=" + count()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
+    /** The response that each renewal would have got alone, in request order. */
+    public static final class RenewalResults implements JsonResponse {
+        private final List<CombinedResult> instances;
+        private final List<CombinedResult> sessions;
+
+        private RenewalResults(Fields in) {
+            this.instances = in.list("instances", Fields.struct(CombinedResult::fromJson));
+            this.sessions = in.list("sessions", Fields.struct(CombinedResult::fromJson));
+        }
+
+        public static RenewalResults fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new RenewalResults(in);
+        }
+
+        /** One result per instance. */
+        public List<CombinedResult> instances() { return instances; }
+
+        /** One result per session. */
+        public List<CombinedResult> sessions() { return sessions; }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("instances", instances(), "sessions", sessions());
+        }
+
+        @Override public String toString() {
+            return "RenewalResults[" + String.join(", ", "instances=" + instances(), "sessions=" + sessions()) + "]";
         }
 
         @Override public boolean equals(@Nullable Object o) {

@@ -94,6 +94,17 @@ public final class Requests {
         public Compare version(long version) { set("version", version); return this; }
     }
 
+    /** A service instance to renew. */
+    public static final class InstanceRenewal extends RequestBody {
+        public InstanceRenewal() {}
+        /** The instance's ID. Required. */
+        public InstanceRenewal id(@Nullable String id) { set("id", id); return this; }
+        /** The service's name. Required. */
+        public InstanceRenewal service(@Nullable String service) { set("service", service); return this; }
+        /** Proceed only if the registration has this generation. */
+        public InstanceRenewal generation(long generation) { set("generation", generation); return this; }
+    }
+
     /** Body of <code>PUT /v1/latches/{name}</code>. Set either <code>count</code> or <code>members</code>. */
     public static final class LatchConfig extends RequestBody {
         public LatchConfig() {}
@@ -585,6 +596,15 @@ public final class Requests {
         public Registration zone(@Nullable String zone) { set("zone", zone); return this; }
     }
 
+    /** From 1 to 500 sessions and instances to renew. None may occur twice. */
+    public static final class Renewals extends RequestBody {
+        public Renewals() {}
+        /** The service instances. */
+        public Renewals instances(@Nullable List<Requests.InstanceRenewal> instances) { set("instances", instances); return this; }
+        /** The sessions. */
+        public Renewals sessions(@Nullable List<Requests.SessionRenewal> sessions) { set("sessions", sessions); return this; }
+    }
+
     /** Body of <code>PUT /v1/auth/roles/{name}</code>. */
     public static final class RoleConfig extends RequestBody {
         public RoleConfig() {}
@@ -770,6 +790,15 @@ public final class Requests {
         public SessionRenew meta(@Nullable Map<String, String> meta) { set("meta", meta); return this; }
         /** New progress to report. */
         public SessionRenew progress(Requests.Progress progress) { set("progress", progress); return this; }
+    }
+
+    /** A session to renew. */
+    public static final class SessionRenewal extends RequestBody {
+        public SessionRenewal() {}
+        /** The session's ID. Required. */
+        public SessionRenewal id(@Nullable String id) { set("id", id); return this; }
+        /** The last revision seen. Only what the session lost after it is reported. */
+        public SessionRenewal after(long after) { set("after", after); return this; }
     }
 
     /** Body of <code>POST /v1/settings</code>. Absent fields keep their current values. */
