@@ -136,8 +136,7 @@ pub struct ReceivedBatch {
     /// The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// True if the generation has more items, which happens only on a server before 0.1.6. Read them from
-    /// `GET /v1/queues/{name}/messages?generation=N`.
+    /// Always false, because a response has all items of the generation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
     /// The revision at which the request was applied or read.

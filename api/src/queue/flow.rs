@@ -76,7 +76,7 @@ pub struct QueueSpec {
     #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
     pub dedup: Option<QueueDedup>,
     /// A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals, waiting
-    /// receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+    /// receivers, dead letters or a listed loss. 1 second to 366 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
     pub ttl: Option<Span>,

@@ -197,7 +197,7 @@ pub struct Message {
     pub ordinal: Option<u64>,
     /// The number of items in the released generation.
     pub size: Option<u64>,
-    /// For the role `batch`: all items of the generation, in order. A server before 0.1.6 sends only the first ones.
+    /// For the role `batch`: all items of the generation, in order.
     pub items: Option<Vec<Message>>,
 }
 
@@ -430,7 +430,7 @@ struct MessageWire {
     /// The number of items in the released generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     size: Option<u64>,
-    /// For the role `batch`: all items of the generation, in order. A server before 0.1.6 sends only the first ones.
+    /// For the role `batch`: all items of the generation, in order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     items: Option<Vec<Message>>,
 }

@@ -39,9 +39,9 @@ impl From<Txn> for TxnSpec {
 #[non_exhaustive]
 pub struct TxnStep {
     pub operation: Operation,
-    /// For a put: delete the key after this time, from a second to 100 years. Requires feature level 10.
+    /// For a put: delete the key after this time, from a second to 100 years.
     pub expires_in: Option<Span>,
-    /// For a put: delete the key at this time, which must be in the future. Requires feature level 10.
+    /// For a put: delete the key at this time, which must be in the future.
     pub expires_at: Option<Instant>,
 }
 

@@ -95,7 +95,10 @@ pub(super) fn configure(
             check_kind_change(&queue_txn, &config)?;
             check_config_quota(&mut queue_txn, &key, &config, is_new)?;
 
-            if level.never_reuses_generations() && config.kind == Kind::Barrier && before.kind != Kind::Barrier {
+            if level.never_reuses_generations()
+                && config.kind == Kind::Barrier
+                && before.kind != Kind::Barrier
+            {
                 queue_txn.head.generation = queue_txn.txn.revision().0 - 1;
             }
 

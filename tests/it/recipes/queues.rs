@@ -169,7 +169,8 @@ async fn a_generation_is_released_once_and_in_order_while_leaders_are_killed() {
     assert_eq!(kills, 3, "the faults came too late");
     let first: Vec<_> =
         received.iter().filter(|(_, _, deliveries)| *deliveries == 1).map(|(g, o, _)| (*g, *o)).collect();
-    let expected: Vec<_> = (start..start + GENERATIONS).flat_map(|g| (0..SIZE).map(move |o| (g, o))).collect();
+    let expected: Vec<_> =
+        (start..start + GENERATIONS).flat_map(|g| (0..SIZE).map(move |o| (g, o))).collect();
     assert_eq!(first, expected, "{received:?}");
     for (generation, text) in (start..).zip(&finals) {
         let counts: serde_json::Value = serde_json::from_str(text).expect("JSON");

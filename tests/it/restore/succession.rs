@@ -227,4 +227,3 @@ async fn an_abandoned_recovery_does_not_stop_a_cluster_that_was_bootstrapped_aga
         stops_as_replaced(node).await;
     }
 }
-

@@ -42,8 +42,10 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
         Rejection::WrongKind(kind, what) => {
             // A queue that does not exist counts as a FIFO queue.
             let cause = if *kind == Kind::Fifo
-                && matches!(&**what, "id" | "generation" | "receiving a broadcast" | "signal, open now and break")
-            {
+                && matches!(
+                    &**what,
+                    "id" | "generation" | "receiving a broadcast" | "signal, open now and break"
+                ) {
                 "needs a barrier queue, and there is none with this name: it has expired, was deleted or was never \
                  configured"
             } else {

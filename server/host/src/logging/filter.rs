@@ -12,7 +12,8 @@ const TARGETS: [&str; 5] = ["coracle", "openraft", "rustls", "hyper", "h2"];
 /// The directives that apply unless the filter overrides them. openraft logs every step, and warns about every late
 /// heartbeat on a busy machine. Its `raft_inner` logs an error for each call during a shutdown. Coracle logs the
 /// relevant events itself.
-const DEFAULT_DIRECTIVES: &str = "info,openraft=error,openraft::raft::raft_inner=off,rustls=warn,hyper=warn,h2=warn";
+const DEFAULT_DIRECTIVES: &str =
+    "info,openraft=error,openraft::raft::raft_inner=off,rustls=warn,hyper=warn,h2=warn";
 
 const EXPECTED: &str = "expected error, warn, info, debug, or a filter such as info,openraft=debug";
 

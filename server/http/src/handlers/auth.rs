@@ -259,7 +259,8 @@ fn new_token_response<T>(
     secret: Secret,
     done: &AppReply<T>,
 ) -> ApiResult<api::TokenInfo> {
-    let is_stored = admin::find::<AccessToken>(&call.state, name).is_ok_and(|(it, _)| it.digest == admin::digest(&secret));
+    let is_stored = admin::find::<AccessToken>(&call.state, name)
+        .is_ok_and(|(it, _)| it.digest == admin::digest(&secret));
     if done.replayed && !is_stored {
         return Err(already_applied());
     }

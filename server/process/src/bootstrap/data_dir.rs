@@ -119,7 +119,8 @@ impl DataDirState {
                 }
             }
             Self::New if config.waits_on_peer_port() => {
-                options.initial_directories = EmptyNode::new(options.clone(), false)?.wait_to_bootstrap().await?;
+                options.initial_directories =
+                    EmptyNode::new(options.clone(), false)?.wait_to_bootstrap().await?;
             }
             // With settings that never change, `--join` may lead to old members. A recovered node must run to stop them.
             Self::Initialized(identity) if identity.origin != 0 && config.waits_on_peer_port() => {}

@@ -4,7 +4,8 @@ use encoding_rs::{Decoder, DecoderResult, UTF_8};
 
 /// No server accepts a larger value.
 const MAX_LINE_BYTES: usize = 1024 * 1024;
-const NOT_TEXT: &str = "a line is not UTF-8, or UTF-16 with a byte-order mark; save all of the input as UTF-8";
+const NOT_TEXT: &str =
+    "a line is not UTF-8, or UTF-16 with a byte-order mark; save all of the input as UTF-8";
 
 /// A line that is not blank, without its line ending and byte-order mark.
 pub struct Line {

@@ -40,8 +40,7 @@ impl InboundHandshake {
         from: IpAddr,
     ) -> io::Result<Option<(FrameReader<Connection>, PeerFrame)>> {
         let keyring = &self.peers.dial().keyring;
-        let stream =
-            socket.secure(|tcp| async { Ok(keyring.watch(self.acceptor.accept(tcp).await?)) }).await;
+        let stream = socket.secure(|tcp| async { Ok(keyring.watch(self.acceptor.accept(tcp).await?)) }).await;
         if stream.as_ref().is_err_and(is_unknown_secret) {
             self.local().on_foreign_dial(None, from);
         }
