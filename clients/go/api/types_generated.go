@@ -2574,7 +2574,7 @@ type QueueConfig struct {
 	// The backoff after a failed delivery. If absent, the message is ready again immediately.
 	Retry *QueueBackoff `json:"retry,omitzero"`
 	// A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
-	// waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+	// waiting receivers, dead letters or a listed loss. 1 second to 366 days.
 	TTL Duration `json:"ttl,omitzero"`
 	// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
 	// days, default 30 seconds.
@@ -2623,7 +2623,7 @@ type QueueConfigRequest struct {
 	// Whether only one consumer session may receive at a time.
 	SingleActive *bool `json:"single_active,omitzero"`
 	// A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
-	// waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+	// waiting receivers, dead letters or a listed loss. 1 second to 366 days.
 	TTL *Duration `json:"ttl,omitzero"`
 	// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
 	// days, default 30 seconds.
@@ -2827,7 +2827,7 @@ type QueueMessage struct {
 	Group string `json:"group,omitzero"`
 	// Application-defined message headers.
 	Headers map[string]string `json:"headers,omitzero"`
-	// For the role batch: all items of the generation, in order. A server before 0.1.6 sends only the first ones.
+	// For the role batch: all items of the generation, in order.
 	Items []QueueMessage `json:"items,omitzero"`
 	// The ID that the producer gave to a barrier queue item.
 	Name string `json:"name,omitzero"`
@@ -2940,8 +2940,7 @@ type QueueReceived struct {
 	Acks []Settled `json:"acks,omitzero"`
 	// The generation that the items belong to. Only present for a barrier queue with delivery=broadcast.
 	Generation int64 `json:"generation,omitzero"`
-	// True if the generation has more items, which happens only on a server before 0.1.6. Read them from GET
-	// /v1/queues/{name}/messages?generation=N.
+	// Always false, because a response has all items of the generation.
 	More bool `json:"more,omitzero"`
 	// The session that the deliveries are attached to, if any.
 	Session string `json:"session,omitzero"`

@@ -2143,7 +2143,7 @@ export interface QueueConfig {
   retry?: QueueBackoff;
   /**
    * A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
-   * waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+   * waiting receivers, dead letters or a listed loss. 1 second to 366 days.
    */
   ttl?: string;
   /**
@@ -2202,7 +2202,7 @@ export interface QueueConfigRequest {
   single_active?: boolean | undefined;
   /**
    * A barrier queue is deleted after this long without a write, unless it is paused or has messages, signals,
-   * waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level 12.
+   * waiting receivers, dead letters or a listed loss. 1 second to 366 days.
    */
   ttl?: Duration | undefined;
   /**
@@ -2372,7 +2372,7 @@ export interface QueueMessage {
   group?: string;
   /** Application-defined message headers. */
   headers?: Record<string, string>;
-  /** For the role `batch`: all items of the generation, in order. A server before 0.1.6 sends only the first ones. */
+  /** For the role `batch`: all items of the generation, in order. */
   items?: QueueMessage[];
   /** The ID that the producer gave to a barrier queue item. */
   name?: string;
@@ -2468,10 +2468,7 @@ export interface QueueReceived {
   acks?: Settled[];
   /** The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`. */
   generation?: number;
-  /**
-   * True if the generation has more items, which happens only on a server before 0.1.6. Read them from `GET
-   * /v1/queues/{name}/messages?generation=N`.
-   */
+  /** Always false, because a response has all items of the generation. */
   more?: boolean;
   /** The session that the deliveries are attached to, if any. */
   session?: string;

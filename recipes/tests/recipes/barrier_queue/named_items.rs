@@ -4,10 +4,10 @@ use coracle_recipes::queue::barrier::{Deadline, DeliveryMode, Finalizer};
 use coracle_recipes::queue::{
     self, BarrierMessageRole, BarrierQueueConfig, Nack, Operation, Outcome, Receive,
 };
-use coracle_store::{ContentType, Millis, Revision};
+use coracle_store::{ContentType, FeatureLevel, Millis, Revision};
 
 use super::fan_in::{FanIn, break_operation, of_size, receipts, receive_one, text};
-use crate::driver::attach;
+use crate::driver::{Driver, attach};
 
 #[test]
 fn a_named_item_is_dead_lettered_however_its_generation_ends_without_a_release() {
@@ -72,7 +72,8 @@ fn a_redriven_batch_is_delivered_again_under_its_own_number_once_it_is_whole() {
 
 #[test]
 fn redriven_batches_of_a_recreated_queue_stay_apart_although_their_numbers_are_equal() {
-    let mut fan_in = FanIn::new(of_size(2, DeliveryMode::Batch));
+    let mut fan_in = FanIn(Driver::at(FeatureLevel::MERGED_FORWARDING));
+    fan_in.configure(of_size(2, DeliveryMode::Batch));
     for values in [["mon-a", "mon-b"], ["tue-a", "tue-b"]] {
         fan_in.send(&values, Some(1));
         fan_in.fail_next();

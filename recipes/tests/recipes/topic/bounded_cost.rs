@@ -228,6 +228,7 @@ fn tombstones_of_deleted_topics_are_bounded() {
         let headers = Vec::new();
         let dead = None;
         let draft = NewTopicMessage {
+            trace: None,
             key,
             ttl,
             headers,

@@ -1,10 +1,13 @@
 //! Tests that failed starts report a clear error, and that a restart preserves all data.
 
+use coracle_raft::Node;
+use coracle_recipes::Recipes;
 use coracle_server::config::InitialMember;
 use coracle_server::{Config, Server};
 use coracle_test_support::wait::{self, TIMEOUT};
 
 use crate::support::client::Client;
+use crate::support::initial_member;
 use crate::support::server::start;
 
 fn config(directory: &std::path::Path) -> Config {
@@ -135,16 +138,15 @@ async fn a_directory_created_with_mistyped_settings_still_opens() {
         let directory = tempfile::tempdir().unwrap();
         let mut made = config(directory.path());
         let data = format!("{}\r", made.data.display());
-        let initial_member =
-            |(name, peer): (&str, &str)| InitialMember { name: name.into(), peer: peer.into() };
-        made.initial_cluster.0 =
-            list.split(',').filter_map(|it| it.split_once('=')).map(initial_member).collect();
+        let member = |(name, peer): (&str, &str)| InitialMember { name: name.into(), peer: peer.into() };
+        made.initial_cluster.0 = list.split(',').filter_map(|it| it.split_once('=')).map(member).collect();
         made.data = data.clone().into();
         made.name = name.into();
         made.cluster_token = "blue\n".into();
-        let first = Server::start(made).await.unwrap();
-        let cluster = first.node().status().cluster;
-        first.stop().await;
+        let first = Node::start(initial_member::options(&made), || Box::new(Recipes)).await.unwrap();
+        let cluster = first.status().cluster;
+        first.shutdown().await;
+        drop(first);
 
         for token in ["blue\n", "blue"] {
             let slips =

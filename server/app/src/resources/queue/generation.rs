@@ -80,12 +80,13 @@ pub async fn read_generation(
         loop {
             let watches = watch_stable(&app, |view| queue::release_selections(view, &queue).into());
             let found = Box::pin(find(&app, &queue, after)).await?;
-            // An empty response would look as if the release were still to come.
-            if found.0.is_none() && !has_delivery_mode(&app, &queue, DeliveryMode::Broadcast) {
-                return Err(not_broadcast_error(&app, &queue));
-            }
-            if found.0.is_some() || Instant::now() >= end {
+            if found.0.is_some() {
                 return Ok(found);
+            }
+            if Instant::now() >= end {
+                // If the queue has expired, an empty response would look as if the release were still to come.
+                let is_pending = has_delivery_mode(&app, &queue, DeliveryMode::Broadcast);
+                return if is_pending { Ok(found) } else { Err(not_broadcast_error(&app, &queue)) };
             }
             if let WakeReason::Evicted(why) = app.wait_for_wakeup(watches.changed(), Some(end)).await {
                 return Err(why.into());

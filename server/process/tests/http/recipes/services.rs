@@ -216,11 +216,13 @@ async fn the_overrides_of_an_instance_that_is_gone_are_listed_until_they_end() {
 async fn deregistering_or_draining_a_removed_instance_ends_its_kept_overrides() {
     let server = start(|_| {}).await;
     let instance = "/v1/services/web/instances/a";
+    let service = async || server.expect(200, "GET", "/v1/services/web", "").await.json();
+    server.expect(201, "PUT", "/v1/services/web/instances/other", r#"{"address":"h"}"#).await;
+
     for (method, action) in [("DELETE", ""), ("POST", "/drain")] {
         server.expect(201, "PUT", instance, r#"{"address":"h"}"#).await;
         server.expect(200, "PUT", &format!("{instance}/maintenance"), "").await;
         server.expect(200, "DELETE", &format!("{instance}?failed=true"), "").await;
-        let service = async || server.expect(200, "GET", "/v1/services/web", "").await.json();
         assert_eq!(service().await["kept_overrides"][0]["id"], "a");
 
         server.expect(200, method, &format!("{instance}{action}"), "").await;

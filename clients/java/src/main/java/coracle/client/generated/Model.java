@@ -6603,8 +6603,7 @@ public final class Model {
 
         /**
          * A barrier queue is deleted after this long without a write, unless it is paused or has messages,
-         * signals, waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level
-         * 12.
+         * signals, waiting receivers, dead letters or a listed loss. 1 second to 366 days.
          */
         public @Nullable Duration ttl() { return ttl; }
 
@@ -7206,10 +7205,7 @@ public final class Model {
         /** Application-defined message headers. */
         public Map<String, String> headers() { return headers; }
 
-        /**
-         * For the role <code>batch</code>: all items of the generation, in order. A server before 0.1.6 sends only
-         * the first ones.
-         */
+        /** For the role <code>batch</code>: all items of the generation, in order. */
         public List<QueueMessage> items() { return items; }
 
         /** The ID that the producer gave to a barrier queue item. */
@@ -7504,10 +7500,7 @@ public final class Model {
          */
         public @Nullable Long generation() { return generation; }
 
-        /**
-         * True if the generation has more items, which happens only on a server before 0.1.6. Read them from
-         * <code>GET /v1/queues/{name}/messages?generation=N</code>.
-         */
+        /** Always false, because a response has all items of the generation. */
         public boolean more() { return more; }
 
         /** The session that the deliveries are attached to, if any. */

@@ -465,8 +465,7 @@ public final class Requests {
         public QueueConfig singleActive(boolean singleActive) { set("single_active", singleActive); return this; }
         /**
          * A barrier queue is deleted after this long without a write, unless it is paused or has messages,
-         * signals, waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level
-         * 12.
+         * signals, waiting receivers, dead letters or a listed loss. 1 second to 366 days.
          */
         public QueueConfig ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
         /**
