@@ -7,6 +7,8 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use coracle_client::draw_token;
+use coracle_raft::types::Member;
+use coracle_raft::{EmptyNode, Options, StartMode};
 use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
@@ -19,6 +21,27 @@ fn founders(count: usize) -> Cluster {
         node.add_args(&[format!("--admin-token-file={}", file(node).display())]);
     }
     cluster
+}
+
+/// Lets the running members bootstrap, and leaves n1 as if it had stopped after it reported its empty directory.
+async fn bootstrap_before_n1(cluster: &Cluster) {
+    let members: Vec<_> =
+        cluster.nodes.iter().map(|it| Member::new(&*it.name, it.peer_address(), "")).collect();
+    let own = members[0].clone();
+    let listen = own.peer.parse().unwrap();
+    let start = StartMode::Bootstrap { members, token: "coracle".into() };
+    let n1 = EmptyNode::new(Options::new(cluster.nodes[0].data().into(), own, listen, start), false).unwrap();
+
+    let has_bootstrapped = async || cluster.nodes[1..].iter().all(|it| it.data().join("IDENTITY").exists());
+    let stay_empty = async {
+        loop {
+            n1.wait_to_bootstrap().await.unwrap();
+        }
+    };
+    tokio::select! {
+        _ = wait::until("the others have bootstrapped", has_bootstrapped) => {}
+        never = stay_empty => never,
+    }
 }
 
 fn file(node: &Node) -> PathBuf {
@@ -50,6 +73,7 @@ async fn wait_for_log(node: &Node, text: &str) {
 async fn first_initial_member_generates_the_token_before_any_client_is_admitted() {
     let mut cluster = founders(3);
     cluster.nodes[1..].iter_mut().for_each(Node::start);
+    bootstrap_before_n1(&cluster).await;
     wait_for_log(&cluster.nodes[1], "waiting for the initial member n1").await;
     assert_eq!(write(&cluster.nodes[1], None).await, 503);
     cluster.nodes[1].http().get("/readyz").expect(503).await;
@@ -76,6 +100,7 @@ async fn supplied_token_is_used_and_an_unused_generated_one_is_removed() {
         fs::write(file(node), format!("{token}\r\n")).unwrap();
         node.start();
     }
+    bootstrap_before_n1(&cluster).await;
     cluster.ready().await;
     cluster.nodes[0].restart().await;
     is_closed_by(&cluster.nodes[0], &file(&cluster.nodes[1])).await;
@@ -90,6 +115,7 @@ async fn existing_cluster_keeps_authentication_disabled() {
         node.remove_flag(&format!("--admin-token-file={}", file(node).display()));
         node.start();
     }
+    bootstrap_before_n1(&cluster).await;
     cluster.ready().await;
     assert_eq!(write(&cluster.nodes[1], None).await, 200);
     cluster.nodes[0].restart().await;

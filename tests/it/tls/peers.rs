@@ -289,7 +289,7 @@ fn unauthenticated_peer_port_is_reported_in_four_places() {
     }
     run(folder.path(), "cert secret s");
     for (flags, remedy) in [
-        (&[][..], Some("coracle cert secret FILE")),
+        (&[ALLOW_PLAIN][..], Some("coracle cert secret FILE")),
         (&["--peer-secret-file=s", ALLOW_PLAIN], Some("without --peer-allow-plain")),
         (&["--peer-secret-file=s"], None),
     ] {

@@ -131,7 +131,7 @@ async fn acquire(
     let claim = app::LockClaim(Acquire {
         lock: name.into(),
         mode: mode.unwrap_or(Mode::Exclusive),
-        attach: options.attach(),
+        attach: options.attach_as(&owner),
         owner,
         meta: note,
         wait: options.waits(),
@@ -174,7 +174,7 @@ async fn acquire_many(
         locks.push((Box::from(name), mode));
     }
 
-    let many = AcquireMany { locks, attach: options.attach(), owner, wait: options.waits(), within };
+    let many = AcquireMany { locks, attach: options.attach_as(&owner), owner, wait: options.waits(), within };
     let claim = app::MultiLockClaim::new(many)?;
     claims::make_claim(call, caller, options, claim).await
 }

@@ -103,7 +103,7 @@ async fn acquire(
         semaphore: name.into(),
         permits,
         limit,
-        attach: options.attach(),
+        attach: options.attach_as(&owner),
         owner,
         meta: note,
         wait: options.waits(),

@@ -128,6 +128,15 @@ impl ClaimOptions {
         self.wait_options.attach.clone()
     }
 
+    /// Like [`Self::attach`]. A private session is named after the claim's owner.
+    pub fn attach_as(&self, owner: &str) -> Attach {
+        let mut attach = self.attach();
+        if let Attach::Private(open) = &mut attach {
+            open.name = owner.into();
+        }
+        attach
+    }
+
     /// Whether the claim joins the wait queue if it is not granted immediately.
     pub fn waits(&self) -> bool {
         let WaitOptions { keep, wait, .. } = self.wait_options;

@@ -120,7 +120,7 @@ pub fn stored_value(value: &api::Value, max: u64) -> HandlerResult<(ContentType,
     if content_type.len() > limits::CONTENT_TYPE_BYTES || content_type.chars().any(char::is_control) {
         return Err(bad_body("content_type: must be at most 255 bytes, without control characters"));
     }
-    Ok((body::stored_content_type(content_type, bytes), Value::from(&**bytes)))
+    Ok((body::stored_content_type(content_type.trim(), bytes), Value::from(&**bytes)))
 }
 
 /// Validates message headers that were sent in JSON.

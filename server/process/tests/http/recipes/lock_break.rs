@@ -52,3 +52,13 @@ async fn break_one_lock_of_two(lifetime: &str, status: u16) {
     tokio::join!(waiting, break_twice);
     server.expect(200, "POST", "/v1/locks/a/acquire?ttl=1h", "").await;
 }
+
+#[tokio::test]
+async fn a_private_session_is_named_after_the_owner() {
+    let server = start(|_| {}).await;
+    for claim in ["locks/l/acquire?", "semaphores/s/acquire?limit=1&"] {
+        let granted = server.expect(200, "POST", &format!("/v1/{claim}ttl=1m&owner=ann"), "").await.json();
+        let path = format!("/v1/sessions/{}", granted["session"].as_str().unwrap());
+        assert_eq!(server.expect(200, "GET", &path, "").await.json()["name"], "ann");
+    }
+}
