@@ -22,6 +22,7 @@ ACTIONS = {
     "problem": ("status", "code", "retry", "effect", "forward", "header.", "set."),
     "pass": (
         "delay",
+        "rate",
         "withhold",
         "header.",
         "set.",
@@ -62,6 +63,8 @@ class Fault:
     remaining: float
     hits: int = 0
     cleared: asyncio.Event = field(default_factory=asyncio.Event)
+    # When all requests so far have had their turn under `rate`, on the event loop's clock.
+    _busy_until: float = 0.0
 
     def __post_init__(self) -> None:
         if self.action not in ACTIONS:
@@ -69,6 +72,13 @@ class Fault:
         for name in self.options:
             if "".join(name.partition(".")[:2]) not in ACTIONS[self.action]:
                 raise ScenarioError(f"the fault {self.action} has no option {name!r}")
+
+    async def wait_for_turn(self) -> None:
+        """Serves requests in order at `rate`. One that the client abandons still uses its turn."""
+        if rate := self.options.get("rate"):
+            now = asyncio.get_running_loop().time()
+            self._busy_until = max(self._busy_until, now) + 1 / rate
+            await asyncio.sleep(self._busy_until - now)
 
     def invented_response(self) -> Message:
         """Returns the response of an `html` or `problem` fault."""
@@ -109,11 +119,12 @@ class Fault:
             _truncate_generations(document, self.options["truncate"])
         for path, value in changes.items():
             parent_path, _, name = path.rpartition(".")
-            parent = lookup(document, parent_path)
-            if isinstance(parent, dict) and value is None:
-                parent.pop(name, None)
-            elif isinstance(parent, dict):
-                parent[name] = value
+            found = lookup(document, parent_path)
+            for parent in found if isinstance(found, list) else [found]:
+                if isinstance(parent, dict) and value is None:
+                    parent.pop(name, None)
+                elif isinstance(parent, dict):
+                    parent[name] = value
         if self.options.get("extend"):
             _add_unknown_fields(document)
         return json.dumps(document, separators=(",", ":")).encode()

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import parse_qsl
 
-from . import sends, wire
+from . import renewals, sends, wire
 from .faults import Fault, Selector
 from .timeline import Timeline
 from .wire import Message
@@ -151,6 +151,7 @@ class Proxy:
             "acks": [value for name, value in pairs if name == "acks"],
             "sends": carried,
             "texts": [send["text"] for send in carried],
+            "renews": renewals.named_by(body) if path == renewals.PATH else [],
             "key_time": int(key[1] + key[2], 16) if key else None,
         }
         self.requests.append(request)
@@ -209,6 +210,7 @@ class Proxy:
     async def _forward(
         self, exchange: Exchange, message: Message, node_port: int, fault: Fault
     ) -> None:
+        await fault.wait_for_turn()
         reader, writer = await asyncio.open_connection(
             "127.0.0.1", node_port, limit=wire.LINE_LIMIT
         )
@@ -255,6 +257,8 @@ class Proxy:
                 await asyncio.sleep(seconds / _SPREAD_PARTS)
         exchange.send(data)
         exchange.request["status"] = response.status
+        if names := exchange.request["renews"]:
+            exchange.request["result"] = renewals.statuses(names, response.json())
         self._note(
             exchange.request,
             f"{response.status} {response.body[:240].decode(errors='replace').strip()}",

@@ -112,11 +112,11 @@ class Steps:
 
     async def do_start(self, given: Clause, _: Clause) -> Command:
         copies = given.take("copies", 1)
-        first = self.driver.send(given.words[0], given.arguments())
-
-        for _copy in range(copies - 1):
-            self.driver.send(given.words[0], given.arguments())
-        return first
+        commands = [
+            self.driver.send(given.words[0], _numbered(given.arguments(), number))
+            for number in range(copies)
+        ]
+        return commands[0]
 
     async def do_call(self, given: Clause, expected: Clause) -> Any:
         within = given.take("within", DEADLINE)
@@ -430,6 +430,14 @@ class Steps:
                     raise Failure(f"for {within:g} s, {failure}") from None
             await asyncio.sleep(pause)
             pause = min(pause * 1.5, 0.5)
+
+
+def _numbered(arguments: dict[str, Any], number: int) -> dict[str, Any]:
+    """Replaces `{n}` in the arguments of one copy of a command."""
+    return {
+        name: value.replace("{n}", str(number)) if isinstance(value, str) else value
+        for name, value in arguments.items()
+    }
 
 
 def _signal_node(node: Node, signal_name: str) -> None:
