@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"net/http"
+	"slices"
 	"sync"
 
 	"coracle.invalid/client/api"
@@ -23,6 +24,7 @@ type bid struct {
 	session     *Session
 	ownsSession bool
 	// name makes a release harmless to the session's other claims, and a delayed acquire harmless after the release.
+	// It is empty for a claim with a private session.
 	name string
 	// isUnfinished marks a barrier's party whose release must not count as finished work.
 	isUnfinished bool
@@ -34,6 +36,8 @@ type bid struct {
 
 // claimResponse has the fields that the grants and waits of all recipes share.
 type claimResponse struct {
+	Session    string            `json:"session"`
+	ValidFor   api.Duration      `json:"valid_for"`
 	Token      int64             `json:"token"`
 	Items      []api.AcquiredOne `json:"items"`
 	Position   int64             `json:"position"`
@@ -54,6 +58,12 @@ func (b *bid) acquire(
 ) (*Claim, error) {
 	b.enclosing = enclosingLocks(request, s)
 	defer b.warnIfNested(ctx)()
+
+	isOwner := func(o option) bool { return o.param == "owner" }
+	if b.opensPrivateSession(s) && !slices.ContainsFunc(s.params, isOwner) {
+		// A private session has no name that would identify this process.
+		request.Param("owner", defaultSessionName())
+	}
 
 	response, granted, err := b.waitThroughFaults(ctx, request, s)
 	if err != nil {
@@ -124,7 +134,21 @@ func (b *bid) waitThroughFaults(ctx context.Context, request *wire.Request, s *s
 
 // wait sends request until it is granted. If it returns an error, the claim has been or is being withdrawn.
 func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, steps waitSteps) (*response, *claimResponse, error) {
-	if err := b.open(ctx, request, s); err != nil {
+	if err := b.prepare(ctx, request, s); err != nil {
+		return nil, nil, err
+	}
+
+	if b.opensPrivateSession(s) {
+		response, granted, err := b.try(ctx, request, s)
+		if !isAny(err, b.busy) {
+			return response, granted, err
+		}
+		if wait, _ := steps.next(); wait == 0 {
+			return nil, nil, notAcquired(b.label, b.busy, *s.wait, 0, err)
+		}
+	}
+
+	if err := b.open(ctx, s); err != nil {
 		return nil, nil, err
 	}
 
@@ -177,8 +201,8 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 	}
 }
 
-// open names the claim and finds its session, once earlier claims on its objects have been released.
-func (b *bid) open(ctx context.Context, request *wire.Request, s *settings) (err error) {
+// prepare checks the arguments, and waits until earlier claims on the objects have been released.
+func (b *bid) prepare(ctx context.Context, request *wire.Request, s *settings) error {
 	for _, r := range append([]*wire.Request{request}, b.releases...) {
 		if r.Err != nil {
 			return invalid("%v", r.Err)
@@ -189,10 +213,11 @@ func (b *bid) open(ctx context.Context, request *wire.Request, s *settings) (err
 		return invalid("session %s belongs to another client", s.session.id)
 	}
 
-	if err := b.client.awaitReleases(ctx, b.objects); err != nil {
-		return err
-	}
+	return b.client.awaitReleases(ctx, b.objects)
+}
 
+// open names the claim and finds its session.
+func (b *bid) open(ctx context.Context, s *settings) (err error) {
 	b.name, b.session = rand.Text(), s.session
 	if b.session != nil {
 		return b.session.Check()

@@ -9,19 +9,22 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
-// abandon withdraws a claim that will not be handed out, and returns err. It waits briefly, so that the claim has
-// normally left the wait queue when the caller continues or exits.
+// abandon withdraws a claim that will not be handed out, and returns err.
 func (b *bid) abandon(ctx context.Context, err error) error {
-	withdrawn := b.withdraw()
+	awaitWithdrawal(b.withdraw(), ctx.Err() != nil || b.session.alive.Err() != nil)
+	return err
+}
+
+// awaitWithdrawal waits briefly, so that a claim has normally ended when its caller continues or exits.
+func awaitWithdrawal(withdrawn *outcome, isInterrupted bool) {
 	patience := attemptTimeout
-	if ctx.Err() != nil || b.session.alive.Err() != nil {
+	if isInterrupted {
 		patience = time.Second / 4
 	}
 	select {
 	case <-withdrawn.done:
 	case <-time.After(patience):
 	}
-	return err
 }
 
 // withdraw releases the claim in the background, where no cancellation can stop it. The outcome is set after one call
@@ -55,6 +58,9 @@ func (b *bid) withdraw() *outcome {
 // sendReleases returns the error that matters most: one that calls for another try, or else the first.
 func (b *bid) sendReleases() (result error) {
 	ctx := b.session.alive
+	if b.ownsSession && b.session.isPrivate && !b.session.isPassedOn.Load() && ctx.Err() == nil {
+		return b.releaseWithSession()
+	}
 	if ctx.Err() != nil && !isClosed(ctx) {
 		// The server may keep a session for a while after this client has given it up.
 		var cancel context.CancelFunc
@@ -79,6 +85,24 @@ func (b *bid) sendReleases() (result error) {
 	return result
 }
 
+// releaseWithSession releases all that a private session has, which ends the session too. Its renewals stop first,
+// because one that overtook the response would report a loss.
+func (b *bid) releaseWithSession() error {
+	expired := &SessionLostError{newBase(ErrSessionLost, nil, "session %s expired during the release", b.session.id)}
+	ctx, cancel := context.WithTimeoutCause(b.client.cleanup, b.session.ValidFor(), expired)
+	defer cancel()
+	b.session.endsWithRelease.Store(true)
+	b.session.closeOnce()
+
+	for _, release := range b.releases {
+		if err := b.sendRelease(ctx, release); err != nil {
+			b.client.tasks.start(func() { _ = b.client.deleteSession(b.session.id) })
+			return err
+		}
+	}
+	return nil
+}
+
 func (b *bid) sendRelease(ctx context.Context, release *wire.Request) error {
 	request := b.identify(release)
 	if b.isUnfinished {
@@ -90,7 +114,11 @@ func (b *bid) sendRelease(ctx context.Context, release *wire.Request) error {
 
 // identify returns a copy of request that refers to this claim.
 func (b *bid) identify(request *wire.Request) *wire.Request {
-	return request.Clone().Param("session", b.session.id).AddHeader("Coracle-Claim", b.name)
+	request = request.Clone().Param("session", b.session.id)
+	if b.name != "" {
+		request.AddHeader("Coracle-Claim", b.name)
+	}
+	return request
 }
 
 func (b *bid) closeOwnSession() {

@@ -45,6 +45,7 @@ type Client struct {
 	transport *transport
 	log       *slog.Logger
 	releases  pendingReleases
+	renewer   *renewer
 	losses    lossChannels
 	combiner  combiner
 	tasks     taskGroup
@@ -72,7 +73,8 @@ func New(config Config) (*Client, error) {
 	c := &Client{transport: newTransport(&config, endpoints), log: config.Logger}
 	c.combiner = combiner{isDisabled: config.DisableCombinedSends, outboxes: map[object]*outbox{}}
 	c.open, c.stopOpen = context.WithCancelCause(context.Background())
-	c.cleanup, c.stopCleanup = context.WithCancelCause(context.Background())
+	c.cleanup, c.stopCleanup = context.WithCancelCause(hurriedBy(context.Background(), c.open))
+	c.renewer = newRenewer(c)
 	c.closeOnce = sync.OnceValue(c.shutDown)
 	return c, nil
 }

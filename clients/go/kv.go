@@ -2,13 +2,18 @@ package coracle
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"coracle.invalid/client/api"
 	"coracle.invalid/client/internal/wire"
 )
+
+const versionHeader = "Coracle-Version"
 
 // KV is the key-value store. A key is any bytes.
 type KV struct{ client *Client }
@@ -35,8 +40,34 @@ func keyRequest(method, key string) *wire.Request {
 
 // Get reads a key, or fails with [ErrKeyNotFound]. It takes [AtRevision] and [Stale].
 func (kv *KV) Get(ctx context.Context, key string, options ...Option) (*api.Entry, error) {
-	request := keyRequest("GET", key).Param("format", "json")
-	return fetch[api.Entry](ctx, kv.client, withOptions(request, options, "AtRevision Stale"))
+	request := keyRequest("GET", key)
+	request.IsRawRead = true
+	response, err := kv.client.send(ctx, withOptions(request, options, "AtRevision Stale"))
+	if err != nil {
+		return nil, err
+	}
+	return entryOf(key, response)
+}
+
+// entryOf returns the entry whose value is the body of a response, and whose metadata is in the headers.
+func entryOf(key string, r *response) (*api.Entry, error) {
+	entry := &api.Entry{Key: key, Session: r.header.Get("Coracle-Session")}
+	entry.Value = Value{Bytes: r.body, ContentType: r.header.Get("Content-Type")}
+
+	var errs [4]error
+	// A proxy that compresses the body marks the ETag as weak.
+	entry.ModRevision, errs[0] = strconv.ParseInt(strings.Trim(r.header.Get("ETag"), `W/"`), 10, 64)
+	entry.CreateRevision, errs[1] = strconv.ParseInt(r.header.Get("Coracle-Create-Revision"), 10, 64)
+	entry.Version, errs[2] = strconv.ParseInt(r.header.Get(versionHeader), 10, 64)
+	if expiresAt := r.header.Get("Coracle-Expires-At"); expiresAt != "" {
+		entry.ExpiresAt, errs[3] = time.Parse(time.RFC3339, expiresAt)
+	}
+
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, &ProtocolError{newBase(ErrProtocol, err,
+			"the response to %v lacks the headers of a key: check the URL and any proxy", r.request)}
+	}
+	return entry, nil
 }
 
 // Put writes a key. It takes [IfRevision], [IfAbsent], [ExpiresIn], [ExpiresAt], [KeepExpiry], [TTL], [InSession],

@@ -42,7 +42,7 @@ func (b *bid) declareNesting(request *wire.Request) {
 	var sessions []string
 	for _, claim := range b.enclosing {
 		id := claim.bid.session.id
-		if len(sessions) < maxEnclosing && id != b.session.id && claim.Check() == nil && !slices.Contains(sessions, id) {
+		if len(sessions) < maxEnclosing && claim.bid.session != b.session && claim.Check() == nil && !slices.Contains(sessions, id) {
 			sessions = append(sessions, id)
 		}
 	}

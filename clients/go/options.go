@@ -43,6 +43,15 @@ func Owner(name string) Option { return param("Owner", "owner", name) }
 // Note describes a claim to clients that inspect it.
 func Note(text string) Option { return param("Note", "note", text) }
 
+// IdempotencyKey replaces the generated key of a send or publish. The cluster applies calls with the same key once, also
+// from a restarted process, for as long as it remembers the key, which is an hour by default.
+func IdempotencyKey(key string) Option {
+	return setting("IdempotencyKey", func(s *settings) { s.ownKey = &key })
+}
+
+// Traceparent gives a message of a batch or transaction its own W3C trace context, instead of that of the call.
+func Traceparent(traceparent string) Option { return param("Traceparent", "traceparent", traceparent) }
+
 // MaxToken makes [Lock.Break] fail if any hold has a greater fencing token, so that a later holder is never affected.
 func MaxToken(token int64) Option { return param("MaxToken", "max_token", token) }
 

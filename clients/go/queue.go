@@ -26,12 +26,12 @@ type Job struct {
 	queue string
 }
 
-// Send sends a message. It takes [Header], [MessageGroup], [Priority], [Delay], [TTL], [DedupID] and [Replace]. A
-// barrier queue also takes [ItemID], [Generation] and [InSession], and with "self" delivery a [Wait] of at most 10
-// minutes, after which the result has a Receipt if the items were released.
+// Send sends a message. It takes [Header], [MessageGroup], [Priority], [Delay], [TTL], [DedupID], [Replace] and
+// [IdempotencyKey]. A barrier queue also takes [ItemID], [Generation] and [InSession], and with "self" delivery a [Wait]
+// of at most 10 minutes, after which the result has a Receipt if the items were released.
 func (q *Queue) Send(ctx context.Context, value Value, options ...Option) (*api.QueueSent, error) {
 	request := q.write("POST", "/messages")
-	s := parseOptions(request, options, queueMessageOptions+" Replace Generation InSession Wait Fence")
+	s := parseOptions(request, options, queueMessageOptions+" Replace Generation InSession Wait IdempotencyKey Fence")
 	if isBatch := setMessage(request, value, s); isBatch {
 		return q.sendBatchOfOne(ctx, request)
 	}
@@ -51,9 +51,10 @@ func (q *Queue) sendBatchOfOne(ctx context.Context, request *wire.Request) (*api
 	return &api.QueueSent{ID: item.ID, Revision: batch.Revision, Duplicate: item.Duplicate, Generation: item.Generation}, nil
 }
 
-// SendAll sends several messages atomically and in order. It takes [Replace] and [Generation], which apply to all.
+// SendAll sends several messages atomically and in order. It takes [Replace], [Generation] and [IdempotencyKey], which
+// apply to all.
 func (q *Queue) SendAll(ctx context.Context, messages []Message, options ...Option) (*api.QueueSentMany, error) {
-	request := withOptions(q.write("POST", "/messages"), options, "Replace Generation Fence")
+	request := withOptions(q.write("POST", "/messages"), options, "Replace Generation IdempotencyKey Fence")
 	return fetch[api.QueueSentMany](ctx, q.client, setBatch(request, messages, queueMessageOptions))
 }
 

@@ -9,7 +9,7 @@ import (
 	"coracle.invalid/client/internal/clock"
 )
 
-// run makes all requests of a registration, so that a removal always follows the latest registration.
+// run registers, renews and deregisters, so that a removal always follows the latest registration.
 func (r *Registration) run(values context.Context, registered *outcome) {
 	c := r.service.client
 	// Only the response to a registration has the generation that can undo it, so it is awaited after a cancellation.
@@ -25,16 +25,17 @@ func (r *Registration) run(values context.Context, registered *outcome) {
 		if r.check != nil {
 			c.tasks.start(func() { r.check.run(r.active, r.renewNow) })
 		}
+		c.tasks.start(r.sendChanges)
 		r.keepAlive(lasting, due)
 		if !isClosed(r.active) {
 			c.log.Warn("coracle: a registration has ended", "of", r.label(), "error", r.Err())
 		}
 	}
-	if r.generation == 0 || !isClosed(r.active) {
+	if r.generation.Load() == 0 || !isClosed(r.active) {
 		r.removed.set(nil)
 		return
 	}
-	request := r.service.write("DELETE", "/instances/{id}", r.id).Param("generation", r.generation)
+	request := r.service.write("DELETE", "/instances/{id}", r.id).Param("generation", r.generation.Load())
 	if _, err = decoded[struct{}](c.transport.send(c.cleanup, request)); isAny(err, ErrInstanceNotFound, ErrInstanceReplaced) {
 		err = nil
 	} else if err != nil {
@@ -57,48 +58,57 @@ func (r *Registration) register(ctx context.Context) error {
 	request := r.service.write("PUT", "/instances/{id}", r.id).Param("ttl", r.ttl).JSON(body)
 	instance, err := decoded[api.Instance](r.service.client.transport.send(ctx, request))
 	if err == nil {
-		r.generation = instance.Generation
+		r.generation.Store(instance.Generation)
 	}
 	return err
 }
 
 func (r *Registration) keepAlive(lasting context.Context, due clock.Instant) {
 	c := r.service.client
-	var delays backoff
-	// isGone stays set until registering has succeeded. If its response is lost, renewing the old generation would look
-	// like a replacement by another process.
-	isGone := false
-
-	for clock.Sleep(r.active, due, r.renewNow) {
-		due = clock.Now().Add(r.ttl / 3)
-		var err error
-		if !isGone {
-			err = r.renew(delays.failures > 0)
-			if r.hasEnded(err) {
-				r.end(claimLost(r.label(), err))
-				return
-			}
-			isGone = isAny(err, ErrInstanceNotFound, ErrSessionExpired, ErrEpochChanged)
+	validUntil := due.Add(r.ttl * 2 / 3)
+	for isFailing := false; ; {
+		item := map[string]any{"service": r.service.name, "id": r.id, "generation": r.generation.Load()}
+		next := &renewal{kind: instanceRenewal, item: item, ttl: r.ttl, due: due, validUntil: validUntil}
+		if !c.renewer.renew(r.active, next, r.renewNow) {
+			return
 		}
 
-		if isGone {
-			err = r.register(lasting)
-			isGone = err != nil
-		}
-
+		due = next.nextDue()
+		renewed, err := decoded[api.InstanceRenewed](next.response, next.err)
 		switch {
-		case err == nil || r.active.Err() != nil:
-			delays = backoff{}
-		case c.transport.endsRegistration(err):
+		case err == nil:
+			validUntil = next.response.sent.Add(r.ttl)
+			r.applyRenewal(renewed)
+		case r.hasEnded(err) || c.transport.endsRegistration(err):
 			r.end(claimLost(r.label(), err))
-		default:
-			if delays.failures == 0 {
-				c.log.Warn("coracle: a registration cannot be renewed, and is retried", "of", r.label(), "error", err)
-			}
-			if delay := max(min(delays.next(), r.ttl/6), retryAfter(err)); !isRejection(err) {
-				due = clock.Now().Add(delay)
-			}
+		case isAny(err, ErrInstanceNotFound, ErrSessionExpired, ErrEpochChanged):
+			r.registerAgain(lasting)
+		case isAny(err, ErrInstanceReplaced):
+			due = clock.Now().Add(r.ttl / 3)
+		case !isFailing:
+			// The next renewal must not wait for the application's log handler.
+			go c.log.Warn("coracle: a registration cannot be renewed, and is retried", "of", r.label(), "error", err)
 		}
+		isFailing = err != nil
+	}
+}
+
+// registerAgain repeats the registration until it succeeds. If its response is lost, renewing the old generation would
+// look like a replacement by another process.
+func (r *Registration) registerAgain(lasting context.Context) {
+	c := r.service.client
+	for delays := (backoff{}); r.active.Err() == nil; {
+		err := r.register(lasting)
+		if err == nil {
+			return
+		}
+
+		if c.transport.endsRegistration(err) {
+			r.end(claimLost(r.label(), err))
+		} else if delays.failures == 0 {
+			go c.log.Warn("coracle: an instance cannot be registered again, and is retried", "of", r.label(), "error", err)
+		}
+		sleep(r.active, max(min(delays.after(err), r.ttl/6), retryAfter(err)))
 	}
 }
 
@@ -121,21 +131,55 @@ func (r *Registration) hasEnded(err error) bool {
 	}
 }
 
-func (r *Registration) renew(isRetry bool) error {
-	request := r.service.request("POST", "/instances/{id}/renew", r.id).Param("generation", r.generation)
-	r.mu.Lock()
-	sent := maps.Clone(r.changes)
-	r.mu.Unlock()
+// applyRenewal acts on the status that the server has, and has any changes sent.
+func (r *Registration) applyRenewal(renewed *api.InstanceRenewed) {
+	if renewed.Status == api.InstanceStatusDraining && !renewed.Leaves.IsZero() {
+		r.markDrain()
+	}
 
-	reported, hasStatus := sent["status"].(health)
 	// The check's status is sent only right after a renewal has returned another one. So it does not overwrite a
 	// maintenance that an operator has started since the previous renewal.
-	if r.check != nil && (hasStatus || r.needsCorrection) && !overridesCheck(reported.status) {
+	needsCorrection := false
+	if r.check != nil && !overridesCheck(renewed.Status) {
+		current, _ := r.check.state()
+		needsCorrection = current.status != renewed.Status
+	}
+	r.needsCorrection.Store(needsCorrection)
+	signal(r.sendNow)
+}
+
+// sendChanges sends the changes after each renewal. They have to be stored, which must not delay the next renewal.
+func (r *Registration) sendChanges() {
+	for {
+		select {
+		case <-r.active.Done():
+			return
+		case <-r.sendNow:
+		}
+
+		r.mu.Lock()
+		sent := maps.Clone(r.changes)
+		r.mu.Unlock()
+		// After an error, the changes are sent again after the next renewal, which also reports a lasting problem.
+		if r.send(sent) == nil {
+			r.mu.Lock()
+			maps.DeleteFunc(r.changes, func(name string, value any) bool { return sent[name] == value })
+			r.mu.Unlock()
+		}
+	}
+}
+
+func (r *Registration) send(changes map[string]any) error {
+	reported, hasStatus := changes["status"].(health)
+	if needsCorrection := r.needsCorrection.Swap(false); r.check != nil && (hasStatus || needsCorrection) && !overridesCheck(reported.status) {
 		reported, _ = r.check.state()
 	}
-	r.needsCorrection = false
+	if len(changes) == 0 && reported.status == "" {
+		return nil
+	}
 
-	for name, value := range sent {
+	request := r.service.request("POST", "/instances/{id}/renew", r.id).Param("generation", r.generation.Load())
+	for name, value := range changes {
 		if name != "status" {
 			request.Param(name, value)
 		}
@@ -147,23 +191,9 @@ func (r *Registration) renew(isRetry bool) error {
 		request.Param("note", reported.note)
 	}
 
-	renewed, err := decoded[api.InstanceRenewed](r.service.client.transport.renew(r.active, request, r.ttl, time.Now().Add(r.ttl), isRetry))
-	if err != nil {
-		return err
-	}
-
-	r.mu.Lock()
-	maps.DeleteFunc(r.changes, func(name string, value any) bool { return sent[name] == value })
-	r.mu.Unlock()
-	if renewed.Status == api.InstanceStatusDraining && !renewed.Leaves.IsZero() {
-		r.markDrain()
-	}
-
-	if r.check != nil && !overridesCheck(renewed.Status) {
-		if current, _ := r.check.state(); current.status != renewed.Status && current.status != reported.status {
-			r.needsCorrection = true
-			signal(r.renewNow)
-		}
-	}
-	return nil
+	// A longer call could deliver a status that the next renewal would have shown to be outdated.
+	transport := r.service.client.transport
+	plan := &callPlan{deadline: time.Now().Add(max(r.ttl/3, attemptTimeout))}
+	_, err := decoded[struct{}](transport.sendPlanned(r.active, request, plan))
+	return err
 }

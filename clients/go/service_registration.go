@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"coracle.invalid/client/api"
@@ -45,20 +46,20 @@ type Registration struct {
 	active    context.Context
 	end       context.CancelCauseFunc
 	renewNow  chan struct{}
+	sendNow   chan struct{}
 	draining  chan struct{}
 	markDrain func()
 	removed   *outcome
-	// generation is that of the latest registration, or 0. Only the keep-alive goroutine uses it.
-	generation int64
+	// generation is that of the latest registration, or 0.
+	generation atomic.Int64
 	// check is nil without a health check.
 	check *checker
-	// needsCorrection means that the last renewal returned a status that the check's status should replace. Only the
-	// keep-alive goroutine uses it.
-	needsCorrection bool
+	// needsCorrection means that the last renewal returned a status that the check's status should replace.
+	needsCorrection atomic.Bool
 
 	mu   sync.Mutex
 	body api.Registration
-	// changes are the parameters that no renewal has delivered yet. The value of "status" is a health.
+	// changes are the parameters that have not been delivered yet. The value of "status" is a health.
 	changes map[string]any
 }
 
@@ -67,7 +68,8 @@ type Registration struct {
 func (s *Service) Register(ctx context.Context, instance Instance, options ...Option) (*Registration, error) {
 	r := &Registration{
 		service: s.object, id: cmp.Or(instance.ID, strings.ToLower(rand.Text())),
-		renewNow: make(chan struct{}, 1), draining: make(chan struct{}), removed: newOutcome(), changes: map[string]any{},
+		renewNow: make(chan struct{}, 1), sendNow: make(chan struct{}, 1),
+		draining: make(chan struct{}), removed: newOutcome(), changes: map[string]any{},
 		body: api.Registration{
 			Address: instance.Address, Ports: maps.Clone(instance.Ports), Scheme: instance.Scheme, Zone: instance.Zone,
 			Version: instance.Version, Tags: slices.Clone(instance.Tags), Meta: maps.Clone(instance.Meta),
@@ -137,7 +139,7 @@ func (r *Registration) SetStatus(status api.InstanceStatus) error {
 
 // SetStatusWithNote is like SetStatus, with a reason that is shortened to 256 bytes and stored if the status changes.
 func (r *Registration) SetStatusWithNote(status api.InstanceStatus, note string) error {
-	// The server would reject every renewal with an unknown status.
+	// The server would reject all changes together with an unknown status.
 	known := []api.InstanceStatus{
 		api.InstanceStatusStarting, api.InstanceStatusPassing, api.InstanceStatusWarning,
 		api.InstanceStatusCritical, api.InstanceStatusDraining, api.InstanceStatusMaintenance,
@@ -158,7 +160,7 @@ func (r *Registration) SetWeight(weight int) {
 	signal(r.renewNow)
 }
 
-// SetLoad reports the instance's load, clamped to 0 to 1. It is sent with the next renewal. NaN is ignored.
+// SetLoad reports the instance's load, clamped to 0 to 1. It is sent after the next renewal. NaN is ignored.
 func (r *Registration) SetLoad(load float64) {
 	if !math.IsNaN(load) {
 		r.change("load", math.Round(min(max(load, 0), 1)*1000)/1000, func() {})

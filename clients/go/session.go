@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"coracle.invalid/client/api"
@@ -30,6 +31,12 @@ type Session struct {
 	client *Client
 	id     string
 	ttl    time.Duration
+	// isPrivate means that the server ends the session once nothing is attached to it.
+	isPrivate bool
+	// isPassedOn is set once the caller has passed the session to a call.
+	isPassedOn atomic.Bool
+	// endsWithRelease is set once the only claim of a private session is being released, so that closing takes no request.
+	endsWithRelease atomic.Bool
 	// alive is done when the session is lost or closed, with the error as its cause.
 	alive    context.Context
 	end      context.CancelCauseFunc
@@ -66,7 +73,7 @@ func (c *Client) Session(ctx context.Context, ttl time.Duration, options ...Opti
 func (c *Client) openSession(
 	ctx context.Context, ttl *time.Duration, options []Option, onLoss func(api.Lost),
 ) (*Session, error) {
-	s := &Session{client: c, ttl: defaultTTL, onLoss: onLoss, renewNow: make(chan struct{}, 1)}
+	s := &Session{client: c, ttl: defaultTTL, onLoss: onLoss}
 	if ttl != nil {
 		s.ttl = *ttl
 	}
@@ -83,20 +90,26 @@ func (c *Client) openSession(
 		return nil, err
 	}
 
-	s.id, s.revision, s.claims = created.ID, created.Revision, map[*Claim]struct{}{}
-	s.alive, s.end = context.WithCancelCause(c.open)
-	s.closeOnce = sync.OnceValue(s.startClosing)
-
-	s.mu.Lock()
-	s.extend(response.sent.Add(time.Duration(created.ValidFor)))
-	due := s.validUntil.Add(-s.ttl * 2 / 3)
-	s.mu.Unlock()
-
-	c.tasks.start(func() { s.keepAlive(due) })
+	s.id = created.ID
+	s.revision = created.Revision
+	s.start(response.sent.Add(time.Duration(created.ValidFor)))
 	if err := s.Check(); err != nil {
 		return nil, err
 	}
 	return s, nil
+}
+
+// start keeps a session alive that the server has opened.
+func (s *Session) start(validUntil clock.Instant) {
+	s.claims = map[*Claim]struct{}{}
+	s.renewNow = make(chan struct{}, 1)
+	s.alive, s.end = context.WithCancelCause(s.client.open)
+	s.closeOnce = sync.OnceValue(s.startClosing)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.extend(validUntil)
+	s.client.tasks.start(func() { s.keepAlive(validUntil.Add(-s.ttl * 2 / 3)) })
 }
 
 // ID returns the session's ID.
@@ -179,11 +192,18 @@ func (s *Session) startClosing() *outcome {
 }
 
 func (s *Session) delete() error {
-	_, err := decoded[struct{}](s.client.transport.send(s.client.cleanup, wire.Keyed("DELETE", "/v1/sessions/{id}", s.id)))
+	if s.endsWithRelease.Load() {
+		return nil
+	}
+	return s.client.deleteSession(s.id)
+}
+
+func (c *Client) deleteSession(id string) error {
+	_, err := decoded[struct{}](c.transport.send(c.cleanup, wire.Keyed("DELETE", "/v1/sessions/{id}", id)))
 	if isSessionGone(err) {
 		return nil
 	} else if err != nil {
-		s.client.log.Warn("coracle: a session was not closed, and expires with its TTL", "session", s.id, "error", err)
+		c.log.Warn("coracle: a session was not closed, and expires with its TTL", "session", id, "error", err)
 	}
 	return err
 }

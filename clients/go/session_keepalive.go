@@ -8,7 +8,6 @@ import (
 
 	"coracle.invalid/client/api"
 	"coracle.invalid/client/internal/clock"
-	"coracle.invalid/client/internal/wire"
 )
 
 // keepAlive renews the session at due and then every third of its TTL, until it ends.
@@ -16,23 +15,13 @@ func (s *Session) keepAlive(due clock.Instant) {
 	// Another cluster does not know the session, so a renewal there ends it.
 	defer s.client.transport.routes.affinity.onSwitch(func() { signal(s.renewNow) })()
 
-	var delays backoff
-	for clock.Sleep(s.alive, due, s.renewNow) && s.Check() == nil {
-		sent, err := s.renew(delays.failures > 0)
-		switch {
-		case err == nil:
-			due, delays = sent.Add(s.ttl/3), backoff{}
-		case isSessionGone(err):
-			s.lose("it expired or another client closed it", err)
-		case isRejection(err) && !s.client.transport.hasReplaceableCredentials():
-			// Nothing can renew the session now, but it is valid until its timer ends it.
-			s.client.log.Warn("coracle: a session is no longer renewed", "session", s.id, "error", err)
-			<-s.alive.Done()
-		case isRejection(err):
-			due = clock.Now().Add(s.ttl / 6)
-		default:
-			due = clock.Now().Add(max(min(delays.next(), s.ttl/12), retryAfter(err)))
+	for s.Check() == nil {
+		next := s.nextRenewal(due)
+		if !s.client.renewer.renew(s.alive, next, s.renewNow) {
+			break
 		}
+		s.applyRenewal(next.response, next.err)
+		due = next.nextDue()
 	}
 
 	s.mu.Lock()
@@ -47,27 +36,36 @@ func (s *Session) keepAlive(due clock.Instant) {
 	}
 }
 
-// renew makes one renewal, and returns when it was sent.
-func (s *Session) renew(isRetry bool) (clock.Instant, error) {
-	request := wire.New("POST", "/v1/sessions/{id}/renew", s.id).Param("after", s.seenRevision())
-	response, err := s.client.transport.renew(s.alive, request, s.ttl, time.Now().Add(s.ValidFor()), isRetry)
+func (s *Session) nextRenewal(due clock.Instant) *renewal {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	item := map[string]any{"id": s.id, "after": s.revision}
+	return &renewal{kind: sessionRenewal, item: item, ttl: s.ttl, due: due, validUntil: s.validUntil}
+}
+
+// applyRenewal records the result of a renewal. No error ends the session before its validity does, unless it is gone.
+func (s *Session) applyRenewal(response *response, err error) {
 	renewed, err := decoded[api.SessionRenewed](response, err)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A loss may already have been reported, so a late response must not undo it.
-	if lost := s.checkLocked(); lost != nil {
-		return 0, lost
+	if s.checkLocked() != nil {
+		return
+	}
+	if isSessionGone(err) {
+		s.lose(s.goneReason(), err)
 	}
 	if s.renewalError = err; err != nil {
-		return 0, err
+		return
 	}
 
 	s.extend(response.sent.Add(time.Duration(renewed.ValidFor)))
 	s.revision = max(s.revision, renewed.Revision)
 	// A node that is behind an earlier response has outdated holds.
-	if at := response.revision(); at >= s.heldAt {
-		s.held, s.heldAt = s.held[:0], at
+	if renewed.Revision >= s.heldAt {
+		s.held = s.held[:0]
+		s.heldAt = renewed.Revision
 		for _, item := range renewed.Holds {
 			s.held = append(s.held, hold{item.Family, item.Name, item.Token})
 		}
@@ -84,7 +82,13 @@ func (s *Session) renew(isRetry bool) (clock.Instant, error) {
 		}
 	}
 	s.checkHolds()
-	return response.sent, nil
+}
+
+func (s *Session) goneReason() string {
+	if s.isPrivate {
+		return "its claim was broken, it expired, or another client closed it"
+	}
+	return "it expired or another client closed it"
 }
 
 // checkHolds ends the claims that the session lacked at or after their grant. The caller holds mu.
@@ -121,12 +125,6 @@ func (s *Session) untrack(claim *Claim) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.claims, claim)
-}
-
-func (s *Session) seenRevision() int64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.revision
 }
 
 // listenForLoss makes losses known within about a second instead of at the next renewal, until ctx is done.

@@ -16,8 +16,6 @@ const (
 	lossDelay = 500 * time.Millisecond
 	// lossInterval paces the frames of the channel, and the renewals that it brings forward.
 	lossInterval = 250 * time.Millisecond
-	// maxDoubtfulRenewals limits, per interval, the renewals of sessions that only may have changed.
-	maxDoubtfulRenewals = 5
 	// maxChannelSessions is the most sessions that the server accepts for one stream.
 	maxChannelSessions = 200
 )
@@ -68,8 +66,9 @@ type listenedSession struct {
 	session *Session
 	since   time.Time
 	// after is the revision up to which its changes are of no interest.
-	after                  int64
-	hasChanged, isDoubtful bool
+	after int64
+	// mayHaveChanged is set if the stream has reported a change, or may have missed one.
+	mayHaveChanged bool
 	// isCovered is whether the current stream was opened for it.
 	isCovered bool
 }
@@ -141,7 +140,7 @@ func (l *lossChannel) cover() (scope []string) {
 	defer l.mu.Unlock()
 	for id, s := range l.sessions {
 		if time.Since(s.since) >= lossDelay {
-			s.isDoubtful = s.isDoubtful || !s.isCovered && l.position != nil && *l.position > s.after
+			s.mayHaveChanged = s.mayHaveChanged || !s.isCovered && l.position != nil && *l.position > s.after
 			s.isCovered = true
 			scope = append(scope, id)
 		}
@@ -157,16 +156,9 @@ func (l *lossChannel) cover() (scope []string) {
 func (l *lossChannel) renewChanged() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	doubtful := 0
 	for _, s := range l.sessions {
-		if !s.isCovered {
-			continue
-		}
-		if s.isDoubtful && !s.hasChanged {
-			doubtful++
-		}
-		if s.hasChanged || s.isDoubtful && doubtful <= maxDoubtfulRenewals {
-			s.hasChanged, s.isDoubtful = false, false
+		if s.isCovered && s.mayHaveChanged {
+			s.mayHaveChanged = false
 			signal(s.session.renewNow)
 		}
 	}
@@ -261,12 +253,12 @@ func (r *lossReader) mark(revision int64, changed api.ChangedNames) {
 	// A stream says nothing about the time before it started.
 	if changed.Many || r.position == nil {
 		for _, s := range r.sessions {
-			s.isDoubtful = s.isDoubtful || s.after < revision
+			s.mayHaveChanged = s.mayHaveChanged || s.after < revision
 		}
 	}
 	for _, id := range changed.Names {
 		if s := r.sessions[id]; s != nil && s.after < revision {
-			s.hasChanged = true
+			s.mayHaveChanged = true
 		}
 	}
 	r.position = &revision

@@ -43,6 +43,7 @@ type settings struct {
 	linger      time.Duration
 	standsBy    bool
 	onGap       func(api.Gap)
+	ownKey      *string
 }
 
 // parseOptions checks options against the space-separated names in accepted. It records mistakes in request.
@@ -63,8 +64,16 @@ func parseOptions(request *wire.Request, options []Option, accepted string) *set
 		}
 	}
 
+	if s.ownKey != nil {
+		if request.OwnKey = *s.ownKey; request.OwnKey == "" || !wire.IsPrintable(request.OwnKey) {
+			request.Fail("the idempotency key cannot be %q: use printable ASCII", request.OwnKey)
+		}
+	}
 	if s.session != nil && s.session.client == nil {
 		request.Fail("InSession needs a session from Client.Session")
+	}
+	if s.session != nil {
+		s.session.isPassedOn.Store(true)
 	}
 	if s.session != nil && s.ttl != nil {
 		request.Fail("TTL cannot be combined with InSession, because the session has its own TTL")

@@ -58,7 +58,7 @@ func (w *watchdog) start(limit time.Duration) {
 			}
 		})
 		// A short heartbeat must not end every connection before the cause is found.
-		limit = max(limit, bufferedPause+probeInterval)
+		limit = max(limit, bufferedPause+minProbeInterval)
 	}
 	w.dead.Reset(limit)
 }

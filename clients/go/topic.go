@@ -16,19 +16,19 @@ type Topic struct{ object }
 // Topic returns a handle to a topic or pattern.
 func (c *Client) Topic(name string) *Topic { return &Topic{object{c, "topics", name}} }
 
-// Publish publishes a message. It takes [Header], [MessageKey], [TTL] and [ExpectLastSeq].
+// Publish publishes a message. It takes [Header], [MessageKey], [TTL], [ExpectLastSeq] and [IdempotencyKey].
 func (t *Topic) Publish(ctx context.Context, value Value, options ...Option) (*api.Published, error) {
 	request := t.write("POST", "/messages")
-	s := parseOptions(request, options, "Header MessageKey TTL ExpectLastSeq Fence")
+	s := parseOptions(request, options, "Header MessageKey TTL ExpectLastSeq IdempotencyKey Fence")
 	if isBatch := setMessage(request, value, s); isBatch {
 		return fetch[api.Published](ctx, t.client, request)
 	}
 	return decoded[api.Published](t.sendMessage(ctx, request))
 }
 
-// PublishAll publishes several messages atomically and in order. It takes [ExpectLastSeq].
+// PublishAll publishes several messages atomically and in order. It takes [ExpectLastSeq] and [IdempotencyKey].
 func (t *Topic) PublishAll(ctx context.Context, messages []Message, options ...Option) (*api.Published, error) {
-	request := withOptions(t.write("POST", "/messages"), options, "ExpectLastSeq Fence")
+	request := withOptions(t.write("POST", "/messages"), options, "ExpectLastSeq IdempotencyKey Fence")
 	return fetch[api.Published](ctx, t.client, setBatch(request, messages, "Header MessageKey TTL"))
 }
 

@@ -1,6 +1,7 @@
 package coracle
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -29,12 +30,8 @@ type transport struct {
 	// keysExpiredUntil is the Unix time in milliseconds up to which the cluster rejects idempotency keys. It matters if
 	// this machine's clock is behind.
 	keysExpiredUntil atomic.Int64
-	// hedges has one element per renewal that is trying further nodes.
-	hedges chan struct{}
-	// usualRenewals has one element per renewal in flight, apart from those that could not wait.
-	usualRenewals chan struct{}
-	// peakSlots is indexed by the logarithm of the TTL, so that a short one never waits for renewals that hang for longer.
-	peakSlots [64]peakSlots
+	// lastResponse is how long the last successful renewal or probe took, in nanoseconds.
+	lastResponse atomic.Int64
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
@@ -43,8 +40,6 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 	return &transport{
 		rotation:      rotation{isFromFile: isFromFile},
 		routes:        newRoutes(endpoints, newTLSSettings(config), config.Logger),
-		hedges:        make(chan struct{}, maxHedges),
-		usualRenewals: make(chan struct{}, usualRenewals),
 		credentials:   newCredentials(config),
 		timeout:       config.Timeout,
 		log:           config.Logger,
@@ -54,7 +49,7 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 
 // callPlan is what all attempts of one call share.
 type callPlan struct {
-	// key is the idempotency key, if any. It is replaced if the server rejects it as expired.
+	// key is the idempotency key, if any. A generated one is replaced if the server rejects it as expired.
 	key      string
 	deadline time.Time
 	// retriesOnlyUnknown ends the call after a failed attempt, unless it may have been applied.
@@ -67,7 +62,7 @@ type callPlan struct {
 func (t *transport) planCall(request *wire.Request, started time.Time) *callPlan {
 	plan := &callPlan{deadline: started.Add(t.timeout).Add(request.Wait)}
 	if request.IsKeyed {
-		plan.key = t.newKey()
+		plan.key = cmp.Or(request.OwnKey, t.newKey())
 	}
 	return plan
 }
@@ -106,7 +101,7 @@ func (t *transport) sendPlanned(ctx context.Context, request *wire.Request, plan
 		if failed.needsOwnRequest {
 			plan.sharedAttempt = nil
 		}
-		if attempt == 1 && plan.key != "" && t.learnKeyExpiry(failed.err) {
+		if attempt == 1 && plan.key != "" && request.OwnKey == "" && t.learnKeyExpiry(failed.err) {
 			// No other attempt has used the old key, so a new one cannot cause a duplicate.
 			plan.key = t.newKey()
 			continue

@@ -112,6 +112,9 @@ func accept(r *response) (*response, *failure) {
 	if r.isEmpty() || r.header.Get(clusterHeader) != "" {
 		return r, nil
 	}
+	if r.request.IsRawRead && r.header.Get(versionHeader) != "" {
+		return r, nil
+	}
 	if err, isForeign := r.decode(new(json.RawMessage)).(*ProtocolError); isForeign {
 		return nil, &failure{err: err, leavesNode: true}
 	}

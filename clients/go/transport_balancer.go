@@ -91,9 +91,10 @@ func (t *transport) noteReport(header http.Header) {
 func (t *transport) noteSilence(since time.Time) {
 	if abandon := t.routes.balancer.restart(since); abandon != nil {
 		route := t.routes.active.Load()
-		t.log.Warn("coracle: a node is silent, so all requests move to new connections", "url", route.base)
 		t.routes.proven.clear()
 		t.routes.failOver(route)
 		abandon(errNodeSilent)
+		// This may be a renewal, which must not wait for the application's log handler.
+		go t.log.Warn("coracle: a node is silent, so all requests move to new connections", "url", route.base)
 	}
 }

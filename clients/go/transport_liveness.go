@@ -12,9 +12,10 @@ import (
 )
 
 const (
-	// probeInterval is how long a node with pending requests may be quiet before it is probed, and how long that probe
-	// may take before the other nodes are probed too.
-	probeInterval = time.Second
+	// minProbeInterval is the probe interval while the cluster responds quickly.
+	minProbeInterval = time.Second
+	// searchTimeout is how long the other nodes have to respond to their probes.
+	searchTimeout = 5 * time.Second
 	// verdictDelay lets responses that arrive together count together, as after a pause of this process.
 	verdictDelay = 200 * time.Millisecond
 	// Slow responses vary widely, so a single URL gets this multiple of the time that the other probe took.
@@ -61,13 +62,19 @@ func (l *liveness) wasHeardSince(start time.Time) bool {
 	return l.heard.After(start)
 }
 
+// probeInterval returns how long a node with pending requests may be quiet before it is probed, and how long that probe
+// may take before the other nodes are probed too. Probing sooner than a slow cluster responds would only add to its load.
+func (t *transport) probeInterval() time.Duration {
+	return max(minProbeInterval, 2*time.Duration(t.lastResponse.Load()))
+}
+
 // untilProbe returns how long the node may stay quiet. If nothing is pending, the monitor must end.
-func (l *liveness) untilProbe() (left time.Duration, isPending bool) {
+func (l *liveness) untilProbe(interval time.Duration) (left time.Duration, isPending bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.isMonitored = l.pending > 0
 	quiet := min(time.Since(l.heard), time.Since(l.busySince))
-	return probeInterval - quiet, l.isMonitored
+	return interval - quiet, l.isMonitored
 }
 
 // whileResponsive counts a request as pending until finish is called. Its context ends if the node is judged silent.
@@ -94,11 +101,12 @@ func (t *transport) whileResponsive(ctx context.Context, route *route) (_ contex
 // monitor probes a quiet node while requests are pending. If it is silent, they all move to a node that responds.
 func (t *transport) monitor(route *route) {
 	for round := 0; t.routes.open.Err() == nil; {
-		left, isPending := route.liveness.untilProbe()
+		left, isPending := route.liveness.untilProbe(t.probeInterval())
 		if !isPending {
 			return
 		} else if left > 0 {
-			sleep(t.routes.open, left)
+			// The interval can shrink meanwhile.
+			sleep(t.routes.open, min(left, minProbeInterval))
 		} else if t.routes.balancer.needsProof() {
 			t.probeProven(route, round)
 			round++
@@ -111,7 +119,7 @@ func (t *transport) monitor(route *route) {
 // probeProven probes a proven connection, or else a new one. That needs no verdict, because a response reports a further
 // silent member.
 func (t *transport) probeProven(quiet *route, round int) {
-	ctx, cancel := context.WithTimeout(t.routes.open, probeInterval)
+	ctx, cancel := context.WithTimeout(t.routes.open, t.probeInterval())
 	defer cancel()
 	if idle := t.routes.proven.take(); idle != nil && t.prove(ctx, idle) {
 		quiet.liveness.noteHeard()
@@ -132,8 +140,8 @@ func (t *transport) leaveIfSilent(route *route) bool {
 		t.routes.discard(next)
 		t.noteSilence(started)
 	} else {
-		t.log.Warn("coracle: a node is silent, so its requests move", "from", route.base, "to", next.base)
 		t.routes.leaveSilent(route, next)
+		t.log.Warn("coracle: a node is silent, so its requests move", "from", route.base, "to", next.base)
 	}
 	return true
 }
@@ -142,7 +150,8 @@ func (t *transport) leaveIfSilent(route *route) bool {
 // move: if every node is slow, or this process is, repeating the requests elsewhere would only add load.
 func (t *transport) judge(suspect *route) (next *route) {
 	started := time.Now()
-	ctx, cancel := context.WithTimeout(t.routes.open, attemptTimeout)
+	patience := t.probeInterval()
+	ctx, cancel := context.WithTimeout(t.routes.open, patience+searchTimeout)
 	var probes sync.WaitGroup
 	var others []*route
 	defer func() {
@@ -157,11 +166,12 @@ func (t *transport) judge(suspect *route) (next *route) {
 
 	probes.Go(func() {
 		if t.probe(ctx, suspect) != nil {
+			t.lastResponse.Store(int64(time.Since(started)))
 			suspect.liveness.noteHeard()
 			cancel()
 		}
 	})
-	if !sleep(ctx, probeInterval) || suspect.liveness.wasHeardSince(started) {
+	if !sleep(ctx, patience) || suspect.liveness.wasHeardSince(started) {
 		return nil
 	}
 

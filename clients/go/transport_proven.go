@@ -8,12 +8,8 @@ import (
 	"time"
 )
 
-const (
-	// proofLifetime is below idleTimeout, because a pool would replace a closed connection with an unproven one.
-	proofLifetime = 8 * time.Second
-	// maxProbes proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node.
-	maxProbes = 512
-)
+// proofLifetime is below idleTimeout, because a pool would replace a closed connection with an unproven one.
+const proofLifetime = 8 * time.Second
 
 // connection is a pool that one request uses at a time, so that it has a single connection.
 type connection struct {
@@ -25,8 +21,6 @@ type connection struct {
 // provenConnections has the connections that have responded since the silence began. They outlast a failover.
 type provenConnections struct {
 	idle chan *connection
-	// probes counts those in flight on new connections.
-	probes atomic.Int64
 	// proofs changes with each proof. isFutile means that there has been none since a failed probe began.
 	proofs   atomic.Int64
 	isFutile atomic.Bool
@@ -112,13 +106,8 @@ func (t *transport) probeUntil(ctx context.Context, giveUp func(), isLong bool) 
 	}
 }
 
-// probeNew probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it.
+// probeNew probes a new connection. The probe outlasts the attempt that needed it.
 func (t *transport) probeNew(skipped int) {
-	defer t.routes.proven.probes.Add(-1)
-	if t.routes.proven.probes.Add(1) > maxProbes {
-		return
-	}
-
 	ctx, cancel := context.WithTimeout(t.routes.open, attemptTimeout)
 	defer cancel()
 	proofs := t.routes.proven.proofs.Load()

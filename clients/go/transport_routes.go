@@ -30,7 +30,7 @@ type route struct {
 	abandoned   abandonedRequests
 	liveness    liveness
 	routes      *routes
-	// isTrial is set while the route belongs to one renewal. It is not probed, or each renewal would probe every node.
+	// isTrial is set while the route belongs to one renewal. It is not probed, because the current route is.
 	isTrial atomic.Bool
 	// address is the position of the route's address among those of its host name. Each visit of a URL takes the next.
 	address atomic.Int64

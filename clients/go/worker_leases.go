@@ -46,6 +46,7 @@ func (l *lease) lose(cause error) {
 
 // leases renews all open deliveries of a worker together, and ends those that expire with one timer.
 type leases struct {
+	hedger       hedger
 	client       *Client
 	label        string
 	request      *wire.Request
@@ -68,6 +69,7 @@ func startLeases(c *Client, label string, renewal *wire.Request, visibility time
 		visibility: visibility, open: map[*lease]struct{}{},
 	}
 	var ctx context.Context
+	l.hedger.transport = c.transport
 	ctx, l.stopRenewing = context.WithCancel(c.cleanup)
 	c.tasks.start(func() { l.keepAlive(ctx) })
 	return l
@@ -98,21 +100,15 @@ func (l *leases) keepAlive(ctx context.Context) {
 		}
 
 		if delays.failures == 0 {
-			l.client.log.Warn("coracle: "+l.label+" cannot be renewed, and is retried", "error", failed)
+			// The next renewal must not wait for the application's log handler.
+			go l.client.log.Warn("coracle: "+l.label+" cannot be renewed, and is retried", "error", failed)
 		}
-		due = clock.Now().Add(max(min(delays.after(failed), l.visibility/12), retryAfter(failed)))
+		due = clock.Now().Add(min(delays.after(failed), l.visibility/12))
 	}
 }
 
-// renew makes one renewal, which is as urgent as the batch's earliest expiry.
 func (l *leases) renew(ctx context.Context, batch []*lease) error {
-	left := l.visibility
-	l.mu.Lock()
-	for _, lease := range batch {
-		left = min(left, lease.validUntil.Remaining())
-	}
-	l.mu.Unlock()
-	response, err := l.client.transport.renewBatch(ctx, l.renewal(batch), l.visibility, left)
+	response, err := l.hedger.send(ctx, l.renewal(batch), l.visibility)
 	return l.apply(batch, response, err)
 }
 

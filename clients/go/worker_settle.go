@@ -13,9 +13,6 @@ import (
 // maxShutdownHold is how long a request in flight delays the next batch of a stopping worker, whose time is limited.
 const maxShutdownHold = 100 * time.Millisecond
 
-// settleTimeout is how long a stopping worker retries an ack or nack. It outlasts an attempt that gets no response.
-const settleTimeout = attemptTimeout + 2*time.Second
-
 // settlements are the acks, or the uncounted nacks, that wait for a request in flight until they fill another. Acks can
 // also wait for the next receive.
 type settlements struct {
@@ -154,7 +151,7 @@ func (w *worker[M]) settleInTurn(request *wire.Request, batch []*lease) {
 
 // settle sends an ack or nack, and repeats it for each delivery for as long as that lasts. It modifies open.
 func (w *worker[M]) settle(request *wire.Request, open ...*lease) {
-	ctx, cancel := outlasting(w.client.cleanup, w.receiving, settleTimeout)
+	ctx, cancel := outlasting(hurriedBy(w.client.cleanup, w.receiving), w.receiving, closeTimeout)
 	defer cancel()
 
 	for delays := (backoff{}); len(open) > 0; {

@@ -175,6 +175,7 @@ func (d *driver) options(c *command) (options []coracle.Option) {
 	add(c.IfMatch != nil, func() coracle.Option { return coracle.IfRevision(*c.IfMatch) })
 	add(c.Fence != nil, func() coracle.Option { return handle[*coracle.Claim](d, *c.Fence).Fence() })
 	add(c.Priority != nil, func() coracle.Option { return coracle.Priority(*c.Priority) })
+	add(c.IdempotencyKey != nil, func() coracle.Option { return coracle.IdempotencyKey(*c.IdempotencyKey) })
 	add(c.Session != nil, func() coracle.Option { return coracle.InSession(handle[*coracle.Session](d, *c.Session)) })
 
 	for name, value := range c.Headers {

@@ -25,12 +25,13 @@ type command struct {
 	Op, Key, Prefix, Name, Kind, Queue, Topic, Subscription string
 	Service, Instance, Status, Note, Result, Traceparent    string
 
-	Value       []byte
-	ContentType string `json:"content_type"`
-	Headers     map[string]string
-	Error       *string
-	After       *int64
-	IfMatch     *int64 `json:"if_match"`
+	Value          []byte
+	ContentType    string `json:"content_type"`
+	Headers        map[string]string
+	Error          *string
+	After          *int64
+	IfMatch        *int64  `json:"if_match"`
+	IdempotencyKey *string `json:"idempotency_key"`
 
 	TTL        *int64 `json:"ttl_ms"`
 	Wait       *int64 `json:"wait_ms"`

@@ -29,6 +29,10 @@ type Request struct {
 	IsStream bool
 	// IsKeyed gives all attempts of the call one Idempotency-Key.
 	IsKeyed bool
+	// OwnKey is the caller's Idempotency-Key. If it is empty, one is generated.
+	OwnKey string
+	// IsRawRead means that the response's body is a stored value, and its headers have the key's metadata.
+	IsRawRead bool
 	// IsAnonymous omits the credentials.
 	IsAnonymous bool
 	Err         error
