@@ -9,18 +9,21 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
+// briefWithdrawal is how long a call that was canceled, or has lost the cluster, waits for its withdrawal.
+const briefWithdrawal = time.Second / 4
+
 // abandon withdraws a claim that will not be handed out, and returns err.
 func (b *bid) abandon(ctx context.Context, err error) error {
-	awaitWithdrawal(b.withdraw(), ctx.Err() != nil || b.session.alive.Err() != nil)
+	patience := attemptTimeout
+	if ctx.Err() != nil || b.session.alive.Err() != nil {
+		patience = briefWithdrawal
+	}
+	awaitWithdrawal(b.withdraw(), patience)
 	return err
 }
 
-// awaitWithdrawal waits briefly, so that a claim has normally ended when its caller continues or exits.
-func awaitWithdrawal(withdrawn *outcome, isInterrupted bool) {
-	patience := attemptTimeout
-	if isInterrupted {
-		patience = time.Second / 4
-	}
+// awaitWithdrawal waits for a while, so that a claim has normally ended when its caller continues or exits.
+func awaitWithdrawal(withdrawn *outcome, patience time.Duration) {
 	select {
 	case <-withdrawn.done:
 	case <-time.After(patience):

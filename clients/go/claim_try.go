@@ -27,7 +27,7 @@ func (b *bid) try(ctx context.Context, request *wire.Request, s *settings) (*res
 	response, err := c.transport.sendPlanned(trying, request, plan)
 	granted, err := decoded[claimResponse](response, err)
 	if failed, ok := errors.AsType[Error](err); ok && failed.Effect() == EffectUnknown {
-		awaitWithdrawal(b.undoTry(request, plan.key, ttl), trying.Err() != nil)
+		awaitWithdrawal(b.undoTry(request, plan.key, ttl), briefWithdrawal)
 	}
 	if err != nil {
 		return nil, nil, err
