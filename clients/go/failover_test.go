@@ -18,7 +18,7 @@ func TestARetryWaitsOnlyForTheTimeThatIsLeft(t *testing.T) {
 	var attempts atomic.Int64
 	waits := make(chan time.Duration, 100)
 	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-		if !strings.HasSuffix(r.URL.Path, "/acquire") {
+		if !r.URL.Query().Has("wait") {
 			forward.ServeHTTP(w, r)
 			return
 		}

@@ -2,7 +2,6 @@ package coracle_test
 
 import (
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -19,7 +18,7 @@ func TestAMemberIgnoresARemovalBeforeItsJoin(t *testing.T) {
 			params := &api.GroupsMembersPutParams{Session: r.URL.Query().Get("session")}
 			must(admin.API().GroupsMembersPut(ctx, "undone", "m", coracle.Text(""), params))
 			must(admin.API().GroupsMembersDelete(ctx, "undone", "m", nil))
-		} else if strings.HasSuffix(r.URL.Path, "/renew") {
+		} else if r.URL.Path == "/v1/renewals" {
 			renewals.Add(1)
 		}
 		forward.ServeHTTP(w, r)

@@ -3,6 +3,7 @@ package coracle_test
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"testing"
 	"time"
 
@@ -139,4 +140,22 @@ func TestDeadlineAppliesIfThereIsNoneToKeep(t *testing.T) {
 	must(client.KV().Put(ctx, "fallback", value, coracle.KeepExpiry(), coracle.ExpiresAt(date)))
 	must(client.Txn().Put("fallback", value, coracle.KeepExpiry(), coracle.ExpiresIn(time.Hour)).Commit(ctx))
 	equal(t, must(client.KV().Get(ctx, "fallback")).ExpiresAt.Unix(), date.Unix())
+}
+
+func TestGetReturnsTheSameEntryAsAList(t *testing.T) {
+	ctx, client := connect(t)
+	kv := client.KV()
+	session := must(client.Session(ctx, 0))
+	must(kv.Put(ctx, "raw/empty", coracle.Value{}))
+	must(kv.Put(ctx, "raw/page", coracle.Value{Bytes: []byte("<html>"), ContentType: "text/html"}, coracle.InSession(session)))
+	must(kv.Put(ctx, "raw/json", coracle.Value{Bytes: []byte("{ }"), ContentType: "application/json"}))
+	must(kv.Put(ctx, "raw/\xff", coracle.Text("first")))
+	must(kv.Put(ctx, "raw/\xff", coracle.Value{Bytes: []byte{0xff}}, coracle.ExpiresIn(time.Hour)))
+
+	for listed, err := range kv.List(ctx, coracle.Prefix("raw/")) {
+		expect(t, err)
+		if got := must(kv.Get(ctx, listed.Key)); !reflect.DeepEqual(*got, listed) {
+			t.Errorf("got %+v, want %+v", *got, listed)
+		}
+	}
 }

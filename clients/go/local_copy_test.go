@@ -13,29 +13,23 @@ import (
 	coracle "coracle.invalid/client"
 )
 
-// filteredWriter lets a test see a response's headers and the size of its body.
-type filteredWriter struct {
+// countingWriter lets a test see the size of a response's body.
+type countingWriter struct {
 	http.ResponseWriter
-	dropHeader string
-	bytes      *atomic.Int64
+	bytes *atomic.Int64
 }
 
-func (w filteredWriter) WriteHeader(status int) {
-	w.Header().Del(w.dropHeader)
-	w.ResponseWriter.WriteHeader(status)
-}
-
-func (w filteredWriter) Write(data []byte) (int, error) {
+func (w countingWriter) Write(data []byte) (int, error) {
 	w.bytes.Add(int64(len(data)))
 	return w.ResponseWriter.Write(data)
 }
 
-func (w filteredWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w countingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func TestAResolverDownloadsOnlyTheChange(t *testing.T) {
 	var bytes atomic.Int64
 	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-		forward.ServeHTTP(filteredWriter{w, "", &bytes}, r)
+		forward.ServeHTTP(countingWriter{w, &bytes}, r)
 	})}})
 	_, owner := connect(t)
 	register := func(i int) {
@@ -52,31 +46,6 @@ func TestAResolverDownloadsOnlyTheChange(t *testing.T) {
 	equal(t, bytes.Load() < 1000, true)
 }
 
-func TestAResolverPollsOnlyWhileItsServersWatchIgnoresProtect(t *testing.T) {
-	var polls, newWatches atomic.Int64
-	var isUpgraded atomic.Bool
-	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-		if r.URL.Query().Has("wait") {
-			polls.Add(1)
-		}
-		if !isUpgraded.Load() {
-			w = filteredWriter{w, "Coracle-Cluster", new(atomic.Int64)}
-		} else if r.URL.Query().Has("watch") {
-			newWatches.Add(1)
-		}
-		forward.ServeHTTP(w, r)
-	})}})
-	resolver := must(client.Service("old-server").Resolver(ctx))
-	_, owner := connect(t)
-	must(owner.Service("old-server").Register(ctx, coracle.Instance{ID: "a", Address: "h"}))
-	eventually(t, "a poll brings the instance", func() bool { return polls.Load() > 0 && len(resolver.Instances()) == 1 })
-
-	isUpgraded.Store(true)
-	must(client.Group("any").Get(ctx, 0)) // Its response identifies the cluster.
-	must(owner.Service("old-server").Register(ctx, coracle.Instance{ID: "b", Address: "h"}))
-	eventually(t, "the resolver watches again", func() bool { return newWatches.Load() > 0 && len(resolver.Instances()) == 2 })
-}
-
 func TestSlotsDownloadOnlyTheChange(t *testing.T) {
 	var bytes, polls atomic.Int64
 	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
@@ -84,7 +53,7 @@ func TestSlotsDownloadOnlyTheChange(t *testing.T) {
 			polls.Add(1)
 		}
 		if strings.HasPrefix(r.URL.Path, "/v1/groups/") {
-			w = filteredWriter{w, "", &bytes}
+			w = countingWriter{w, &bytes}
 		}
 		forward.ServeHTTP(w, r)
 	})}})

@@ -8,7 +8,7 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
-// Message is one item of a batch, with the options that a single message would take, and [Traceparent].
+// Message is one item of a batch, with the options that a single message would take.
 type Message struct {
 	Value   Value
 	Options []Option
@@ -69,7 +69,7 @@ func setBatch(request *wire.Request, messages []Message, accepted string) *wire.
 		if value := message.Value; len(message.Options) == 0 && value.Bytes != nil {
 			items[i] = plainItem{ContentType: value.ContentType, Base64: value.Bytes}
 		} else {
-			items[i] = parseOptions(request, message.Options, accepted+" Traceparent").fields(value)
+			items[i] = parseOptions(request, message.Options, accepted).fields(value)
 		}
 	}
 	return request.Param("batch", true).JSON(map[string]any{"items": items})

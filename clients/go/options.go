@@ -49,9 +49,6 @@ func IdempotencyKey(key string) Option {
 	return setting("IdempotencyKey", func(s *settings) { s.ownKey = &key })
 }
 
-// Traceparent gives a message of a batch or transaction its own W3C trace context, instead of that of the call.
-func Traceparent(traceparent string) Option { return param("Traceparent", "traceparent", traceparent) }
-
 // MaxToken makes [Lock.Break] fail if any hold has a greater fencing token, so that a later holder is never affected.
 func MaxToken(token int64) Option { return param("MaxToken", "max_token", token) }
 

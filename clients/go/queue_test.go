@@ -55,3 +55,20 @@ func TestCancelMessagesReportsWhatMayStillRun(t *testing.T) {
 	equal(t, *must(queue.CancelMessages(ctx, "ann")).Remaining, 1)
 	equal(t, *must(queue.CancelMessages(ctx, "bob")).Remaining, 0)
 }
+
+func TestEachMessageOfABatchOrTransactionHasItsOwnTrace(t *testing.T) {
+	ctx, client := connect(t)
+	traces := []string{
+		"00-00000000000000000000000000000001-0000000000000001-01",
+		"00-00000000000000000000000000000002-0000000000000002-01",
+	}
+	value := coracle.Text("row")
+	must(client.Queue("traced").SendAll(ctx, []coracle.Message{{Value: value, Options: []coracle.Option{coracle.Header("traceparent", traces[0])}}}))
+	must(client.Txn().Send("traced", value, coracle.Header("traceparent", traces[1])).Commit(ctx))
+
+	stored := must(client.API().QueuesMessagesList(ctx, "traced", nil)).Items
+	equal(t, len(stored), len(traces))
+	for i, message := range stored {
+		equal(t, message.Traceparent, traces[i])
+	}
+}

@@ -114,9 +114,8 @@ func TestADrainedInstanceDoesNotRegisterAgain(t *testing.T) {
 		if isExpired.Load() && r.Method == "PUT" {
 			t.Error("the instance registered again, which cancels its drain")
 		}
-		if isExpired.Load() && strings.HasSuffix(r.URL.Path, "/renew") {
-			w.WriteHeader(http.StatusGone)
-			io.WriteString(w, `{"code":"session_expired","retry":"never","effect":"none"}`)
+		if isExpired.Load() && r.URL.Path == "/v1/renewals" {
+			io.WriteString(w, `{"instances":[{"status":410,"body":{"code":"session_expired","retry":"never","effect":"none"}}]}`)
 			return
 		}
 		forward.ServeHTTP(w, r)

@@ -44,13 +44,17 @@ func TestALossBeforeTheChannelOpensIsReported(t *testing.T) {
 
 func TestASessionIsNamedAfterProgramAndHost(t *testing.T) {
 	ctx, client := connect(t)
-	claim := must(client.Lock("secret").Acquire(ctx))
+	must(client.Lock("secret").Acquire(ctx))
+	unnamed := must(client.Session(ctx, 0))
 	own := must(client.Session(ctx, 0, coracle.SessionName("own")))
 
 	generated := fmt.Sprintf(".test@%s/%d", must(os.Hostname()), os.Getpid())
-	for id, want := range map[string]string{claim.Session().ID(): generated, own.ID(): "own"} {
+	for id, want := range map[string]string{unnamed.ID(): generated, own.ID(): "own"} {
 		if name := must(client.API().SessionsGet(ctx, id, nil)).Name; !strings.HasSuffix(name, want) {
 			t.Errorf("the name %q does not end with %q", name, want)
 		}
+	}
+	if owner := must(client.Lock("secret").Get(ctx)).Holders[0].Owner; !strings.HasSuffix(owner, generated) {
+		t.Errorf("the owner %q does not end with %q", owner, generated)
 	}
 }

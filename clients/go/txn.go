@@ -127,17 +127,16 @@ func (t *Txn) Add(counter string, delta int64, options ...Option) *Txn {
 	return t.add("add", fields)
 }
 
-// Send sends a message to a queue. It takes [Header], [MessageGroup], [Priority], [Delay], [TTL], [DedupID] and
-// [Traceparent].
+// Send sends a message to a queue. It takes [Header], [MessageGroup], [Priority], [Delay], [TTL] and [DedupID].
 func (t *Txn) Send(queue string, value Value, options ...Option) *Txn {
-	fields := parseOptions(t.request, options, "Header MessageGroup Priority Delay TTL DedupID Traceparent").fields(value)
+	fields := parseOptions(t.request, options, "Header MessageGroup Priority Delay TTL DedupID").fields(value)
 	fields["queue"] = queue
 	return t.add("send", fields)
 }
 
-// Publish publishes a message to a topic. It takes [Header], [MessageKey], [TTL] and [Traceparent].
+// Publish publishes a message to a topic. It takes [Header], [MessageKey] and [TTL].
 func (t *Txn) Publish(topic string, value Value, options ...Option) *Txn {
-	fields := parseOptions(t.request, options, "Header MessageKey TTL Traceparent").fields(value)
+	fields := parseOptions(t.request, options, "Header MessageKey TTL").fields(value)
 	if key, ok := fields["key"]; ok {
 		fields["message_key"] = key
 		delete(fields, "key")
