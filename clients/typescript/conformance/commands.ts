@@ -39,6 +39,7 @@ export interface Command {
   traceparent?: string;
   keepalive_thread?: boolean;
   combine_sends?: boolean;
+  idempotency_key?: string;
   priority?: number;
   ignore_cancel?: boolean;
   ms: number;
@@ -170,8 +171,8 @@ export class Commands {
   }
 
   send(command: Command): Promise<object> {
-    const { queue = '', headers, priority, traceparent } = command;
-    return this.#client.queue(queue).send(valueOf(command), { headers, priority, traceparent });
+    const { queue = '', headers, priority, traceparent, idempotency_key: idempotencyKey } = command;
+    return this.#client.queue(queue).send(valueOf(command), { headers, priority, traceparent, idempotencyKey });
   }
 
   async broadcast({ queue = '' }: Command): Promise<object> {

@@ -224,6 +224,7 @@ export class Core {
 
   async #shutDown(limit: number): Promise<void> {
     const end = now() + limit;
+    this.transport.hurry();
     this.#closer.abort(new ClosedError('the client is closed'));
     while (this.#tasks.size > 0 && now() < end) {
       await settlesWithin(Promise.allSettled(this.#tasks), end - now());

@@ -6,6 +6,7 @@ import { CALL, READ, WRITE } from './core.js';
 import type { Core, ReadOptions, WriteOptions } from './core.js';
 import { formatDuration } from './duration.js';
 import type { Duration } from './duration.js';
+import { entryOf } from './entry.js';
 import { InvalidError, ProtocolError, isProblem } from './errors.js';
 import { EXPIRY, expiryFields } from './expiry.js';
 import type { ExpiryOptions, KeepExpiryOptions } from './expiry.js';
@@ -123,11 +124,9 @@ export class Kv {
   /** Returns the key's entry, or `undefined` if it does not exist. */
   async get(key: Key, options: GetOptions = {}): Promise<Entry | undefined> {
     checkOptions(options, GET);
-    const target = withQuery(keyPath(key), { format: 'json', revision: options.revision });
+    const target = withQuery(keyPath(key), { revision: options.revision });
     try {
-      const entry = await this.#core.fetch<api.Entry>({ method: 'GET', target }, options);
-      if (entry.value instanceof Value) return entry as Entry;
-      throw new ProtocolError('the response to reading a key has no value');
+      return entryOf(key, await this.#core.send({ method: 'GET', target, raw: true }, options));
     } catch (error) {
       if (isProblem(error, 'key_not_found')) return undefined;
       throw error;

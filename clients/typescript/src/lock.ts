@@ -6,7 +6,7 @@ import { acquire, run } from './claim/acquire.js';
 import type { Block, ClaimTarget } from './claim/acquire.js';
 import { Held } from './claim/held.js';
 import { Nesting } from './claim/nesting.js';
-import { CLAIM } from './claim/request.js';
+import { CLAIM, ownerOf } from './claim/request.js';
 import type { ClaimOptions } from './claim/request.js';
 import { WRITE } from './core.js';
 import type { Core, ReadOptions, WriteOptions } from './core.js';
@@ -21,7 +21,7 @@ import type { Watch, WatchOptions } from './watch.js';
 export interface LockOptions extends ClaimOptions {
   /** Default: `exclusive`. */
   mode?: 'exclusive' | 'shared' | undefined;
-  /** Identifies the holder to other clients and to operators. */
+  /** Identifies the holder to other clients and to operators. Default: `PROGRAM@HOST/PID`, unless `session` is set. */
   owner?: string | undefined;
   /** A free-form description of this claim. */
   note?: string | undefined;
@@ -43,7 +43,7 @@ function lockTarget(core: Core, names: readonly string[], call: Call, options: L
     family: 'locks',
     names,
     call,
-    headers: ({ lease }) => nesting.headers(lease.id),
+    headers: (session) => nesting.headers(session),
     create: (request, grant) => nesting.add(new Held(core, request, grant, options.session), request.lease.id),
   };
 }
@@ -72,7 +72,8 @@ export class Lock {
   /** Acquires the lock, or rejects with a `NotAcquiredError`. Release it with `await using` or `release()`. */
   async acquire(options: LockOptions = {}): Promise<Held> {
     checkOptions(options, [...CLAIM, 'mode', 'owner', 'note', 'within']);
-    const { mode, owner, note } = options;
+    const { mode, note } = options;
+    const owner = ownerOf(options);
     const call: Call = { method: 'POST', target: withQuery(`${this.#path}/acquire`, { mode, owner, note }) };
     return acquire(this.#core, lockTarget(this.#core, [this.name], call, options), options);
   }
@@ -126,7 +127,7 @@ export class Locks {
   async acquire(options: LocksOptions = {}): Promise<Held> {
     checkOptions(options, [...CLAIM, 'mode', 'owner', 'within']);
     const items = this.#items.map((item) => ({ mode: options.mode, ...item }));
-    const target = withQuery('/v1/locks', { owner: options.owner });
+    const target = withQuery('/v1/locks', { owner: ownerOf(options) });
     const call: Call = { method: 'POST', target, ...jsonBody({ items }) };
     const names = items.map((item) => item.name);
     return acquire(this.#core, lockTarget(this.#core, names, call, options), options);

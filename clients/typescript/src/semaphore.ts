@@ -5,7 +5,7 @@ import { jsonBody } from './body.js';
 import { acquire, run } from './claim/acquire.js';
 import type { Block, ClaimTarget } from './claim/acquire.js';
 import { Held } from './claim/held.js';
-import { CLAIM } from './claim/request.js';
+import { CLAIM, ownerOf } from './claim/request.js';
 import type { ClaimOptions } from './claim/request.js';
 import { WRITE } from './core.js';
 import type { Core, ReadOptions, WriteOptions } from './core.js';
@@ -45,7 +45,8 @@ export class Semaphore {
   /** Acquires permits, or rejects with a `NotAcquiredError`. Release them with `await using` or `release()`. */
   async acquire(options: SemaphoreOptions = {}): Promise<Held> {
     checkOptions(options, [...CLAIM, 'permits', 'limit', 'owner', 'note']);
-    const { permits, limit, owner, note } = options;
+    const { permits, limit, note } = options;
+    const owner = ownerOf(options);
     const target: ClaimTarget<Held> = {
       family: 'semaphores',
       names: [this.name],

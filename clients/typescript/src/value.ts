@@ -141,11 +141,11 @@ export function decodeValues(node: unknown, effect: Effect): void {
 }
 
 /** Skips the check of the content type, which another client may have stored with any characters. */
-function stored(bytes: Uint8Array, contentType: string): Value {
+export function stored(bytes: Uint8Array, contentType: string): Value {
   return Object.assign(new Value(bytes), { contentType });
 }
 
 /** Maps bytes above 127 to lone surrogates. The result is unique, and no valid string is equal to it. */
-function escapeKey(bytes: Uint8Array): string {
+export function escapeKey(bytes: Uint8Array): string {
   return String.fromCharCode(...Array.from(bytes, (byte) => (byte < 0x80 ? byte : 0xdc00 + byte)));
 }

@@ -135,24 +135,18 @@ test('a loss before the channel opens is reported', async (t) => {
   await until(() => held.signal.aborted);
 });
 
-test('renewals that are due together share a few connections', async (t) => {
-  let open = 0;
-  let most = 0;
+test('renewals that are due together share a few requests', async (t) => {
   let renewals = 0;
   const url = await proxy(t, (request, step) => {
-    if (!request.url.includes('/renew')) return;
-    most = Math.max(most, (open += step === 'request' ? 1 : -1));
-    if (step === 'response') renewals++;
+    if (request.url === '/v1/renewals' && step === 'response') renewals++;
   });
   const c = connect(t, { url });
   const sessions = await Promise.all(Array.from({ length: 40 }, () => c.session('1h')));
   const signals = sessions.map(({ signal }) => signal);
-  await until(() => renewals > 0);
-  const txn = connect(t).txn();
-  for (const session of sessions) txn.put(`due/${session.id}`, 'x', { session });
-  await txn.commit();
-  await until(() => renewals >= 40);
-  assert.ok(most <= 8 && signals.every(({ aborted }) => !aborted), `${most} renewals at once`);
+  const admin = connect(t);
+  for (const session of sessions) await admin.api.sessionsDelete(session.id);
+  await until(() => signals.every(({ aborted }) => aborted));
+  assert.ok(renewals < sessions.length, `${renewals} requests`);
   await c.close();
 });
 

@@ -104,3 +104,19 @@ test('queues: a message is requeued whatever its handler throws', async (t) => {
   controller.abort();
   await worker;
 });
+
+test('each message of a batch or transaction has its own trace', async (t) => {
+  const c = connect(t);
+  const traces = ['1', '2'].map((digit) => `00-${digit.repeat(32)}-${digit.repeat(16)}-01`);
+  await c.queue('traced').sendAll([{ value: 'row', headers: { traceparent: traces[0] } }]);
+  await c
+    .txn()
+    .send('traced', 'row', { headers: { traceparent: traces[1] } })
+    .commit();
+
+  const { items } = await c.api.queuesMessagesList('traced');
+  assert.deepEqual(
+    items.map((it) => it.traceparent),
+    traces,
+  );
+});

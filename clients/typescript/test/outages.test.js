@@ -80,46 +80,39 @@ test('a TLS failure ends a worker at the start, but is an outage once TLS has wo
   await c.close();
 });
 
-test('slow renewals of many sessions cause only a few extra requests', async (t) => {
-  const renewals = [];
-  let hasTimedOut = false;
-  const url = await proxy(t, async (request) => {
-    if (hasTimedOut || !request.url.includes('/renew')) return;
-    renewals.push(request.url);
-    await once(request.socket, 'close');
-    hasTimedOut = true;
-  });
-  const c = connect(t, { url });
-  await Promise.all(Array.from({ length: 40 }, () => c.session('6s')));
-  await until(() => hasTimedOut);
-  const repeated = renewals.length - new Set(renewals).size;
-  assert.ok(repeated < 30, `${repeated} sessions had two renewals in progress`);
-  await c.close();
-});
-
-test('a backlog of retried renewals waits in the client, and is sent when the node recovers', async (t) => {
-  const failed = new Set();
+test('a backlog of more renewals than fit in one request is sent when the node recovers', async (t) => {
   const renewed = new Set();
-  let beforeTimeout;
-  const url = await proxy(t, async (request) => {
-    if (!request.url.includes('/renew')) return;
-    const [path] = request.url.split('?');
-    if (!failed.has(path)) {
-      failed.add(path);
-      request.url += '&invalid=true';
-    }
-    if (request.url.endsWith('&invalid=true')) return;
-    renewed.add(path);
-    if (beforeTimeout) return;
-    await once(request.socket, 'close');
-    beforeTimeout ??= renewed.size;
+  let isDown = true;
+  const url = await serve(t, async (request, response) => {
+    if (request.url !== '/v1/renewals') return forward(t, request, response);
+    const { instances } = JSON.parse(Buffer.concat(await request.toArray()));
+    assert.ok(instances.length <= 500, `${instances.length} renewals in one request`);
+    isDown &&= instances.length < 500;
+    if (isDown) return response.writeHead(503).end();
+
+    for (const { id } of instances) renewed.add(id);
+    response.end(JSON.stringify({ instances: instances.map(() => ({ status: 200, body: { status: 'passing' } })) }));
   });
   const c = connect(t, { url });
   const register = (_, i) => c.service('backlog').register({ id: `i${i}`, address: 'h', ttl: '9s' });
-  await Promise.all(Array.from({ length: 330 }, register));
-  await until(() => beforeTimeout && renewed.size === 330);
-  // The next renewals can overtake the news of a closed connection.
-  assert.ok(beforeTimeout < 280, `${beforeTimeout} renewals at once`);
+  await Promise.all(Array.from({ length: 520 }, register));
+  await until(() => renewed.size === 520);
+  await c.close({ timeout: '1m' });
+});
+
+test('progress that is not stored delays no renewal, and is sent again', async (t) => {
+  const { promise: isStored, resolve: store } = Promise.withResolvers();
+  let renewals = 0;
+  const url = await proxy(t, async (request, step) => {
+    if (request.url.endsWith('/renew')) await isStored;
+    else if (request.url === '/v1/renewals' && step === 'response') renewals++;
+  });
+  const c = connect(t, { url });
+  const session = await c.session('9s');
+  session.reportProgress(40);
+  await until(() => renewals >= 3);
+  store();
+  await until(async () => (await c.api.sessionsGet(session.id)).progress?.percent === 40);
   await c.close();
 });
 

@@ -14,5 +14,7 @@ test('a session is named after program and host', async (t) => {
 
   const program = `session-names.test.js@${hostname()}/${process.pid}`;
   const { items } = await coracle.api.sessionsList();
-  assert.deepEqual(items.map((it) => it.name).sort(), ['own', program, program]);
+  assert.ok(items.some((it) => it.name === program));
+  assert.ok(items.some((it) => it.name === 'own'));
+  assert.equal((await coracle.lock('secret').show()).holders[0].owner, program);
 });

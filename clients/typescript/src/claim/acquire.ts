@@ -6,11 +6,12 @@ import { now, sleep } from '../clock.js';
 import type { Core } from '../core.js';
 import { milliseconds } from '../duration.js';
 import { NotAcquiredError, ProtocolError, SessionLostError, isProblem, isTemporary, messageOf } from '../errors.js';
+import type { ProblemError } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { warn } from '../log.js';
 import { Backoff } from '../transport/backoff.js';
 import { revisionOf } from '../transport/call.js';
-import type { Call } from '../transport/call.js';
+import type { Call, Reply } from '../transport/call.js';
 import { segment, withQuery } from '../transport/url.js';
 import type { Grant, Held } from './held.js';
 import { ClaimRequest, waitStep } from './request.js';
@@ -25,7 +26,7 @@ export interface ClaimTarget<H extends Held> {
   /** The request for the claim, without its session and wait. */
   readonly call: Call;
   /** Returns headers that can change between the steps of a wait. */
-  readonly headers?: (request: ClaimRequest) => Call['headers'];
+  readonly headers?: (session?: string) => Call['headers'];
   create(request: ClaimRequest, grant: Grant): H;
 }
 
@@ -40,24 +41,38 @@ export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, opti
   // A leader that has lost its term in an outage campaigns again before it can open a session.
   let hasStarted = target.family === 'elections' && core.transport.affinity.header !== undefined;
 
-  const attempt = async (wait: number): Promise<H> => {
-    const verb = target.family === 'elections' ? 'resign' : 'release';
-    const paths = target.names.map((name) => `/v1/${target.family}/${segment(name)}/${verb}`);
-    const request = await ClaimRequest.open(core, paths, options);
-    hasStarted = true;
+  const verb = target.family === 'elections' ? 'resign' : 'release';
+  const paths = target.names.map((name) => `/v1/${target.family}/${segment(name)}/${verb}`);
 
+  const complete = async (request: ClaimRequest, granted: () => Grant | Promise<Grant>): Promise<H> => {
+    hasStarted = true;
     let grant: Grant | undefined;
     try {
-      grant = await waitForGrant(request, target, wait, options);
+      grant = await granted();
       // The session may have run out while the grant was on its way.
       throwIfAborted([core.closing, options.signal]);
       request.lease.check();
       return target.create(request, grant);
     } catch (error) {
       await request.withdraw(error, { token: grant?.token });
-      const isBusy = isProblem(error, 'lock_held', 'permits_exhausted', 'not_elected');
-      throw isBusy ? notAcquired(target, error.problem as Response, error) : error;
+      throw isBusy(error) ? notAcquired(target, error.problem as Response, error) : error;
     }
+  };
+
+  const attempt = async (wait: number): Promise<H> => {
+    if (options.session === undefined && target.family !== 'elections') {
+      const call = { ...target.call, headers: { ...target.call.headers, ...target.headers?.() } };
+      try {
+        const { request, reply } = await ClaimRequest.try(core, paths, call, options);
+        return await complete(request, () => grantOf(target, reply));
+      } catch (error) {
+        if (!isBusy(error)) throw error;
+        if (wait === 0) throw notAcquired(target, error.problem as Response, error);
+      }
+    }
+
+    const request = await ClaimRequest.open(core, paths, options);
+    return complete(request, () => waitForGrant(request, target, wait, options));
   };
 
   const claim = async (): Promise<H> => {
@@ -96,25 +111,31 @@ async function waitForGrant(
   wait: number,
   options: ClaimOptions,
 ): Promise<Grant> {
-  const { family, names, call } = target;
+  const { call } = target;
   const end = now() + wait;
   const path = withQuery(call.target, { keep: wait > 0 || undefined });
 
   for (;;) {
-    const headers = { ...call.headers, ...target.headers?.(request) };
+    const headers = { ...call.headers, ...target.headers?.(request.lease.id) };
     const reply = await request.send<Response | undefined>(
       { ...call, target: path, headers, wait: waitStep(end) },
       options,
     );
 
-    if (reply.status !== 202) {
-      const token = reply.data?.token ?? reply.data?.items?.[0]?.token;
-      if (typeof token !== 'number') throw new ProtocolError('the grant has no fencing token', 'unknown');
-      return { family, names, token, revision: Math.max(revisionOf(reply) ?? 0, token) };
-    }
-
+    if (reply.status !== 202) return grantOf(target, reply);
     if (now() >= end) throw notAcquired(target, reply.data ?? {});
   }
+}
+
+function grantOf({ family, names }: ClaimTarget<Held>, reply: Reply): Grant {
+  const granted = reply.data as Response | undefined;
+  const token = granted?.token ?? granted?.items?.[0]?.token;
+  if (typeof token !== 'number') throw new ProtocolError('the grant has no fencing token', 'unknown');
+  return { family, names, token, revision: Math.max(revisionOf(reply) ?? 0, token) };
+}
+
+function isBusy(error: unknown): error is ProblemError {
+  return isProblem(error, 'lock_held', 'permits_exhausted', 'not_elected');
 }
 
 function notAcquired({ family, names }: ClaimTarget<Held>, state: Response, cause?: Error): NotAcquiredError {

@@ -16,7 +16,7 @@ import {
 } from '../errors.js';
 import type { Loss } from '../errors.js';
 import type { FencingToken } from '../fence.js';
-import { EXPIRED, SESSION_GONE, holdKey } from '../session/lease.js';
+import { SESSION_GONE, holdKey } from '../session/lease.js';
 import { isSameName, normalizeName } from '../session/names.js';
 import { Session, reasonOf } from '../session/session.js';
 import { segment, withQuery } from '../transport/url.js';
@@ -203,9 +203,9 @@ export class Held implements AsyncDisposable {
     await released.catch((cause: unknown) => {
       // The claim was held for as long as it was needed, and ends with its session.
       if (cause instanceof SessionLostError) return;
-      const isRevoked = isProblem(cause, 'claim_ended', 'not_holder', 'not_leader');
-      if (!isRevoked && !isProblem(cause, ...SESSION_GONE)) throw cause;
-      throw new ClaimLostError(this.fence.claim, isRevoked ? REVOKED : EXPIRED, { cause });
+      if (!isProblem(cause, 'claim_ended', 'not_holder', 'not_leader', ...SESSION_GONE)) throw cause;
+      const gone = SESSION_GONE.find((code) => code === cause.code);
+      throw new ClaimLostError(this.fence.claim, gone ? this.#request.lease.lossAfter(gone) : REVOKED, { cause });
     });
   }
 

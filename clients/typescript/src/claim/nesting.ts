@@ -26,8 +26,8 @@ export class Nesting {
     this.#enclosing = enclosing;
   }
 
-  /** Returns the headers for an acquire by `session`. */
-  headers(session: string): Record<string, string> | undefined {
+  /** Returns the headers for an acquire by `session`, or by a new private one. */
+  headers(session?: string): Record<string, string> | undefined {
     const others = this.#stillHeld().filter((level) => level.session !== session);
     if (others.length === 0) return undefined;
     const innermost = [...new Set(others.map((level) => level.session).reverse())].slice(0, MAX_SESSIONS);

@@ -1,25 +1,27 @@
 /**
  * One claim from before its first request until its release. Every request carries the claim's name, so the
- * release is correct at any time: after the grant, during the wait, or before the first request has arrived.
+ * release is correct at any time: after the grant, during the wait, or before the first request has arrived. A claim
+ * that was granted together with a private session needs no name.
  */
 
 import { abortable, isAborted, unwrapSessionLoss } from '../abort.js';
-import { now, settlesWithin, sleep } from '../clock.js';
+import { Alarm, now, settlesWithin, sleep } from '../clock.js';
 import { CLEANUP_GRACE } from '../core.js';
 import type { CallOptions, Core } from '../core.js';
-import { milliseconds } from '../duration.js';
+import { formatDuration, milliseconds } from '../duration.js';
 import type { Duration } from '../duration.js';
-import { InvalidError, ProblemError, SessionLostError, UnreachableError, isProblem } from '../errors.js';
+import { CoracleError, InvalidError, ProblemError, SessionLostError, UnreachableError, isProblem } from '../errors.js';
 import type { Loss } from '../errors.js';
 import { warn } from '../log.js';
 import { EXPIRED, Lease, SESSION_GONE } from '../session/lease.js';
+import type { PrivateGrant } from '../session/lease.js';
 import { defaultSessionName } from '../session/name.js';
 import { leaseOf } from '../session/session.js';
 import type { Session } from '../session/session.js';
 import { Backoff } from '../transport/backoff.js';
 import type { Call, Reply } from '../transport/call.js';
 import { uuid } from '../transport/idempotency.js';
-import { withQuery } from '../transport/url.js';
+import { segment, withQuery } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
 
 export interface WaitOptions extends CallOptions {
@@ -44,6 +46,50 @@ export function waitEnd(options: WaitOptions): number {
   return now() + milliseconds(options.wait ?? 0, 'wait');
 }
 
+/** Returns the `owner` of a lock or permit. The default identifies this process, because a private session has no name. */
+export function ownerOf(options: ClaimOptions & { owner?: string | undefined }): string | undefined {
+  return options.owner ?? (options.session === undefined ? defaultSessionName() : undefined);
+}
+
+/** Waits for earlier releases at `paths`, behind which a new claim would have to queue. */
+async function awaitReleases(core: Core, paths: readonly string[], options: CallOptions): Promise<void> {
+  for (const path of paths) {
+    const release = core.releases.get(path);
+    if (!release) continue;
+    const limit = core.timeoutOf(options);
+    const ended = abortable(release, [core.closing, options.signal]);
+    if (!(await settlesWithin(ended, limit))) {
+      throw new UnreachableError(`an earlier release has not reached the cluster yet: ${path}`);
+    }
+    await ended;
+  }
+}
+
+/** Makes new claims at `paths`, and closing the client, wait for `released`. */
+function trackRelease(core: Core, paths: readonly string[], released: Promise<void>): Promise<void> {
+  const { releases } = core;
+  for (const path of paths) {
+    const pending = Promise.allSettled([releases.get(path), released]).then(() => {
+      if (releases.get(path) === pending) releases.delete(path);
+    });
+    releases.set(path, pending);
+  }
+  return core.track(released);
+}
+
+/** Releases what a failed try may have been granted. Only its response has the session, so it is repeated. */
+async function undoTry(core: Core, call: Call, ttl: number): Promise<void> {
+  const { transport } = core;
+  // After the TTL, the session has expired anyway.
+  const limit = Math.min(ttl, transport.timeout);
+  const { data } = await transport.send<Required<PrivateGrant>>(
+    { ...call, background: true },
+    [transport.closed],
+    limit,
+  );
+  await core.cleanUp({ method: 'DELETE', target: `/v1/sessions/${segment(data.session)}` });
+}
+
 export function waitStep(end: number, step = WAIT_STEP): number {
   return Math.min(Math.max(end - now(), 0), step);
 }
@@ -53,7 +99,8 @@ export class ClaimRequest {
   readonly #core: Core;
   readonly #ownsSession: boolean;
   readonly #releasePaths: readonly string[];
-  readonly #name = uuid();
+  /** The headers that name the claim, if it has a name. */
+  readonly #identity: Call['headers'];
   #isAccepted = false;
 
   /** Waits for earlier releases at `releasePaths`, and opens the claim's session unless it is given one. */
@@ -62,24 +109,47 @@ export class ClaimRequest {
       throw new InvalidError('set either ttl or session: a claim lives as long as its session');
     }
     const given = options.session === undefined ? undefined : leaseOf(options.session);
-
-    for (const path of releasePaths) {
-      const release = core.releases.get(path);
-      if (!release) continue;
-      const limit = core.timeoutOf(options);
-      const ended = abortable(release, [core.closing, options.signal]);
-      if (!(await settlesWithin(ended, limit))) {
-        throw new UnreachableError(`an earlier release has not reached the cluster yet: ${path}`);
-      }
-      await ended;
-    }
+    await awaitReleases(core, releasePaths, options);
 
     const lease =
       given ?? (await Lease.open(core, { ttl: options.ttl ?? DEFAULT_TTL, name: defaultSessionName() }, options));
-    return new ClaimRequest(core, lease, !given, releasePaths);
+    return new ClaimRequest(core, lease, !given, releasePaths, uuid());
   }
 
-  private constructor(core: Core, lease: Lease, ownsSession: boolean, releasePaths: readonly string[]) {
+  /** Claims a free object with a private session, which the server opens with the claim and ends with it. */
+  static async try(
+    core: Core,
+    releasePaths: readonly string[],
+    claim: Call,
+    options: ClaimOptions,
+  ): Promise<{ request: ClaimRequest; reply: Reply }> {
+    const ttl = milliseconds(options.ttl ?? DEFAULT_TTL, 'ttl');
+    const call = core.prepare(
+      { ...claim, target: withQuery(claim.target, { ttl: formatDuration(ttl, 'ttl') }) },
+      options,
+    );
+    const keepAlive = await core.keepAlive(options.signal);
+    await awaitReleases(core, releasePaths, options);
+
+    try {
+      const reply = await core.transport.send<PrivateGrant | undefined>(
+        call,
+        [core.closing, options.signal],
+        core.timeoutOf(options),
+      );
+      const request = new ClaimRequest(core, Lease.adopt(core, keepAlive, reply, ttl), true, releasePaths);
+      request.#isAccepted = true;
+      return { request, reply };
+    } catch (error) {
+      if (error instanceof CoracleError && error.effect === 'unknown') {
+        await settlesWithin(trackRelease(core, releasePaths, undoTry(core, call, ttl)), CLEANUP_GRACE);
+      }
+      throw error;
+    }
+  }
+
+  private constructor(core: Core, lease: Lease, ownsSession: boolean, releasePaths: readonly string[], name?: string) {
+    this.#identity = name === undefined ? undefined : { 'coracle-claim': name };
     this.#core = core;
     this.lease = lease;
     this.#ownsSession = ownsSession;
@@ -89,7 +159,7 @@ export class ClaimRequest {
   /** Sends a request for the claim. It ends with a `SessionLostError` as soon as the session is lost. */
   async send<T>(call: Call, options: CallOptions): Promise<Reply<T>> {
     const target = withQuery(call.target, { session: this.lease.id });
-    const headers = { ...call.headers, 'coracle-claim': this.#name };
+    const headers = { ...call.headers, ...this.#identity };
     try {
       this.lease.remaining();
       const reply = await this.#core.send<T>({ ...call, target, headers }, options, [this.lease.signal]);
@@ -121,15 +191,7 @@ export class ClaimRequest {
 
   /** Ends the claim. No signal of the user stops this. Rejects with the first error response. */
   release(query: Query): Promise<void> {
-    const { releases } = this.#core;
-    const released = this.#core.track(this.#release(query));
-    for (const path of this.#releasePaths) {
-      const pending = Promise.allSettled([releases.get(path), released]).then(() => {
-        if (releases.get(path) === pending) releases.delete(path);
-      });
-      releases.set(path, pending);
-    }
-    return released;
+    return trackRelease(this.#core, this.#releasePaths, this.#release(query));
   }
 
   async #release(query: Query): Promise<void> {
@@ -140,15 +202,33 @@ export class ClaimRequest {
       return;
     }
 
-    const headers = { 'coracle-claim': this.#name };
-    const send = async (path: string): Promise<unknown> => {
+    const calls = this.#releasePaths.map((path) => {
       const target = withQuery(path, { ...query, session: lease.id });
-      return this.#sendRelease(this.#core.prepare({ method: 'POST', target, headers, background: true }, {}));
-    };
+      return this.#core.prepare({ method: 'POST', target, headers: this.#identity, background: true }, {});
+    });
+    const validFor = lease.remaining();
+    if (this.#ownsSession && lease.endWithRelease()) return this.#releaseWithSession(calls, validFor);
 
-    const results = await Promise.allSettled(this.#releasePaths.map(send));
+    const results = await Promise.allSettled(calls.map((call) => this.#sendRelease(call)));
     await this.finish();
     for (const result of results) if (result.status === 'rejected') throw unwrapSessionLoss(result.reason);
+  }
+
+  /** Releases all that a private session has, which ends the session too. So does the end of its validity. */
+  async #releaseWithSession(calls: readonly Call[], validFor: number): Promise<void> {
+    const { transport } = this.#core;
+    const expired = new AbortController();
+    const expiry = new Alarm(() => expired.abort());
+    expiry.set(now() + validFor);
+    try {
+      await Promise.all(calls.map((call) => transport.send(call, [transport.closed, expired.signal])));
+    } catch (error) {
+      if (expired.signal.aborted) return;
+      void this.#core.cleanUp({ method: 'DELETE', target: `/v1/sessions/${segment(this.lease.id)}` });
+      throw error;
+    } finally {
+      expiry.clear();
+    }
   }
 
   /** A shared session would keep the claim alive, so its release is retried for as long as the session lives. */

@@ -83,7 +83,7 @@ export class DeliveryRenewals {
     return renewalCall(this.#path, this.#visibility, [...this.#deliveries.keys()]);
   }
 
-  readonly #onRenewal = ({ call, outcome, received }: RenewalResult): void => {
+  readonly #onRenewal = ({ subject, outcome, received }: RenewalResult): void => {
     if (outcome.ok) {
       const renewed = new Map<Validity, number>();
       for (const item of (outcome.data as Partial<SettledMany> | undefined)?.items ?? []) {
@@ -99,7 +99,7 @@ export class DeliveryRenewals {
 
     // Only a request with a single receipt is rejected as stale. A 404 means that the source was deleted.
     const isStale = outcome.problem?.code === 'receipt_stale' || outcome.problem?.status === 404;
-    for (const receipt of (JSON.parse(call.body as string) as { receipts: string[] }).receipts) {
+    for (const receipt of (JSON.parse((subject as Call).body as string) as { receipts: string[] }).receipts) {
       const delivery = this.#deliveries.get(receipt);
       if (isStale) delivery?.lose(STALE);
       else delivery?.renewal?.validity.noteFailure(outcome);

@@ -39,10 +39,8 @@ export interface WorkOptions<M extends Message> extends InboxOptions {
 }
 
 const SHUTDOWN: Loss = { reason: 'closed', detail: 'the worker was shut down' };
-/** How long a shutdown waits for the handlers that it has aborted. */
+/** How long a shutdown waits for the handlers that it has aborted, and for acks and nacks. */
 const ABORT_TIMEOUT = 5000;
-/** How long it waits for acks and nacks, from the same moment. That outlasts an attempt without a response. */
-const SETTLE_TIMEOUT = 8000;
 /** How long a shutdown waits for the cluster to withdraw the last receive, which then continues in the background. */
 const WITHDRAWAL_TIMEOUT = 2000;
 /** How long acknowledgements wait for the handlers that have just received a message to start. */
@@ -114,7 +112,8 @@ class Worker<M extends Message> {
     } catch (error) {
       if (!signal?.aborted) throw unwrapSessionLoss(error);
     } finally {
-      await this.#shutDown(grace);
+      const stopHurrying = this.#inbox.core.transport.hurry();
+      await this.#shutDown(grace).finally(stopHurrying);
     }
   }
 
@@ -127,7 +126,7 @@ class Worker<M extends Message> {
     const closed = core.track(finished.then(() => this.#withdraw()));
     await settlesWithin(abortable(finished, [core.closing]), grace);
 
-    const deadline = now() + SETTLE_TIMEOUT;
+    const deadline = now() + ABORT_TIMEOUT;
     for (const job of this.#running.keys()) job.state.interrupt(SHUTDOWN);
     if (await settlesWithin(finished, ABORT_TIMEOUT)) await settlesWithin(closed, WITHDRAWAL_TIMEOUT);
     this.#wait.stopListening();

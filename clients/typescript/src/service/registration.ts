@@ -14,10 +14,10 @@ import { ClaimLostError, ProtocolError, UnreachableError, isProblem, messageOf, 
 import type { Loss } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { warn } from '../log.js';
-import { isRejection } from '../session/keep-alive.js';
 import type { KeepAlive, Renewal, RenewalResult } from '../session/keep-alive.js';
 import { CLIENT_CLOSED, SESSION_GONE } from '../session/lease.js';
 import { reasonOf } from '../session/session.js';
+import type { Item } from '../session/shared-renewal.js';
 import { Backoff } from '../transport/backoff.js';
 import { header } from '../transport/call.js';
 import type { Call, Failure } from '../transport/call.js';
@@ -59,6 +59,7 @@ export type RegistrationState = 'registered' | 'suspended' | 'draining' | 'ended
 const INSTANCE = ['address', 'port', 'ports', 'scheme', 'tags', 'meta', 'version', 'weight', 'zone'] as const;
 const HEALTH = ['status', 'note', 'unverified'] as const;
 const CHECK = ['check', 'checkInterval', 'checkTimeout'] as const;
+const INSTANCE_GONE = ['instance_not_found', 'instance_replaced', ...SESSION_GONE] as const;
 const DEREGISTERED: Loss = { reason: 'released', detail: 'this process deregistered it' };
 
 function defaultId({ address, port }: RegisterOptions): string {
@@ -70,6 +71,7 @@ function defaultId({ address, port }: RegisterOptions): string {
 export class Registration implements AsyncDisposable {
   readonly id: string;
   readonly #core: Core;
+  readonly #service: string;
   readonly #claim: string;
   readonly #path: string;
   readonly #ttl: number;
@@ -122,6 +124,7 @@ export class Registration implements AsyncDisposable {
     this.id = options.id ?? defaultId(options);
     this.#standsBy = options.standBy ?? options.id === undefined;
     this.#core = core;
+    this.#service = service;
     this.#claim = `services/${service}/${this.id}`;
     this.#path = `/v1/services/${segment(service)}/instances/${segment(this.id, 'id')}`;
     this.#ttl = milliseconds(options.ttl ?? DEFAULT_TTL, 'ttl');
@@ -174,9 +177,9 @@ export class Registration implements AsyncDisposable {
           return;
         }
       } catch (error) {
-        if (!isProblem(error, 'instance_not_found', 'instance_replaced', ...SESSION_GONE)) throw error;
+        if (!isProblem(error, ...INSTANCE_GONE)) throw error;
         // A renewal finds out whether to register again, and this update then follows.
-        if (generation === this.#generation) this.#renewal?.update(this.#renewalCall(), 0);
+        if (generation === this.#generation) this.#renewal?.update(this.#item(), 0);
       }
 
       if (now() >= deadline) throw new UnreachableError(`${this.#claim} could not be registered again in time`);
@@ -226,7 +229,7 @@ export class Registration implements AsyncDisposable {
       [this.#state, this.#isDraining, this.#isDisplaced] = ['registered', false, false];
       // A replayed registration can be of any age.
       const delay = header(reply, 'idempotency-replayed') === 'true' ? 0 : reply.sent + this.#ttl / 3 - now();
-      this.#renewal = keepAlive.start(this.#renewalCall(), this.#ttl, delay, (result) => {
+      this.#renewal = keepAlive.start(this.#item(), this.#ttl, delay, (result) => {
         this.#onRenewal(keepAlive, result);
       });
     });
@@ -264,6 +267,10 @@ export class Registration implements AsyncDisposable {
     }
   }
 
+  #item(): Item {
+    return { list: 'instances', fields: { service: this.#service, id: this.id, generation: this.#generation } };
+  }
+
   #renewalCall(changes?: InstanceChanges): Call {
     const target = withQuery(`${this.#path}/renew`, { generation: this.#generation, ...changes });
     return { method: 'POST', target, kind: 'renewal' };
@@ -284,7 +291,6 @@ export class Registration implements AsyncDisposable {
     if (this.#standsBy && outcome.problem?.code === 'instance_replaced') {
       if (!this.#isDisplaced) warn(`${this.#claim} stands by until the process that replaced it is gone`);
       this.#isDisplaced = true;
-      this.#renewal?.update(this.#renewalCall());
       return;
     }
 
@@ -295,7 +301,7 @@ export class Registration implements AsyncDisposable {
       warn(`${this.#claim} is not renewed until its credentials are accepted: ${outcome.detail}`);
     }
 
-    if (!isRefused && !isRejection(outcome)) return;
+    if (!isRefused && !INSTANCE_GONE.some((code) => code === outcome.problem?.code)) return;
     this.#renewal?.stop();
     this.#renewal = undefined;
     const loss = this.#finalLoss(outcome);
@@ -351,7 +357,7 @@ export class Registration implements AsyncDisposable {
       try {
         await this.#core.cleanUp({ method: 'DELETE', target: `${this.#path}?generation=${this.#generation}` });
       } catch (error) {
-        if (!isProblem(error, 'instance_not_found', 'instance_replaced', ...SESSION_GONE)) throw error;
+        if (!isProblem(error, ...INSTANCE_GONE)) throw error;
       }
     };
     return (this.#deregistered ??= this.#core.track(deregister()));

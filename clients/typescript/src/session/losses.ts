@@ -17,8 +17,6 @@ import type { Query } from '../transport/url.js';
 const DELAY = 500;
 /** Paces the frames of the stream, and the renewals that it brings forward. */
 const INTERVAL = 250;
-/** How many sessions that only may have changed are renewed per interval. */
-const MAX_DOUBTFUL = 5;
 const RETRY_DELAY = 1000;
 /** The most sessions that the server accepts for one stream. */
 const MAX_SESSIONS = 200;
@@ -33,10 +31,8 @@ export interface WatchedSession {
 interface Listener {
   readonly session: WatchedSession;
   readonly since: number;
-  /** The revision by which the session has changed, or 0. */
+  /** The revision by which the session has changed or may have, or 0. */
   changedAt: number;
-  /** The revision by which it may have changed, or 0. */
-  doubtedAt: number;
   /** Whether the current stream was opened for it. */
   isCovered: boolean;
 }
@@ -87,7 +83,7 @@ class LossReader implements FrameReader<'changed'> {
   #mark(revision: number, ids: readonly string[], isIncomplete = false): void {
     // A stream says nothing about the time before it started.
     if (isIncomplete || this.position === undefined) {
-      for (const listener of this.#listeners.values()) listener.doubtedAt = revision;
+      for (const listener of this.#listeners.values()) listener.changedAt = revision;
     }
     for (const id of ids) {
       const listener = this.#listeners.get(id);
@@ -133,7 +129,7 @@ class LossChannel {
   }
 
   add(session: WatchedSession): void {
-    this.#listeners.set(session.id, { session, since: now(), changedAt: 0, doubtedAt: 0, isCovered: false });
+    this.#listeners.set(session.id, { session, since: now(), changedAt: 0, isCovered: false });
     if (this.#isRunning) return;
     this.#isRunning = true;
     // It rejects when the client is closed, which also ends the stream.
@@ -165,7 +161,7 @@ class LossChannel {
     if (listeners.length === 0) return;
 
     for (const listener of listeners) {
-      if (!listener.isCovered) listener.doubtedAt = position ?? 0;
+      if (!listener.isCovered) listener.changedAt = Math.max(listener.changedAt, position ?? 0);
       listener.isCovered = true;
     }
 
@@ -197,12 +193,9 @@ class LossChannel {
 }
 
 function renewChanged(listeners: readonly Listener[]): void {
-  let doubtful = 0;
   for (const listener of listeners) {
-    const { session, changedAt, doubtedAt } = listener;
-    const isDue = changedAt > session.revision || (doubtedAt > session.revision && ++doubtful <= MAX_DOUBTFUL);
-    if (!isDue) continue;
-    listener.changedAt = listener.doubtedAt = 0;
-    session.renewNow();
+    if (listener.changedAt <= listener.session.revision) continue;
+    listener.changedAt = 0;
+    listener.session.renewNow();
   }
 }

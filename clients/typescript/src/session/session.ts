@@ -26,7 +26,7 @@ export interface SessionOptions extends CallOptions {
 /** `suspended` means that the last renewal failed but the session is still valid. `lost` is final. */
 export type SessionState = 'active' | 'suspended' | 'lost';
 
-/** The server would reject every renewal with a longer note, so the session would expire. */
+/** The server rejects a longer note, which the caller would not learn. */
 const MAX_NOTE_BYTES = 512;
 
 /** How long closing waits for aborted blocks, one of which may be its caller. */
@@ -38,6 +38,7 @@ const leases = new WeakMap<object, Lease>();
 export function leaseOf(session: Session): Lease {
   const lease = leases.get(session);
   if (!lease) throw invalid('session', 'a Session from client.session()', session);
+  lease.isPassedOn = true;
   return lease;
 }
 
@@ -95,7 +96,7 @@ export class Session implements AsyncDisposable {
     return reasonOf(this.signal, options);
   }
 
-  /** Sets the progress, 0 to 100, that the following renewals report. `note` is at most 512 bytes. */
+  /** Sets the progress, 0 to 100, that is reported after the next renewal. `note` is at most 512 bytes. */
   reportProgress(percent: number, note?: string): void {
     if (integer(percent, 'percent') > 100) throw invalid('percent', 'at most 100', percent);
     if (note !== undefined && new TextEncoder().encode(text(note, 'note')).length > MAX_NOTE_BYTES) {

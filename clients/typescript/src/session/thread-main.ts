@@ -20,12 +20,12 @@ port.on('message', (command: Command) => {
   }
   const { id } = command;
   if (command.type === 'start') {
-    const renewal = keepAlive.start(command.call, command.ttl, command.delay, (result) => {
+    const renewal = keepAlive.start(command.subject, command.ttl, command.delay, (result) => {
       port.postMessage({ type: 'renewal', id, result, stamp: stamp() } satisfies Report);
     });
     renewals.set(id, renewal);
   } else if (command.type === 'update') {
-    renewals.get(id)?.update(command.call, command.delay);
+    renewals.get(id)?.update(command.subject, command.delay);
   } else {
     renewals.get(id)?.stop();
     renewals.delete(id);

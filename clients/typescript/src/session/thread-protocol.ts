@@ -4,9 +4,8 @@ import { hrtime } from 'node:process';
 import type { MessagePort } from 'node:worker_threads';
 import type { Settings } from '../config.js';
 import type { Sighting } from '../transport/affinity.js';
-import type { Call } from '../transport/call.js';
 import type { Pipes } from '../transport/credential-files.js';
-import type { RenewalResult } from './keep-alive.js';
+import type { RenewalResult, Subject } from './keep-alive.js';
 
 export interface ThreadData {
   readonly settings: Settings;
@@ -22,8 +21,14 @@ export interface ClusterReport {
 
 export type Command =
   | ClusterReport
-  | { readonly type: 'start'; readonly id: number; readonly call: Call; readonly ttl: number; readonly delay: number }
-  | { readonly type: 'update'; readonly id: number; readonly call: Call; readonly delay: number | undefined }
+  | {
+      readonly type: 'start';
+      readonly id: number;
+      readonly subject: Subject;
+      readonly ttl: number;
+      readonly delay: number;
+    }
+  | { readonly type: 'update'; readonly id: number; readonly subject: Subject; readonly delay: number | undefined }
   | { readonly type: 'stop'; readonly id: number };
 
 export type Report = ClusterReport | RenewalReport;

@@ -7,9 +7,8 @@ import { now } from '../clock.js';
 import type { Settings } from '../config.js';
 import { InvalidError, messageOf } from '../errors.js';
 import type { Affinity } from '../transport/affinity.js';
-import type { Call } from '../transport/call.js';
 import type { Transport } from '../transport/transport.js';
-import type { KeepAlive, Renewal, RenewalListener } from './keep-alive.js';
+import type { KeepAlive, Renewal, RenewalListener, Subject } from './keep-alive.js';
 import { elapsedSince } from './thread-protocol.js';
 import type { Command, Report, ThreadData } from './thread-protocol.js';
 
@@ -55,13 +54,13 @@ export class KeepAliveThread implements KeepAlive {
     worker.unref();
   }
 
-  start(call: Call, ttl: number, delay: number, listener: RenewalListener): Renewal {
+  start(subject: Subject, ttl: number, delay: number, listener: RenewalListener): Renewal {
     const id = ++this.#lastId;
     this.#listeners.set(id, listener);
-    this.#post({ type: 'start', id, call, ttl, delay });
+    this.#post({ type: 'start', id, subject, ttl, delay });
     return {
       update: (next, within) => {
-        this.#post({ type: 'update', id, call: next, delay: within });
+        this.#post({ type: 'update', id, subject: next, delay: within });
       },
       stop: () => {
         if (this.#listeners.delete(id)) this.#post({ type: 'stop', id });
@@ -93,6 +92,6 @@ export class KeepAliveThread implements KeepAlive {
     const received = now() - elapsedSince(stamp);
     const { outcome } = result;
     const local = outcome.ok ? { ...outcome, sent: outcome.sent + received - result.received } : outcome;
-    this.#listeners.get(id)?.({ call: result.call, outcome: local, received });
+    this.#listeners.get(id)?.({ subject: result.subject, outcome: local, received });
   }
 }

@@ -27,10 +27,14 @@ export interface Attempt {
   readonly signals: Signals;
   /** Returns how much longer a large response may take if it keeps arriving. By default it gets no more time. */
   readonly extension?: () => number;
+  /** Aborts when something stops, after which the attempt has little time. */
+  readonly hurried?: AbortSignal | undefined;
 }
 
 /** A response keeps arriving if it has grown by this many bytes since its time limit was set. */
 const PROGRESS_BYTES = 1 << 20;
+
+const HURRIED_TIMEOUT = 2000;
 
 function toRequest(call: Call, token: string | undefined, cluster: string | undefined): HttpRequest {
   const headers: Record<string, string> = { 'coracle-values': 'base64', ...call.headers };
@@ -75,7 +79,8 @@ function checkCluster(response: HttpResponse, route: Route, expected: string | u
 
 /** Resolves with the outcome. Rejects only if a signal aborts. */
 export function sendOnce(call: Call, token: string | undefined, attempt: Attempt): Promise<Reply | Failure> {
-  const { route, timeout, signals } = attempt;
+  const { route, signals } = attempt;
+  let { timeout } = attempt;
   if (isAborted(signals)) return Promise.reject(abortError(signals));
 
   const sent = now();
@@ -109,6 +114,7 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       onFirstEnd?.(outcome instanceof CoracleError || outcome.ok ? undefined : outcome.detail);
       clearTimeout(timer);
       stopListening();
+      stopHurrying();
       stopWatching();
       stopTracking();
       if (outcome instanceof CoracleError) reject(outcome);
@@ -152,7 +158,17 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       return started;
     };
 
+    const hurry = (): void => {
+      const limit = now() - sent + HURRIED_TIMEOUT;
+      if (limit >= timeout) return;
+      timeout = limit;
+      clearTimeout(timer);
+      timer = startTimer(HURRIED_TIMEOUT);
+    };
+
     let timer = startTimer(timeout);
+    const stopHurrying = onAbort([attempt.hurried], hurry);
+    if (attempt.hurried?.aborted) hurry();
     const stopTracking = route.liveness.track(() => giveUp(`${route.endpoint} is silent, and another node responds`));
     const stopListening = onAbort(signals, () => {
       finish(abortError(signals, effect()));

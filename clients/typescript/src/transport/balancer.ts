@@ -17,9 +17,7 @@ import type { Route } from './endpoints.js';
 const PROOF_PERIOD = 30_000;
 /** A pool closes a connection that is idle for longer, and would replace it with an unproven one. */
 const PROOF_LIFETIME = 8000;
-/** Proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node. */
-const MAX_PROBES = 512;
-export const PROBE_TIMEOUT = 6000;
+const PROBE_TIMEOUT = 6000;
 /** The time between the first probes on new connections. */
 export const SEARCH_INTERVAL = 200;
 const SEARCH_WIDTH = 8;
@@ -64,8 +62,6 @@ export class Balancer {
   /** The proven connections, which outlast a failover, with the time of their last response. */
   readonly #idle = new Map<Connection, number>();
   readonly #waiting = new Set<(proven: Connection) => void>();
-  /** How many probes are in flight on new connections. */
-  #probes = 0;
   /** When the latest finished probe began. If nothing was proven since, probes are futile. */
   #probed = -Infinity;
   #proved = -Infinity;
@@ -164,15 +160,11 @@ export class Balancer {
     });
   }
 
-  /** Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it. */
+  /** Probes a new connection. The probe outlasts the attempt that needed it. */
   startProbe(skipped: number): void {
-    if (this.#probes >= MAX_PROBES) return;
-
     const connection = this.#current().newConnection(skipped);
     const began = now();
-    this.#probes++;
     void this.#prove(connection, PROBE_TIMEOUT).finally(() => {
-      this.#probes--;
       this.#probed = Math.max(this.#probed, began);
     });
   }

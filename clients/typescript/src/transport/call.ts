@@ -25,6 +25,8 @@ export interface Call {
   mayHaveApplied?: boolean | undefined;
   /** Whether the caller prefers an error to a retry, as long as no attempt may have been applied. */
   readonly hasFallback?: boolean | undefined;
+  /** Whether the response's body is a stored value. The reply's `data` then has its bytes. */
+  readonly raw?: boolean | undefined;
   readonly stream?: boolean | undefined;
   /** Whether the process may exit while the call is in progress. */
   readonly background?: boolean | undefined;

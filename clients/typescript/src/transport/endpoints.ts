@@ -23,6 +23,8 @@ export interface Network {
   readonly contact: FirstContact;
   /** Aborts when the transport is closed. */
   readonly closed: AbortSignal;
+  /** How long the last successful renewal or probe took. */
+  lastResponse: number;
 }
 
 /** One period of using an endpoint. Each has new connections, so the host name is resolved again. */

@@ -1,100 +1,96 @@
-/** Sends a renewal to a second node if the first is slow, because a failover after a timeout could be too late. */
+/** Sends a renewal to further nodes if the first is slow, because a failover after a timeout could be too late. */
 
 import { platform } from '#platform';
 import { now } from '../clock.js';
 import { ClosedError } from '../errors.js';
 import type { Call, Failure, Reply } from './call.js';
 import type { Route } from './endpoints.js';
-import { PEAK_RENEWALS, RenewalSlots } from './renewal-slots.js';
+import { settlesEarlierAttempts } from './response.js';
 import type { Transport } from './transport.js';
 
 const SUPERSEDED = new ClosedError('the renewal is no longer needed');
 
-/** Without a limit, many sessions would double the load on a cluster that is already slow. */
-const MAX_HEDGES = 16;
-/** The limit while a node behind a single URL is silent. A proxy that chooses a node per request defeats the proof. */
-const BALANCED_ATTEMPTS = 4;
+/** How long a renewal waits before it is also sent elsewhere, while the cluster responds quickly. */
+const HEDGE_DELAY = 1000;
+/** Limits a renewal with all its hedges, whose growing pauses would delay other renewals. */
+const RENEWAL_TIMEOUT = 15_000;
 
-export interface Hedged {
-  /** The first reply or final rejection, or else the last failure. It is `undefined` after `cancel`. */
-  readonly outcome: Promise<Reply | Failure | undefined>;
-  cancel(): void;
-}
+/** Sends one renewal at a time, and remembers how slow the cluster is. */
+export class Hedger {
+  readonly #transport: Transport;
+  /** How long the last successful request took. */
+  #lastResponse = 0;
 
-interface Urgency {
-  readonly ttl: number;
-  /** Of the waiting renewals, the earliest deadline goes first. */
-  readonly deadline: number;
-  readonly isRetry: boolean;
-}
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
 
-export function sendHedged(transport: Transport, call: Call, { ttl, deadline, isRetry }: Urgency): Hedged {
-  const { endpoints } = transport;
-  const controller = new AbortController();
-  const signals = [controller.signal, transport.closed];
-  const timeout = Math.min(transport.attemptTimeout, Math.max(ttl / 3, 500));
+  /**
+   * Renews something whose shortest TTL is `ttl`. Resolves with the first reply or final rejection, with the last failure
+   * once no request is open, or with `undefined` if the transport is closed.
+   */
+  send(call: Call, ttl: number): Promise<Reply | Failure | undefined> {
+    const transport = this.#transport;
+    const { endpoints } = transport;
+    const superseded = new AbortController();
+    const signals = [superseded.signal, transport.closed];
+    const deadline = now() + Math.min(Math.max(ttl, transport.attemptTimeout), RENEWAL_TIMEOUT);
 
-  let running = 0;
-  let started = 0;
-  let first: Route;
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  let leaveSlot: (() => void) | undefined;
-  let finish: (outcome?: Reply | Failure) => void;
+    let resolve: (outcome: Reply | Failure | undefined) => void;
+    let current = endpoints.current;
+    let open = 0;
+    let lastSent = 0;
+    let timer: ReturnType<typeof setTimeout> | undefined;
 
-  const start = async (route: Route): Promise<void> => {
-    running++;
-    started++;
-    if (started === 1 || (route.balancer?.needsProof && started < BALANCED_ATTEMPTS)) hedgeLater();
-    const outcome = await transport.attempt(call, { route, timeout, signals }).catch(() => undefined);
-    running--;
-    if (outcome?.ok && route !== first) endpoints.failOver(first);
-    if (!outcome || outcome.ok || outcome.action === 'stop' || running === 0) finish(outcome);
-  };
-
-  const hedge = (): void => {
-    // One successful hedge causes a failover, after which all late renewals follow it.
-    if (endpoints.current !== first) {
-      void start(endpoints.current);
-    } else if (transport.hedges >= MAX_HEDGES) {
-      hedgeLater();
-    } else {
-      transport.hedges++;
-      void start(endpoints.next).finally(() => transport.hedges--);
-    }
-  };
-
-  const hedgeLater = (): void => {
-    timer = setTimeout(hedge, Math.max(ttl / 12, 250));
-    platform.unref(timer);
-  };
-
-  const startFirst = (): void => {
-    first = endpoints.current;
-    void start(first);
-  };
-
-  const outcome = new Promise<Reply | Failure | undefined>((resolve) => {
-    finish = (result) => {
-      clearTimeout(timer);
-      resolve(result);
-      if (running > 0) controller.abort(SUPERSEDED);
-      leaveSlot?.();
-      leaveUsualSlot();
+    const hedge = (): void => {
+      if (superseded.signal.aborted) return;
+      const hasMoved = endpoints.current !== current;
+      current = endpoints.current;
+      void start(hasMoved ? current : endpoints.next);
     };
-  });
 
-  const left = Math.max(0, Math.min(ttl, deadline - now()));
-  const peak = (transport.peakRenewals[Math.clz32(ttl / 1000)] ??= new RenewalSlots(PEAK_RENEWALS));
-  // A late renewal does without this slot, because a claim matters more than a connection.
-  const leaveUsualSlot = transport.usualRenewals.take({ deadline, patience: left / 12 }, () => {
-    // Slow responses to others must not use up a short TTL, so only a retry waits without a limit.
-    leaveSlot = peak.take({ deadline, patience: isRetry ? Infinity : left / 3 }, startFirst);
-  });
+    const hedgeLater = (): void => {
+      clearTimeout(timer);
+      const at = lastSent + this.#delay(ttl, open);
+      if (at >= deadline) return;
+      timer = setTimeout(hedge, Math.max(at - now(), 0));
+      platform.unref(timer);
+    };
 
-  return {
-    outcome,
-    cancel() {
-      finish();
-    },
-  };
+    const start = async (route: Route): Promise<void> => {
+      const sent = now();
+      lastSent = sent;
+      open++;
+      hedgeLater();
+      const timeout = Math.max(deadline - sent, 1);
+      const outcome = await transport.attempt(call, { route, timeout, signals }).catch(() => undefined);
+      open--;
+      if (superseded.signal.aborted) return;
+
+      if (outcome?.ok) {
+        this.#lastResponse = now() - sent;
+        route.network.lastResponse = this.#lastResponse;
+        if (route.number > current.number) endpoints.failOver(current);
+      } else if (outcome && open > 0 && !settlesEarlierAttempts(outcome)) {
+        hedgeLater();
+        return;
+      }
+
+      clearTimeout(timer);
+      superseded.abort(SUPERSEDED);
+      resolve(outcome);
+    };
+
+    return new Promise((finish) => {
+      resolve = finish;
+      void start(current);
+    });
+  }
+
+  /** Returns the pause before the next hedge. Hedging sooner than a slow cluster responds would only add to its load. */
+  #delay(ttl: number, open: number): number {
+    const delay = Math.max(Math.min(HEDGE_DELAY, ttl / 12), Math.min(2 * this.#lastResponse, ttl / 2));
+    // While a member is silent, a proxy may choose it for any request.
+    return this.#transport.endpoints.balancer?.needsProof ? delay : delay * 2 ** (open - 1);
+  }
 }

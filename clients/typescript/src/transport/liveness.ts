@@ -7,13 +7,15 @@ import { platform } from '#platform';
 import { now, sleep } from '../clock.js';
 import type { Exchange, HttpResponse } from '../platform/platform.js';
 import { CLUSTER_HEADER, areDifferentClusters } from './affinity.js';
-import { PROBE_TIMEOUT, SEARCH_INTERVAL, sendProbe } from './balancer.js';
+import { SEARCH_INTERVAL, sendProbe } from './balancer.js';
 import type { Balancer } from './balancer.js';
 import { header } from './call.js';
 import type { Route } from './endpoints.js';
 
-/** How long a node may be quiet before it is probed, and how long that probe may take before the others are probed. */
+/** The probe interval while the cluster responds quickly. */
 export const PROBE_INTERVAL = 1000;
+/** How long the other nodes have to respond to their probes. */
+const SEARCH_TIMEOUT = 5000;
 /** Responses that arrive together must count together, as they do after a pause of this process. */
 const VERDICT_DELAY = 200;
 /** Slow responses vary widely, so a single URL gets this multiple of the time that the other probe took. */
@@ -65,6 +67,14 @@ export class Liveness {
     return () => this.#pending.delete(onSilent);
   }
 
+  /**
+   * How long the node may be quiet before it is probed, and how long that probe may take before the others are probed.
+   * Probing sooner than a slow cluster responds would only add to its load.
+   */
+  get #interval(): number {
+    return Math.max(PROBE_INTERVAL, 2 * this.#route.network.lastResponse);
+  }
+
   readonly #abandon = (): void => {
     for (const onSilent of this.#pending) onSilent();
     this.#pending.clear();
@@ -74,8 +84,9 @@ export class Liveness {
     const { balancer, network } = this.#route;
     balancer?.busyRoutes.add(this.#abandon);
     for (let round = 0; this.#pending.size > 0;) {
-      const left = this.#quietSince + PROBE_INTERVAL - now();
-      if (left > 0) await sleep(left, [network.closed], true);
+      const left = this.#quietSince + this.#interval - now();
+      // The interval can shrink meanwhile.
+      if (left > 0) await sleep(Math.min(left, PROBE_INTERVAL), [network.closed], true);
       else if (balancer?.needsProof) await this.#probeProven(balancer, round++);
       else await this.#leaveIfSilent();
     }
@@ -85,8 +96,8 @@ export class Liveness {
 
   /** This needs no verdict, because a response reports a further silent member. */
   async #probeProven(balancer: Balancer, skipped: number): Promise<void> {
-    const end = now() + PROBE_INTERVAL;
-    if (await balancer.probeIdle(PROBE_INTERVAL)) this.noteResponse();
+    const end = now() + this.#interval;
+    if (await balancer.probeIdle(this.#interval)) this.noteResponse();
     else balancer.startProbe(skipped);
     await sleep(Math.max(end - now(), 0), [this.#route.network.closed], true);
   }
@@ -134,15 +145,17 @@ export class Liveness {
       sleep(delay, [...signals, signal], true).catch(() => undefined);
     const isCleared = (): boolean => this.responses !== responses || this.#route.network.closed.aborted;
 
+    const started = now();
     probe(this.#route).then(
       () => {
+        this.#route.network.lastResponse = now() - started;
         this.noteResponse();
         round.abort();
       },
       () => undefined,
     );
 
-    await pause(PROBE_INTERVAL);
+    await pause(this.#interval);
     if (!isCleared()) {
       candidates = this.#alternatives.candidates(this.#route);
       for (const [step, candidate] of candidates.entries()) {
@@ -157,7 +170,7 @@ export class Liveness {
           () => undefined,
         );
       }
-      await pause(PROBE_TIMEOUT - PROBE_INTERVAL, found.signal);
+      await pause(SEARCH_TIMEOUT, found.signal);
     }
 
     if (responsive) {

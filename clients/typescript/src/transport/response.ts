@@ -23,6 +23,10 @@ export function parseObject(bytes: Uint8Array): Record<string, unknown> | undefi
 export function classify(response: HttpResponse, call: Call, endpoint: string, sent: number): Reply | Failure {
   const { status, headers } = response;
   if (status === 204 || status === 304) return { ok: true, status, headers, data: undefined, sent };
+  if (status >= 200 && status < 300 && call.raw) {
+    const isKey = header(response, 'coracle-version') !== undefined;
+    return isKey ? { ok: true, status, headers, data: response.body, sent } : foreignResponse(response, endpoint);
+  }
   if (status >= 200 && status < 300) {
     const isStream = header(response, 'content-type')?.includes('ndjson');
     if (call.stream && !isStream) return foreignResponse(response, endpoint);

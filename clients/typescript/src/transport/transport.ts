@@ -21,7 +21,6 @@ import type { Network } from './endpoints.js';
 import { FirstContact } from './first-contact.js';
 import { IdempotencyKeys } from './idempotency.js';
 import { Rejections } from './rejections.js';
-import { RenewalSlots, USUAL_RENEWALS } from './renewal-slots.js';
 import { settlesEarlierAttempts } from './response.js';
 
 /** The `Retry-After` of one node's proxy says nothing about the next node, so it delays a failover only this long. */
@@ -39,11 +38,6 @@ export class Transport {
   readonly endpoints: Endpoints;
   readonly timeout: number;
   readonly attemptTimeout: number;
-  /** How many renewals are being sent to a second node. */
-  hedges = 0;
-  readonly usualRenewals = new RenewalSlots(USUAL_RENEWALS);
-  /** Indexed by the logarithm of the TTL, so that a short one never waits for renewals that can hang for longer. */
-  readonly peakRenewals: RenewalSlots[] = [];
   readonly affinity: Affinity;
   readonly files: CredentialFiles;
   readonly rejections: Rejections;
@@ -52,6 +46,9 @@ export class Transport {
   readonly #urgent = new Set<Promise<unknown>>();
   readonly #credentials: Credentials;
   readonly #keys = new IdempotencyKeys();
+  /** It is aborted while anything stops. `#stopping` counts those things. */
+  #hurried = new AbortController();
+  #stopping = 0;
   readonly #closer = new AbortController();
   /** Aborts when the transport is closed. Every caller includes it, or a signal that aborts earlier. */
   readonly closed: AbortSignal = this.#closer.signal;
@@ -63,7 +60,7 @@ export class Transport {
     this.rejections = new Rejections(settings);
     const connector = platform.createConnector(settings.tls, this.files);
     const { affinity, closed } = this;
-    this.#network = { urls, connector, affinity, contact: new FirstContact(urls, closed), closed };
+    this.#network = { urls, connector, affinity, contact: new FirstContact(urls, closed), closed, lastResponse: 0 };
     this.endpoints = new Endpoints(this.#network);
     this.timeout = settings.timeout;
     this.attemptTimeout = settings.attemptTimeout;
@@ -88,7 +85,8 @@ export class Transport {
         const attempt = (): Promise<Reply | Failure> => {
           limit = Math.max(Math.min(this.attemptTimeout, end - now()), 1);
           const route = this.endpoints.current;
-          return this.attempt(next, { route, timeout: limit + (next.wait ?? 0), signals, extension });
+          const hurried = call.background && !call.wait ? this.#hurried.signal : undefined;
+          return this.attempt(next, { route, timeout: limit + (next.wait ?? 0), signals, extension, hurried });
         };
         const outcome = await (shared ? shared(next, signals, end, attempt) : attempt());
         if (outcome.ok) return outcome as Reply<T>;
@@ -156,6 +154,15 @@ export class Transport {
     }
     this.rejections.record(call, outcome, started);
     return outcome.ok ? outcome : this.#onFailure(outcome, attempt);
+  }
+
+  /** Shortens the attempts of background calls until the result is called, so that a shutdown has time to repeat them. */
+  hurry(): () => void {
+    this.#stopping++;
+    this.#hurried.abort();
+    return () => {
+      if (--this.#stopping === 0) this.#hurried = new AbortController();
+    };
   }
 
   /** Returns whether `error` ends a background loop. Once the TLS settings have worked, a TLS failure is an outage. */
