@@ -111,9 +111,9 @@ test('a closed client rejects every kind of call', async (t) => {
 
 test('an inline value is never guessed', async (t) => {
   for (const value of ['quoted', 1.1, null]) {
-    const entry = { value, content_type: 'application/json' };
-    const url = await serve(t, (request, response) => response.end(JSON.stringify(entry)));
-    await assert.rejects(connect(t, { url }).kv.get('a'), { name: 'ProtocolError', message: /upgrade the server/ });
+    const page = { items: [{ value, content_type: 'application/json' }] };
+    const url = await serve(t, (request, response) => response.end(JSON.stringify(page)));
+    await assert.rejects(connect(t, { url }).kv.list(), { name: 'ProtocolError', message: /upgrade the server/ });
   }
 });
 

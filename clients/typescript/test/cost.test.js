@@ -136,6 +136,7 @@ test('a loss before the channel opens is reported', async (t) => {
 });
 
 test('renewals that are due together share a few requests', async (t) => {
+  warnings(t);
   let renewals = 0;
   const url = await proxy(t, (request, step) => {
     if (request.url === '/v1/renewals' && step === 'response') renewals++;
@@ -144,7 +145,7 @@ test('renewals that are due together share a few requests', async (t) => {
   const sessions = await Promise.all(Array.from({ length: 40 }, () => c.session('1h')));
   const signals = sessions.map(({ signal }) => signal);
   const admin = connect(t);
-  for (const session of sessions) await admin.api.sessionsDelete(session.id);
+  for (const session of sessions) await admin.api.sessionsDelete({ id: session.id });
   await until(() => signals.every(({ aborted }) => aborted));
   assert.ok(renewals < sessions.length, `${renewals} requests`);
   await c.close();

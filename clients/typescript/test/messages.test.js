@@ -114,7 +114,7 @@ test('each message of a batch or transaction has its own trace', async (t) => {
     .send('traced', 'row', { headers: { traceparent: traces[1] } })
     .commit();
 
-  const { items } = await c.api.queuesMessagesList('traced');
+  const { items } = await c.api.queuesMessagesList({ name: 'traced' });
   assert.deepEqual(
     items.map((it) => it.traceparent),
     traces,

@@ -112,7 +112,7 @@ test('progress that is not stored delays no renewal, and is sent again', async (
   session.reportProgress(40);
   await until(() => renewals >= 3);
   store();
-  await until(async () => (await c.api.sessionsGet(session.id)).progress?.percent === 40);
+  await until(async () => (await c.api.sessionsGet({ id: session.id })).progress?.percent === 40);
   await c.close();
 });
 

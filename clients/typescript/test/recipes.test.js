@@ -262,13 +262,13 @@ test('single messages, subscriptions and services can be read and deleted', asyn
 
 test('keys: get returns the same entry as a list', async (t) => {
   const c = connect(t);
-  const binary = Uint8Array.of(...new TextEncoder().encode('raw/'), 0xff);
+  const binary = Uint8Array.of(...new Value('raw/').bytes, 0xff);
   await c.kv.put('raw/empty', '');
   await c.kv.put('raw/page', new Value('<html>', 'text/html'), { session: await c.session() });
   await c.kv.put(binary, 'first');
   await c.kv.put(binary, Uint8Array.of(0xff), { expiresIn: '1h' });
 
-  for await (const listed of c.kv.list({ prefix: 'raw/' })) {
+  for await (const listed of c.kv.scan({ prefix: 'raw/' })) {
     assert.deepEqual(await c.kv.get(listed.key_base64 ? binary : listed.key), listed);
   }
 });
