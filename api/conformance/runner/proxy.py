@@ -1,6 +1,7 @@
 """An HTTP/1.1 proxy between the client and the nodes, which records requests and injects faults."""
 
 import asyncio
+import math
 import re
 from dataclasses import dataclass
 from typing import Any
@@ -78,6 +79,10 @@ class Proxy:
         )
         self._servers.append(server)
         self.urls[endpoint] = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+    def throttle(self, rate: float) -> None:
+        """Makes all endpoints together serve that many requests per second from now on."""
+        self.faults.append(Fault(Selector("*", "*", []), "pass", {"rate": rate}, math.inf))
 
     async def close(self) -> None:
         for server in self._servers:

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable, Coroutine
 from functools import partial
 
-from . import costs, freeze, locks, resolvers, workers
+from . import costs, freeze, locks, overload, resolvers, workers
 from .testbed import DRIVERS
 
 # In the driver of Python's blocking client, each block polls on a thread of its own.
@@ -20,8 +20,11 @@ MEASUREMENTS: dict[str, tuple[Callable[[str], Coroutine[None, None, str]], list[
     # One process stands in for 500 here, which needs a fast language.
     "replacement": (resolvers.replacement, ["go"]),
     "locks": (locks.measure, MANY_LOCKS),
+    "overload": (overload.measure, [*DRIVERS]),
+    "overload-clients": (overload.many_clients, ["go"]),
+    "overload-starved": (overload.starved, [*DRIVERS]),
     "freeze-holders": (freeze.holders, MANY_LOCKS),
-    "freeze-distant": (freeze.distant_holders, MANY_LOCKS),
+    "freeze-distant": (freeze.distant_holders, [*DRIVERS]),
     "freeze-distant-tls": (partial(freeze.distant_holders, kind="tls-three"), MANY_LOCKS),
     "drain": (workers.drain, [*DRIVERS]),
     "costs": (costs.measure, ["go"]),

@@ -13,6 +13,7 @@ class DistantBalancer:
     def __init__(self, nodes: list[Node], cleanup: contextlib.AsyncExitStack) -> None:
         # In seconds. It may rise while connections are open.
         self.round_trip = 0.0
+        self.accepted = 0
         self._nodes = nodes
         self._cleanup = cleanup
         self._connections: set[asyncio.Task[None]] = set()
@@ -21,6 +22,7 @@ class DistantBalancer:
         """Returns the port."""
 
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            self.accepted += 1
             task = asyncio.create_task(self._forward(reader, writer))
             self._connections.add(task)
             task.add_done_callback(self._connections.remove)

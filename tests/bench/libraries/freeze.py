@@ -33,7 +33,7 @@ async def measure(library: str, setup: str = "nodes") -> str:
 async def holders(library: str) -> str:
     """Counts the locks that one client with a single URL loses when the leader freezes."""
     lost = {setup: await _lost_locks(library, setup) for setup in ("balancer", "name")}
-    return f"locks lost of {HOLDERS}: " + " ".join(f"{setup}={n}" for setup, n in lost.items())
+    return f"locks lost of {HOLDERS}: {_listed(lost)}"
 
 
 async def _lost_locks(library: str, setup: str) -> int:
@@ -47,7 +47,7 @@ async def _lost_locks(library: str, setup: str) -> int:
 
 
 async def distant_holders(library: str, kind: str = "three") -> str:
-    """Counts the locks that a distant client has lost before and after two leaders have frozen."""
+    """Counts a distant client's lost locks and new connections while two leaders freeze in turn."""
     async with testbed(kind) as bed:
         client, balancer = await bed.connect_distant(library)
         held = await create_many(HOLDERS, lambda number: hold(client, f"l{number}"))
@@ -55,12 +55,19 @@ async def distant_holders(library: str, kind: str = "three") -> str:
         balancer.round_trip = ROUND_TRIP
 
         lost = {}
+        connections = {}
         for phase in "first", "second":
             await asyncio.sleep(SETTLE_SECONDS + random.uniform(0, 5))
             lost[f"before_{phase}"] = _count_lost(held)
+            accepted = balancer.accepted
             await _freeze_leader(bed)
             lost[f"after_{phase}"] = _count_lost(held)
-    return f"locks lost of {HOLDERS}: " + " ".join(f"{phase}={n}" for phase, n in lost.items())
+            connections[phase] = balancer.accepted - accepted
+    return f"locks lost of {HOLDERS}: {_listed(lost)}; new connections: {_listed(connections)}"
+
+
+def _listed(counts: dict[str, int]) -> str:
+    return " ".join(f"{name}={count}" for name, count in counts.items())
 
 
 async def _freeze_leader(bed: Testbed) -> None:

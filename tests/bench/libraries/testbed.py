@@ -17,6 +17,7 @@ from runner.driver import Command, Driver
 from runner.main import BUILD_TIMEOUT
 from runner.matching import Failure
 from runner.nodes import Node
+from runner.proxy import Proxy
 from runner.timeline import Timeline
 
 from .distance import DistantBalancer
@@ -78,6 +79,14 @@ class Testbed(Cluster):
             await balancer.listen_as(address, port, node.port)
         names.publish(self._directory, list(names.ADDRESSES))
         return [f"http://{names.HOST}:{port}"]
+
+    async def proxy(self) -> Proxy:
+        """Starts the conformance suite's proxy, with an endpoint for each node."""
+        proxy = Proxy(Timeline())
+        self._cleanup.push_async_callback(proxy.close)
+        for endpoint, node in zip("abc", self.nodes, strict=False):
+            await proxy.listen(endpoint, node.port)
+        return proxy
 
     async def connect_relayed(self, library: str) -> tuple[Application, Relay]:
         """Starts a client whose traffic is counted."""
