@@ -61,6 +61,7 @@ func TestABrokenLockStopsRenewingOnlyItsOwnSession(t *testing.T) {
 	own := must(client.Locks("broken-own", "broken-sibling").Acquire(ctx, coracle.TTL(time.Hour)))
 	guest := must(client.Lock("broken-shared").Acquire(ctx, coracle.TTL(time.Hour)))
 	shared := guest.Session()
+	must(client.KV().Put(ctx, "broken-shared", coracle.Text("attached"), coracle.InSession(shared)))
 	expect(t, client.Lock("broken-own").Break(ctx, "test"))
 	expect(t, client.Lock("broken-shared").Break(ctx, "test"))
 	<-own.Context().Done()
