@@ -1,12 +1,13 @@
 """An HTTP/1.1 proxy between the client and the nodes, which records requests and injects faults."""
 
 import asyncio
+import math
 import re
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import parse_qsl
 
-from . import sends, wire
+from . import renewals, sends, wire
 from .faults import Fault, Selector
 from .timeline import Timeline
 from .wire import Message
@@ -78,6 +79,10 @@ class Proxy:
         )
         self._servers.append(server)
         self.urls[endpoint] = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+    def throttle(self, rate: float) -> None:
+        """Makes all endpoints together serve that many requests per second from now on."""
+        self.faults.append(Fault(Selector("*", "*", []), "pass", {"rate": rate}, math.inf))
 
     async def close(self) -> None:
         for server in self._servers:
@@ -151,6 +156,7 @@ class Proxy:
             "acks": [value for name, value in pairs if name == "acks"],
             "sends": carried,
             "texts": [send["text"] for send in carried],
+            "renews": renewals.named_by(body) if path == renewals.PATH else [],
             "key_time": int(key[1] + key[2], 16) if key else None,
         }
         self.requests.append(request)
@@ -209,6 +215,7 @@ class Proxy:
     async def _forward(
         self, exchange: Exchange, message: Message, node_port: int, fault: Fault
     ) -> None:
+        await fault.wait_for_turn()
         reader, writer = await asyncio.open_connection(
             "127.0.0.1", node_port, limit=wire.LINE_LIMIT
         )
@@ -255,6 +262,8 @@ class Proxy:
                 await asyncio.sleep(seconds / _SPREAD_PARTS)
         exchange.send(data)
         exchange.request["status"] = response.status
+        if names := exchange.request["renews"]:
+            exchange.request["result"] = renewals.statuses(names, response.json())
         self._note(
             exchange.request,
             f"{response.status} {response.body[:240].decode(errors='replace').strip()}",
