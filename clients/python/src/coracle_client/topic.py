@@ -143,7 +143,13 @@ class AsyncTopic(AsyncResource[models.Topic]):
         ttl: Duration | None = None,
         expect_last_seq: int | None = None,
         fence: Fencing | None = None,
+        idempotency_key: str | None = None,
     ) -> models.Published:
+        """Publishes a message.
+
+        For up to an hour, the same call with the same `idempotency_key` returns the first result
+        instead of publishing again, also in another process.
+        """
         fields = {"key": key, "ttl": milliseconds(ttl, "ttl")}
         query = {"expect_last_seq": expect_last_seq}
         value = as_value(value)
@@ -151,9 +157,11 @@ class AsyncTopic(AsyncResource[models.Topic]):
         if needs_batch(value, headers):
             request = write("POST", f"{self._path}/messages", {**query, "batch": True})
             request.with_json({"items": [{**fields, "headers": headers, "value": value}]})
+            request.with_key(idempotency_key)
             return (await self._core.send(fenced(request, fence))).decode(models.Published)
 
         request = single_request(self._path, {**query, **fields}, value, headers)
+        request.with_key(idempotency_key)
         response = await self._core.engine.combiner.send(self._path, fenced(request, fence))
         published = response.decode(models.Published)
         if headers:  # Callers get the result of a batch, whether or not these headers need one.
@@ -166,11 +174,12 @@ class AsyncTopic(AsyncResource[models.Topic]):
         *,
         expect_last_seq: int | None = None,
         fence: Fencing | None = None,
+        idempotency_key: str | None = None,
     ) -> models.Published:
         """Publishes messages atomically. Each is a value, or a dict with `value` and options."""
         query = {"batch": True, "expect_last_seq": expect_last_seq}
         request = write("POST", f"{self._path}/messages", query)
-        request.with_json({"items": batch_items(messages)})
+        request.with_json({"items": batch_items(messages)}).with_key(idempotency_key)
         return (await self._core.send(fenced(request, fence))).decode(models.Published)
 
     async def read(

@@ -62,8 +62,12 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         fence: Fencing | None = None,
         generation: int | None = None,
         replace: bool = False,
+        idempotency_key: str | None = None,
     ) -> models.QueueSent:
         """Sends a message. With `replace`, it removes the waiting ones with its `dedup_id`.
+
+        For up to an hour, the same call with the same `idempotency_key` returns the first result
+        instead of sending again, also in another process.
 
         In a barrier queue, an item with an `id` and its `generation` is safe to resend, because it
         counts once and enters no other generation. The end of `session` withdraws it.
@@ -81,9 +85,11 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         if needs_batch(value, headers) or (headers and (ttl, id) != (None, None)):
             request = write("POST", f"{self._path}/messages", {**query, "batch": True})
             request.with_json({"items": [{**fields, "headers": headers, "value": value}]})
+            request.with_key(idempotency_key)
             return _only_item(await self._core.send(fenced(request, fence)))
 
         request = single_request(self._path, {**fields, **query}, value, headers)
+        request.with_key(idempotency_key)
         response = await self._core.engine.combiner.send(self._path, fenced(request, fence))
         return response.decode(models.QueueSent)
 
@@ -94,11 +100,12 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         fence: Fencing | None = None,
         generation: int | None = None,
         replace: bool = False,
+        idempotency_key: str | None = None,
     ) -> models.QueueSentMany:
         """Sends messages atomically. Each is a value, or a dict with `value` and its options."""
         query = {"batch": True, "generation": generation, "replace": replace or None}
         request = write("POST", f"{self._path}/messages", query)
-        request.with_json({"items": batch_items(messages)})
+        request.with_json({"items": batch_items(messages)}).with_key(idempotency_key)
         return (await self._core.send(fenced(request, fence))).decode(models.QueueSentMany)
 
     async def send_and_wait(

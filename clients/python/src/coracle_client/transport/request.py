@@ -15,6 +15,7 @@ Query = Mapping[str, object]
 
 _RECEIPT_LIKE = re.compile(r"[\w.:~-]*", re.ASCII)
 """Text in which only colons need escaping. A busy worker sends one for each job."""
+_OWN_KEY = re.compile(r"[!-~]([ -~]{0,253}[!-~])?")
 
 
 @dataclass(slots=True)
@@ -28,7 +29,7 @@ class Request:
     body: bytes | None = field(default=None, repr=False)
     wait: float = 0.0
     needs_key: bool = False
-    """Whether the transport adds an `Idempotency-Key`."""
+    """Whether the transport generates an `Idempotency-Key`, which it may also replace."""
     authenticated: bool = True
     has_fallback: bool = False
     """Whether the caller prefers an error to a retry, as long as no attempt may have applied."""
@@ -50,6 +51,20 @@ class Request:
     def with_value(self, value: ValueLike) -> Request:
         value = as_value(value)
         self.body, self.headers["Content-Type"] = value.data, value.content_type
+        return self
+
+    def with_key(self, key: str | None) -> Request:
+        """Uses the caller's idempotency key, if there is one, instead of a generated key."""
+        if key is None:
+            return self
+        if not (isinstance(key, str) and _OWN_KEY.fullmatch(key)):
+            raise InvalidError(
+                "idempotency_key must be 1 to 255 printable ASCII characters, without a space at "
+                f"either end, not {key!r}"
+            )
+
+        self.headers["Idempotency-Key"] = key
+        self.needs_key = False
         return self
 
 
