@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from .clock import now
-from .runtime.background import log
+from .runtime.log import log
 from .runtime.signal import Signal
 from .transport.endpoints import Route
 from .transport.routes import PROBE_INTERVAL

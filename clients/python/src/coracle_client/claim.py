@@ -23,8 +23,9 @@ from .generated.models import Blocker, SessionRenewed
 from .keepalive import SESSION_GONE, KeepAlive
 from .lease import Lease
 from .nesting import Nesting
-from .runtime.background import Task, log
+from .runtime.background import Task
 from .runtime.engine import Engine
+from .runtime.log import log
 from .runtime.signal import Signal
 from .session_name import default_session_name
 from .transport.request import Request, write

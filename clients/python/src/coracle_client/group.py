@@ -20,8 +20,8 @@ from .held import ClaimOptions
 from .keepalive import auth_rejection
 from .lease import AsyncLossEvent, Lease, LossEvent
 from .resource import AsyncResource, Resource
-from .runtime.background import log
 from .runtime.blocking import blocking, blocking_as
+from .runtime.log import log
 from .runtime.opening import opening
 from .runtime.signal import wait_async
 from .transport.request import read, segment, write

@@ -15,9 +15,9 @@ from .errors import CoracleError, InvalidError, SessionLostError, has_code
 from .fence import FencingToken
 from .keepalive import DEFAULT_TTL, SESSION_GONE
 from .lease import AsyncLossEvent, CancelOnLoss, LossEvent
-from .runtime.background import log
 from .runtime.blocking import blocking, run
 from .runtime.engine import Core
+from .runtime.log import log
 from .runtime.signal import Signal
 from .session import BaseSession, keepalive_of
 from .transport.request import segment, write

@@ -10,8 +10,8 @@ from .generated import codes
 from .generated.models import SessionCreated, SessionRenewed
 from .lease import Lease
 from .loss_channel import LossChannel
-from .runtime.background import log
 from .runtime.engine import Engine
+from .runtime.log import log
 from .runtime.signal import Signal, wait_async
 from .transport.hedge import hedge_delay, send_hedged
 from .transport.request import renewal, segment, write

@@ -1,16 +1,17 @@
 """A copy of cluster state that the keep-alive thread keeps current, for mirrors and resolvers."""
 
+import asyncio
+import contextlib
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import AsyncIterator, Callable
 from typing import Any, Self
 
 from .call_timeout import current_timeout
 from .clock import now
 from .errors import ClosedError, CoracleError, UnreachableError
-from .runtime.background import log
 from .runtime.blocking import blocking
 from .runtime.engine import Core, Engine
+from .runtime.log import log
 from .runtime.signal import Signal, any_set, wait_blocking
 from .runtime.threads import Mutex
 from .transport.wire import ATTEMPT_TIMEOUT
@@ -18,6 +19,8 @@ from .transport.wire import ATTEMPT_TIMEOUT
 _CATCH_UP_TIMEOUT = ATTEMPT_TIMEOUT + 2
 """How long a forked child waits for the current state. It is enough to pass one frozen node."""
 _CATCH_UP_POLL = 0.02
+_READER_PATIENCE = 0.02
+"""How many seconds the keep-alive thread waits for a reader before it does its other work."""
 
 
 class _Following:
@@ -41,12 +44,23 @@ class LocalCopy[T](ABC):
         self.update_count = 0
         """How many states were published. Unlike a revision, it never repeats after a restore."""
         self._following: dict[Engine, _Following] = {}
-        self._mutexes: dict[Engine, AbstractContextManager[object]] = {}
+        self._mutexes: dict[Engine, Mutex] = {}
 
-    def mutex(self) -> AbstractContextManager[object]:
+    def mutex(self) -> Mutex:
         """Makes a revision appear at once. A forked child gets its own, which no thread holds."""
         engine = self._core.engine
         return self._mutexes.get(engine) or self._mutexes.setdefault(engine, Mutex())
+
+    @contextlib.asynccontextmanager
+    async def _changing(self) -> AsyncIterator[None]:
+        """Holds the mutex on the keep-alive thread. The block must not suspend."""
+        mutex = self.mutex()
+        while not mutex.acquire(timeout=_READER_PATIENCE):  # noqa: ASYNC110
+            await asyncio.sleep(_READER_PATIENCE)
+        try:
+            yield
+        finally:
+            mutex.release()
 
     @abstractmethod
     async def _follow(self, engine: Engine, stop: Signal, publish: Callable[[T], None]) -> None:

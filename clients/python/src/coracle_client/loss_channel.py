@@ -14,8 +14,8 @@ from .clock import now
 from .duration import milliseconds
 from .errors import CoracleError
 from .generated.models import ChangedNames
-from .runtime.background import log
 from .runtime.engine import Engine
+from .runtime.log import log
 from .runtime.signal import Signal, wait_async
 from .stream import Reader
 from .transport.request import with_query

@@ -59,13 +59,13 @@ class KeyCopy(LocalCopy[_Keys]):
                 elif isinstance(update, Gap):
                     self._reader = None
                 elif isinstance(update, Change):
-                    self._apply(update)
+                    await self._apply(update)
                     publish(self._state)
         finally:
             reader.disconnect()
 
-    def _apply(self, change: Change) -> None:
-        with self.mutex():
+    async def _apply(self, change: Change) -> None:
+        async with self._changing():
             for event in change.events:
                 if event.key is not None and event.op == "delete":
                     self._state.values.pop(event.key, None)

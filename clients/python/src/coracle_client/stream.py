@@ -19,9 +19,9 @@ from .errors import (
     has_code,
 )
 from .generated import codes
-from .runtime.background import log
 from .runtime.blocking import blocking, run
 from .runtime.engine import Engine
+from .runtime.log import log
 from .runtime.signal import Signal, any_set
 from .transport.credentials import ROTATION_POLL, RotationGrace
 from .transport.endpoints import Route

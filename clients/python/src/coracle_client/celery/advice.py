@@ -3,7 +3,7 @@
 import functools
 from typing import Any
 
-from ..runtime.background import log
+from ..runtime.log import log
 
 _LONG_VISIBILITY = 300
 

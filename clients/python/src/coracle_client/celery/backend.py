@@ -20,7 +20,7 @@ from kombu.utils.encoding import ensure_bytes
 
 from ..errors import CoracleError, ProblemError
 from ..generated.models import Entry
-from ..runtime.background import log
+from ..runtime.log import log
 from .callers import on_behalf_of
 from .outages import publish_deadline
 from .results import Results, too_large

@@ -14,7 +14,7 @@ from ..errors import CoracleError, ProblemError, has_code
 from ..generated import codes, models
 from ..generated.models import QueueMessage
 from ..queue.handle import Queue
-from ..runtime.background import log
+from ..runtime.log import log
 from ..topic import Topic
 from ..value import Value
 from .advice import warn_once

@@ -10,7 +10,7 @@ from kombu.utils.json import loads
 
 from ..generated.models import QueueMessage
 from ..queue.inbox import Inbox
-from ..runtime.background import log
+from ..runtime.log import log
 from . import receivers
 from .entities import Declaration
 from .large_tasks import reference_in

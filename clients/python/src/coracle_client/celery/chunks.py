@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from ..client import Coracle
 from ..errors import CoracleError, ProblemError
-from ..runtime.background import log
+from ..runtime.log import log
 from .deadlines import put_expiring, unexpired
 from .space import check_size
 

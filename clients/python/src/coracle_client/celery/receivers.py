@@ -8,7 +8,7 @@ from typing import Any
 from ..errors import CoracleError, ProblemError
 from ..queue.inbox import RECEIVE_STEP, Delivery, Inbox
 from ..queue.receiver import Receiver
-from ..runtime.background import log
+from ..runtime.log import log
 from ..runtime.signal import OnAny, wait_async
 from ..stream import Reader
 from ..topic import Topic, TopicFrames

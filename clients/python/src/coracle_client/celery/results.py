@@ -17,7 +17,7 @@ from kombu.utils.encoding import bytes_to_str, ensure_bytes
 from ..client import Coracle
 from ..clock import now
 from ..errors import CoracleError, ProblemError
-from ..runtime.background import log
+from ..runtime.log import log
 from ..transport.retry import is_transient
 from .callers import is_worker, on_behalf_of
 from .late_acks import commit_success

@@ -9,7 +9,7 @@ from celery.exceptions import SoftTimeLimitExceeded
 from ..clock import now
 from ..errors import CoracleError, ProblemError, has_code
 from ..generated import codes
-from ..runtime.background import log
+from ..runtime.log import log
 from ..runtime.signal import wait_blocking
 from ..transport.retry import Backoff
 from .callers import has_task_returned, is_event, is_worker

@@ -11,7 +11,7 @@ from ..clock import now
 from ..errors import CoracleError
 from ..generated.models import Entry
 from ..kv import key_target
-from ..runtime.background import log
+from ..runtime.log import log
 from ..runtime.signal import Signal, wait_blocking
 from ..stream import Reader
 from ..transport.request import with_query

@@ -22,8 +22,8 @@ from ..generated import codes
 from ..generated.models import QueueMessage, SettledMany
 from ..keepalive import BLOCK_GRACE, SESSION_GONE, KeepAlive, auth_rejection
 from ..lease import Lease
-from ..runtime.background import log
 from ..runtime.engine import Engine
+from ..runtime.log import log
 from ..runtime.signal import Signal, any_set, wait_async
 from ..transport.hedge import send_hedged
 from ..transport.request import Request, renewal, with_query, write

@@ -14,7 +14,7 @@ from ..duration import milliseconds
 from ..errors import ClosedError, CoracleError, ProblemError, SessionLostError, has_code
 from ..generated import codes
 from ..keepalive import DEFAULT_TTL, SESSION_GONE, KeepAlive
-from ..runtime.background import log
+from ..runtime.log import log
 from ..runtime.signal import OnAny, Signal, any_set, on_loop, wait_async
 from ..session_name import default_session_name
 from ..transport.retry import is_temporary

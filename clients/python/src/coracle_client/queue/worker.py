@@ -18,8 +18,8 @@ from ..errors import (
 )
 from ..generated import codes
 from ..keepalive import SESSION_GONE, KeepAlive
-from ..runtime.background import log
 from ..runtime.engine import Engine
+from ..runtime.log import log
 from ..runtime.signal import OnAny, Signal, any_set, on_loop, wait_async
 from ..transport.credentials import ROTATION_POLL, RotationGrace
 from ..transport.retry import Backoff, is_temporary

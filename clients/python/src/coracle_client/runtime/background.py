@@ -1,25 +1,27 @@
 """The keep-alive thread: an event loop that application code cannot block or cancel."""
 
 import asyncio
+import contextlib
 import contextvars
-import logging
 import math
 import selectors
 import sys
 import threading
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 from ..clock import TICK, now
 from ..errors import ClosedError, CoracleError
+from .log import LogRelay, log
 from .signal import Signal, wait_in_os_thread
 from .starvation import Starvation
 from .threads import Mutex, start_os_thread, unpatched
 
-log = logging.getLogger("coracle_client")
-
 IDLE_TIMEOUT = 5.0
 """The thread ends after this many seconds without work, so an unclosed client leaves none."""
+
+type Work[T] = Callable[[], Coroutine[Any, Any, T]]
 
 
 class Task[T]:
@@ -80,7 +82,10 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 class Background:
-    """Runs tasks on a daemon thread that starts on demand."""
+    """Runs tasks on a daemon thread that starts on demand.
+
+    The thread takes the mutex only to end, because a signal handler can keep another thread inside.
+    """
 
     def __init__(self, on_idle: Callable[[], Awaitable[None]]) -> None:
         self._on_idle = on_idle
@@ -91,13 +96,12 @@ class Background:
         self._stopped = Signal()
         self._stopped.set()
         self._running: set[asyncio.Task[Any]] = set()
-        self._unfinished: set[Task[Any]] = set()
+        self._queued: deque[tuple[Work[Any], Task[Any]]] = deque()
+        self._log_relay = LogRelay()
         self._idle_since = 0.0
         self._deadline = math.inf
 
-    def spawn[T](
-        self, work: Callable[[], Coroutine[Any, Any, T]], purpose: str | None = None
-    ) -> Task[T]:
+    def spawn[T](self, work: Work[T], purpose: str | None = None) -> Task[T]:
         """Starts `work`. Any thread may call this.
 
         Give a `purpose` unless the caller reports the task's error. The failure is then logged.
@@ -105,13 +109,14 @@ class Background:
         if sys.is_finalizing():  # No other thread runs any more.
             raise ClosedError("the interpreter is exiting")
         task = Task[T](purpose)
-        with self._mutex:
+        is_own_thread = self._loop and asyncio._get_running_loop() is self._loop
+        with contextlib.nullcontext() if is_own_thread else self._mutex:
             if self._loop is None:
                 self._start_thread()
             assert self._loop
+            self._queued.append((work, task))
             # The empty context keeps the caller's trace and request state out of long-lived tasks.
-            self._loop.call_soon_threadsafe(self._start, work, task, context=contextvars.Context())
-            self._unfinished.add(task)
+            self._loop.call_soon_threadsafe(self._start_queued, context=contextvars.Context())
         return task
 
     def stop(self, grace: float) -> Signal:
@@ -140,6 +145,7 @@ class Background:
                 return
         # The previous thread may still be closing the connections that both would use.
         wait_in_os_thread((previous_stopped,))
+        self._log_relay.attach()
         try:
             self.starvation.on_tick()
             loop.call_later(TICK, self._tick, loop)
@@ -148,18 +154,21 @@ class Background:
         finally:
             self.starvation.on_stop()
             loop.close()
+            self._log_relay.flush()
             stopped.set()
 
-    def _start[T](self, work: Callable[[], Coroutine[Any, Any, T]], task: Task[T]) -> None:
+    def _start_queued(self) -> None:
+        # What is queued after a loop has stopped belongs to the next one.
+        while self._queued and self._loop is asyncio.get_running_loop():
+            self._start(*self._queued.popleft())
+
+    def _start[T](self, work: Work[T], task: Task[T]) -> None:
         def finished(future: asyncio.Task[T]) -> None:
             self._running.discard(future)
             task.finish(future)
-            with self._mutex:
-                self._unfinished.discard(task)
             self._idle_since = now()
             self._stop_if_idle()
 
-        self._unfinished.add(task)  # An interrupt may have kept `spawn` from doing so.
         future = asyncio.create_task(work())
         self._running.add(future)
         future.add_done_callback(finished)
@@ -168,15 +177,19 @@ class Background:
         # Waking up also fires the timers that came due during a suspend.
         self.starvation.on_tick()
         loop.call_later(TICK, self._tick, loop)
+        self._start_queued()  # An interrupt may have kept `spawn` from waking the loop.
         if now() >= self._deadline:
             for future in self._running:
                 future.cancel()
         self._stop_if_idle()
 
     def _stop_if_idle(self) -> None:
+        is_due = self._deadline < math.inf or now() >= self._idle_since + IDLE_TIMEOUT
+        if self._running or not is_due:
+            return
+
         with self._mutex:
-            is_due = self._deadline < math.inf or now() >= self._idle_since + IDLE_TIMEOUT
             loop = asyncio.get_running_loop()
-            if is_due and not self._unfinished and self._loop is loop:
+            if not self._queued and self._loop is loop:
                 self._loop = None
                 loop.stop()

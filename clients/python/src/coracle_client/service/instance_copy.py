@@ -1,14 +1,14 @@
 """Keeps a resolver's instances current, by applying the changes of a watch."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
 from ..clock import now
 from ..errors import CoracleError, ProtocolError
 from ..generated.models import Event, Instance
 from ..local_copy import LocalCopy
-from ..runtime.background import log
 from ..runtime.engine import Core, Engine
+from ..runtime.log import log
 from ..runtime.signal import OnAny, Signal, any_set, wait_async
 from ..stream import Reader
 from ..transport.request import with_query
@@ -20,7 +20,7 @@ _HEARTBEAT = 5.0
 _MIN_INTERVAL = 0.1
 """The least time between two downloads of all instances."""
 
-_Load = Callable[[Sequence[Instance], str | None], None]
+_Load = Callable[[Sequence[Instance], str | None], Awaitable[None]]
 """Receives all instances, and the service's strategy."""
 
 
@@ -57,9 +57,9 @@ class InstanceCopy(LocalCopy[Picker]):
     ) -> None:
         aborts, backoff, picker = (stop, engine.closed), Backoff(), Picker()
 
-        def load(instances: Sequence[Instance], strategy: str | None) -> None:
+        async def load(instances: Sequence[Instance], strategy: str | None) -> None:
             nonlocal backoff
-            with self.mutex():
+            async with self._changing():
                 picker.replace(instances, strategy)
             self._error, backoff = None, Backoff()
             publish(picker)
@@ -93,13 +93,13 @@ class InstanceCopy(LocalCopy[Picker]):
             with OnAny((stop,), reader.stopped.set):
                 while update := await reader.next():
                     if isinstance(update, Snapshot):
-                        load(update.items, frames.strategy)
+                        await load(update.items, frames.strategy)
                     elif isinstance(update, Change):
                         # Only a snapshot has the strategy.
                         if any(it.op in ("configured", "reset") for it in update.events):
                             return
                         changes = [(it.item, _instance(it)) for it in update.events if it.item]
-                        with self.mutex():
+                        async with self._changing():
                             for id, instance in changes:
                                 picker.set(id, instance)
         finally:

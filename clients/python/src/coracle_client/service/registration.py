@@ -19,9 +19,9 @@ from ..generated import codes
 from ..generated.models import Instance, InstanceRenewed
 from ..keepalive import SESSION_GONE, auth_rejection
 from ..lease import AsyncLossEvent, Lease, LossEvent
-from ..runtime.background import log
 from ..runtime.blocking import blocking
 from ..runtime.engine import Engine
+from ..runtime.log import log
 from ..runtime.signal import Signal, wait_async
 from ..transport.hedge import send_hedged
 from ..transport.request import renewal, write

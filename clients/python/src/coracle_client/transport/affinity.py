@@ -8,7 +8,7 @@ epoch, and otherwise only if it has replaced the chosen one at all endpoints.
 from collections import deque
 from typing import NamedTuple
 
-from ..runtime.background import log
+from ..runtime.log import log
 from ..runtime.signal import Signal
 from ..runtime.threads import Mutex
 

@@ -9,7 +9,8 @@ from ..config import Config
 from ..errors import CoracleError, InvalidError, ProblemError, TlsError, UnreachableError, has_code
 from ..generated import codes
 from ..generated.models import LoggedIn
-from ..runtime.background import Background, Task, log
+from ..runtime.background import Background, Task
+from ..runtime.log import log
 from ..runtime.signal import Signal
 from ..runtime.threads import Mutex
 from .credential_files import is_token, read_password, read_token

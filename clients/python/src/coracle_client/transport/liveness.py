@@ -10,7 +10,8 @@ import itertools
 
 from ..clock import now
 from ..errors import ClosedError
-from ..runtime.background import Background, log
+from ..runtime.background import Background
+from ..runtime.log import log
 from ..runtime.signal import Signal, wait_async
 from ..runtime.threads import Mutex
 from .affinity import Cluster

@@ -19,7 +19,7 @@ from ..errors import (
     has_code,
 )
 from ..generated import codes
-from ..runtime.background import log
+from ..runtime.log import log
 from ..runtime.signal import Signal, any_set
 from .credentials import Credentials
 from .endpoints import Route

@@ -6,7 +6,8 @@ from collections.abc import Callable
 from ..clock import now
 from ..config import Config
 from ..errors import UnreachableError
-from ..runtime.background import Background, log
+from ..runtime.background import Background
+from ..runtime.log import log
 from ..runtime.signal import Signal
 from ..runtime.threads import Mutex
 from .affinity import Affinity, Cluster

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from ..errors import TlsError
-from ..runtime.background import log
+from ..runtime.log import log
 from ..runtime.threads import Mutex
 from .credential_files import describe_failure, unusable
 
