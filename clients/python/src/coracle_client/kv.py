@@ -1,5 +1,6 @@
 """The key-value store."""
 
+import base64
 import builtins
 import re
 from collections.abc import Mapping
@@ -29,7 +30,8 @@ from .runtime.opening import opening
 from .session import BaseSession, session_id
 from .stream import AsyncStream, Reader, Stream
 from .transport.request import read, utf8, with_query, write
-from .value import ValueLike
+from .transport.response import Response
+from .value import Value, ValueLike
 from .versions import AsyncVersions, Versions
 from .watch import Update, open_watch
 
@@ -53,6 +55,33 @@ def key_target(key: Key) -> str:
     if any(part in (b"", b".", b"..") for part in raw.split(b"/")):
         return with_query("/v1/kv", {"key": raw})
     return f"/v1/kv/{quote_from_bytes(raw, safe='/')}"
+
+
+def key_field(key: Key, field: str = "key") -> dict[str, object]:
+    """Returns the JSON field that carries a key."""
+    raw = utf8(key, f"the {field}")
+    try:
+        return {field: raw.decode()}
+    except UnicodeDecodeError:
+        return {f"{field}_base64": base64.b64encode(raw).decode()}
+
+
+def _entry(key: Key, response: Response) -> Entry:
+    """Converts the response to a read, whose body is the value and whose headers are the rest."""
+    headers = response.headers
+    fields = key_field(key)
+    for name, header in ("session", "coracle-session"), ("expires_at", "coracle-expires-at"):
+        if header in headers:
+            fields[name] = headers[header]
+
+    try:
+        fields["create_revision"] = int(headers["coracle-create-revision"])
+        # A proxy may weaken the tag.
+        fields["mod_revision"] = int(headers["etag"].removeprefix("W/").strip('"'))
+        fields["version"] = int(headers["coracle-version"])
+        return Entry.with_value(fields, Value(response.body, headers["content-type"]))
+    except KeyError, ValueError:
+        raise response.unexpected() from None
 
 
 def _range(prefix: Key | None, start: Key | None = None, end: Key | None = None) -> dict[str, Any]:
@@ -98,9 +127,9 @@ class AsyncKv(_Kv):
         self, key: Key, *, revision: int | None = None, consistency: Consistency | None = None
     ) -> Entry | None:
         """Returns the key's value and revisions, or `None` if it does not exist."""
-        query = {"format": "json", "revision": revision, "consistency": consistency}
+        query = {"revision": revision, "consistency": consistency}
         try:
-            return (await self._core.send(read(key_target(key), query))).decode(Entry)
+            return _entry(key, await self._core.send(read(key_target(key), query)))
         except ProblemError as error:
             if error.code == codes.KEY_NOT_FOUND:
                 return None

@@ -3,13 +3,13 @@
 import base64
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
-from functools import cache, lru_cache
+from functools import cache, cached_property, lru_cache
 from types import NoneType, UnionType
 from typing import Any, ClassVar, Self, cast, get_args, get_origin, get_type_hints
 
 from .duration import seconds
 from .errors import ProtocolError
-from .value import Value, read_value
+from .value import Value, read_value, value_fields
 
 _Decoder = Callable[[Any], Any]
 _Plan = list[tuple[str, str, _Decoder, bool]]
@@ -21,8 +21,19 @@ class Model:
 
     _secrets: ClassVar[tuple[str, ...]] = ()
     _beside_config: ClassVar[tuple[str, ...]] = ()
-    raw: Mapping[str, Any]
-    """The JSON object as the server sent it. A `config` also has the settings sent beside it."""
+
+    @cached_property
+    def raw(self) -> Mapping[str, Any]:
+        """The JSON object as the server sends it. A `config` also has the settings beside it."""
+        # Only `with_value` leaves this unset, because encoding costs more than the download.
+        return {**self.__dict__["_without_value"], **value_fields(self.__dict__["value"])}
+
+    @classmethod
+    def with_value(cls, document: Mapping[str, Any], value: Value) -> Self:
+        """Like `decode`, for an object whose value has arrived apart from its other fields."""
+        self = cls.decode(document)
+        self.__dict__.update(_without_value=self.__dict__.pop("raw"), value=value)
+        return self
 
     @classmethod
     def decode(cls, document: Any) -> Self:
@@ -64,7 +75,7 @@ class Model:
         shown = (
             f"{name}={'<redacted>' if name in self._secrets else repr(value)}"
             for name, value in self.__dict__.items()
-            if name != "raw" and value is not None
+            if name not in ("raw", "_without_value") and value is not None
         )
         return f"{type(self).__name__}({', '.join(shown)})"
 
@@ -85,7 +96,7 @@ def _plan_for(model: type, present: tuple[str, ...]) -> tuple[dict[str, None], _
 def _plan(model: type) -> _Plan:
     plan = []
     for name, hint in get_type_hints(model).items():
-        if name not in ("raw", "_secrets", "_beside_config"):
+        if name not in ("_secrets", "_beside_config"):
             optional = isinstance(hint, UnionType) and NoneType in get_args(hint)
             decoder = _decoder(get_args(hint)[0] if optional else hint)
             plan.append((name, name.removesuffix("_"), decoder, optional or hint is Any))

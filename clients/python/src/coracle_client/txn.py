@@ -1,6 +1,5 @@
 """Transactions: conditions, and operations that are applied together or not at all."""
 
-import base64
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Literal, Self
@@ -10,23 +9,15 @@ from .errors import InvalidError
 from .expiry import expiry_fields
 from .fence import Fencing, FencingToken, HasFence, fenced
 from .generated import models
-from .kv import Key
+from .kv import Key, key_field
 from .queue.job import BaseJob
 from .runtime.blocking import blocking
 from .runtime.engine import Core
 from .session import BaseSession, session_id
-from .transport.request import utf8, write
+from .transport.request import write
 from .value import ValueLike, as_value
 
 Comparison = Literal["equal", "not_equal", "less", "greater"]
-
-
-def _key(key: Key, field: str = "key") -> dict[str, object]:
-    raw = utf8(key, f"the {field}")
-    try:
-        return {field: raw.decode()}
-    except UnicodeDecodeError:
-        return {f"{field}_base64": base64.b64encode(raw).decode()}
 
 
 class TxnResult(models.TxnResult):
@@ -45,16 +36,16 @@ class BaseTxn:
 
     def when_value(self, key: Key, value: ValueLike, is_: Comparison = "equal") -> Self:
         """Compares the key's bytes."""
-        return self._when({**_key(key), "value": as_value(value), "is": is_})
+        return self._when({**key_field(key), "value": as_value(value), "is": is_})
 
     def when_exists(self, key: Key, exists: bool = True) -> Self:
-        return self._when({**_key(key), "exists": exists})
+        return self._when({**key_field(key), "exists": exists})
 
     def when_revision(self, key: Key, mod_revision: int, is_: Comparison = "equal") -> Self:
-        return self._when({**_key(key), "mod_revision": mod_revision, "is": is_})
+        return self._when({**key_field(key), "mod_revision": mod_revision, "is": is_})
 
     def when_version(self, key: Key, version: int, is_: Comparison = "equal") -> Self:
-        return self._when({**_key(key), "version": version, "is": is_})
+        return self._when({**key_field(key), "version": version, "is": is_})
 
     def when_counter(self, name: str, value: int, is_: Comparison = "equal") -> Self:
         return self._when({"counter": name, "value": value, "is": is_})
@@ -79,7 +70,7 @@ class BaseTxn:
         return self
 
     def get(self, key: Key) -> Self:
-        return self._add("get", _key(key))
+        return self._add("get", key_field(key))
 
     def put(
         self,
@@ -95,13 +86,13 @@ class BaseTxn:
         """Writes a key. See `kv.put()` for the options."""
         fields = expiry_fields(expires_in, expires_at)
         fields.update(session=session_id(session), keep_session=keep_session or keep_expiry or None)
-        return self._add("put", {**_key(key), "value": as_value(value), **fields})
+        return self._add("put", {**key_field(key), "value": as_value(value), **fields})
 
     def delete(self, key: Key) -> Self:
-        return self._add("delete", _key(key))
+        return self._add("delete", key_field(key))
 
     def delete_prefix(self, prefix: Key) -> Self:
-        return self._add("delete", _key(prefix, "prefix"))
+        return self._add("delete", key_field(prefix, "prefix"))
 
     def add(
         self, counter: str, delta: int = 1, *, min: int | None = None, max: int | None = None

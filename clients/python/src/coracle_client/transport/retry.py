@@ -238,7 +238,8 @@ class Transport:
                 response.sent = sent
                 response.effect = "none" if request.method == "GET" else "unknown"
                 if response.status < 300 or response.status == 304:
-                    if response.headers.get("content-type", "").startswith("text/html"):
+                    is_page = response.headers.get("content-type", "").startswith("text/html")
+                    if is_page and response.revision is None:
                         self.routes.fail_over(route)  # Decoding this page will fail the call.
                     return response
                 rejection = response.error(route.endpoint)
