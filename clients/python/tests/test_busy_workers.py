@@ -186,7 +186,7 @@ def test_a_stop_gives_up_on_a_receive_that_never_returns(queue, monkeypatch, cap
 
     stalled = Signal()
     monkeypatch.setattr(Routes, "exchange", stall)
-    monkeypatch.setattr(worker, "SETTLE_TIMEOUT", 0.05)
+    monkeypatch.setattr(worker, "CLOSE_TIMEOUT", 0.05)
     stop = SimpleNamespace(is_set=lambda: stalled.is_set)
     run(lambda client: client.queue("q").work(lambda job: None, stop=stop, grace=0))
 

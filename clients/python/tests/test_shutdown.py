@@ -255,7 +255,7 @@ def test_a_failing_traceparent_function_fails_no_call_or_release(coracle):
 
 
 def test_a_worker_stops_during_an_outage(coracle_server, coracle, monkeypatch):
-    monkeypatch.setattr(worker, "SETTLE_TIMEOUT", 0.1)
+    monkeypatch.setattr(worker, "CLOSE_TIMEOUT", 0.1)
     queue, stop = coracle.queue("q"), threading.Event()
     queue.send("a")
 

@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import socket
 import threading
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
@@ -13,8 +15,10 @@ from conftest import DEADLINE, until
 
 import coracle_client as cc
 from coracle_client.runtime.signal import Signal, wait_async, wait_blocking
+from coracle_client.transport.endpoints import Endpoint, Route
 from coracle_client.transport.routes import Routes
-from coracle_client.transport.wire import ATTEMPT_TIMEOUT
+from coracle_client.transport.socket_wire import SocketWire
+from coracle_client.transport.wire import Attempt
 
 JOBS = 20
 HANDLERS = JOBS + 1
@@ -135,32 +139,71 @@ def test_a_stalled_request_does_not_hold_back_the_others(
     assert [it.state for it in queue.messages()] == ["ready"] * left
 
 
-def test_a_stopping_worker_outlasts_the_timeout_of_an_attempt(
-    coracle: cc.Coracle, monkeypatch: pytest.MonkeyPatch
+def swallow_first(monkeypatch: pytest.MonkeyPatch, method: str, suffix: str) -> Signal:
+    """Sends the first such request to a socket that never responds, and then sets the result."""
+    swallowed = Signal()
+    exchange: Callable[..., Any] = SocketWire.exchange
+
+    async def intercept(wire: SocketWire, attempt: Attempt) -> object:
+        is_match = attempt.method == method and suffix in urlsplit(attempt.target).path
+        if swallowed.is_set or not is_match:
+            return await exchange(wire, attempt)
+
+        swallowed.set()
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            endpoint = Endpoint.parse(f"127.0.0.1:{silent.getsockname()[1]}")
+            return await exchange(
+                wire, replace(attempt, route=Route(0, endpoint, attempt.route.tls))
+            )
+
+    monkeypatch.setattr(SocketWire, "exchange", intercept)
+    return swallowed
+
+
+@pytest.mark.parametrize("ending", ["stop", "close"])
+@pytest.mark.parametrize(("verb", "left"), [("ack", []), ("nack", ["ready"])])
+def test_a_shutdown_repeats_a_request_without_a_response(
+    coracle: cc.Coracle, monkeypatch: pytest.MonkeyPatch, ending: str, verb: str, left: list[str]
 ) -> None:
-    nacks: list[str] = []
-    exchange: Callable[..., Any] = Routes.exchange
-
-    async def intercept(routes: Routes, wire: object, attempt: Any, **options: object) -> object:
-        if urlsplit(attempt.target).path.endswith("/nack"):
-            nacks.append(attempt.target)
-            # A timeout and its retry take this long.
-            await asyncio.sleep(ATTEMPT_TIMEOUT)
-        return await exchange(routes, wire, attempt, **options)
-
-    monkeypatch.setattr(Routes, "exchange", intercept)
-    queue = coracle.queue("q")
-    queue.send("job")
+    swallowed = swallow_first(monkeypatch, "POST", f"/{verb}")
+    coracle.queue("q").configure(visibility=10 * DEADLINE)
+    coracle.queue("q").send("job")
+    handling = Signal()
     stop = threading.Event()
 
     def handle(job: cc.Job) -> None:
+        handling.set()
+        if verb == "nack":
+            job.lost.wait(DEADLINE)
+
+    def work() -> None:
+        with contextlib.suppress(cc.ClosedError):
+            client.queue("q").work(handle, concurrency=2, stop=stop, grace=0)
+
+    with cc.Coracle() as client:
+        worker = threading.Thread(target=work)
+        worker.start()
+        # The attempt of an ack begins before the shutdown, and that of a nack during it.
+        wait_blocking((swallowed if verb == "ack" else handling,), DEADLINE)
+        if ending == "close":
+            client.close()
         stop.set()
-        job.lost.wait(DEADLINE)
+        worker.join()
 
-    queue.work(handle, stop=stop, grace=0)
+    assert swallowed.is_set
+    assert [it.state for it in coracle.queue("q").messages()] == left
 
-    assert len(nacks) == 1
-    assert [it.state for it in queue.messages()] == ["ready"]
+
+def test_closing_repeats_the_deletion_of_a_session(
+    coracle: cc.Coracle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    swallowed = swallow_first(monkeypatch, "DELETE", "/sessions/")
+
+    with cc.Coracle() as client:
+        client.lock("a", ttl="10m").acquire()
+
+    assert swallowed.is_set
+    assert not coracle.api.locks_list().items
 
 
 def test_a_stopping_worker_gives_up_requeuing_a_late_receive(

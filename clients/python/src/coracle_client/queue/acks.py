@@ -17,11 +17,8 @@ from ..generated.models import Settled, SettledMany
 from ..runtime.engine import Engine
 from ..runtime.signal import OnAny, Signal, on_loop, wait_async
 from ..transport.request import write
-from ..transport.wire import ATTEMPT_TIMEOUT
 from .source import MAX_MESSAGES
 
-SETTLE_TIMEOUT = ATTEMPT_TIMEOUT + 2.0
-"""How many seconds a stopped worker retries an `ack` or `nack`, even if an attempt times out."""
 _MAX_SHUTDOWN_HOLD = 0.1
 """How many seconds a request delays the next batch during a shutdown, whose time is limited."""
 
@@ -176,6 +173,7 @@ class Acks:
             request = write("POST", self._target, {"receipt": receipts[0]})
         else:
             request = write("POST", self._target).with_json({"receipts": receipts})
+        request.stops = self._stops
         expiries = [it.expired for it in acks]
         all_expired = Signal()
 

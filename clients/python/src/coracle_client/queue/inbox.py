@@ -22,7 +22,7 @@ from ..generated import codes
 from ..generated.models import QueueMessage, SettledMany
 from ..keepalive import BLOCK_GRACE, SESSION_GONE, KeepAlive, auth_rejection
 from ..lease import Lease
-from ..runtime.engine import Engine
+from ..runtime.engine import CLOSE_TIMEOUT, Engine
 from ..runtime.log import log
 from ..runtime.signal import Signal, any_set, wait_async
 from ..transport.hedge import send_hedged
@@ -30,7 +30,7 @@ from ..transport.request import Request, renewal, with_query, write
 from ..transport.response import Response
 from ..transport.retry import Backoff
 from ..watch import Gap
-from .acks import SETTLE_TIMEOUT, Acks, CarriedAcks, Outcome, is_stale
+from .acks import Acks, CarriedAcks, Outcome, is_stale
 from .generation import check_whole
 from .source import MAX_MESSAGES, Message, Source
 
@@ -171,6 +171,7 @@ class Inbox:
         request = write("POST", f"{self.source.path}/receive", query, wait)
         # An ack of its own is exempt from limits that can keep rejecting a receive.
         request.has_fallback = carried is not None
+        request.stops = self._stops
         aborts = [stop, self.engine.closed]
         try:
             response = await self.engine.keepalive.send(request, timeout=timeout, aborts=aborts)
@@ -260,6 +261,7 @@ class Inbox:
     async def _nack(self, delivery: Delivery, query: Mapping[str, object]) -> bool:
         """Each has its own reason and delay, so they are not combined."""
         request = write("POST", f"{self.source.path}/nack", {"receipt": delivery.receipt, **query})
+        request.stops = self._stops
         try:
             (await self.engine.keepalive.persist(request, (delivery.finished,))).decode(SettledMany)
         except ProblemError as error:
@@ -278,11 +280,12 @@ class Inbox:
     async def _requeue(self, deliveries: list[Delivery]) -> None:
         timeout = min(self.visibility, self.engine.config.timeout)
         if any_set(self._stops):
-            timeout = min(timeout, SETTLE_TIMEOUT)
+            timeout = min(timeout, CLOSE_TIMEOUT)
 
         for batch in _batches(deliveries):
             request = write("POST", f"{self.source.path}/nack", GIVE_BACK)
             request.with_json({"receipts": [it.receipt for it in batch]})
+            request.stops = self._stops
             try:
                 await self.engine.keepalive.send(request, timeout=timeout)
             except CoracleError as error:

@@ -18,14 +18,14 @@ from ..errors import (
 )
 from ..generated import codes
 from ..keepalive import SESSION_GONE, KeepAlive
-from ..runtime.engine import Engine
+from ..runtime.engine import CLOSE_TIMEOUT, Engine
 from ..runtime.log import log
 from ..runtime.signal import OnAny, Signal, any_set, on_loop, wait_async
 from ..transport.credentials import ROTATION_POLL, RotationGrace
 from ..transport.retry import Backoff, is_temporary
 from ..value import InexactValueError
 from ..watch import Gap
-from .acks import SETTLE_TIMEOUT, Ack, Outcome
+from .acks import Ack, Outcome
 from .inbox import Delivery, Inbox
 from .job import conclude
 from .receiver import Receiver
@@ -211,7 +211,7 @@ class Worker:
 
     async def _conclude(self, delivery: Delivery, error: BaseException | None) -> None:
         loop = asyncio.get_running_loop()
-        give_up = on_loop(loop, lambda: loop.call_later(SETTLE_TIMEOUT, delivery.finish, "closed"))
+        give_up = on_loop(loop, lambda: loop.call_later(CLOSE_TIMEOUT, delivery.finish, "closed"))
         try:
             with OnAny((self._interrupted,), give_up):
                 await conclude(delivery, error)
@@ -225,7 +225,7 @@ class Worker:
         loop = asyncio.get_running_loop()
         withdrawal = asyncio.create_task(self._withdraw())
         self._interrupted.subscribe(
-            on_loop(loop, lambda: loop.call_later(SETTLE_TIMEOUT, self._give_up_acks))
+            on_loop(loop, lambda: loop.call_later(CLOSE_TIMEOUT, self._give_up_acks))
         )
 
         try:

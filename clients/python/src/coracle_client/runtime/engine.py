@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 CLOSE_TIMEOUT = 5.0
-"""How many seconds `close()` spends on releasing what the client holds."""
+"""How many seconds `close()`, or a worker that stops, spends on releasing what it holds."""
 
 _inherited: list[Engine] = []
 """The engines of parent processes. Their finalizers would disturb the parent's connections."""
@@ -64,6 +64,7 @@ class Engine:
         self.combiner = Combiner(self)
         self.keepalive = Transport(background_wire, routes, keys, credentials, config.timeout, None)
         """The transport for the background thread, which keeps working during `close()`."""
+        self.keepalive.stops = (self.closed,)
         self.keepalive.own_delay = self.background.starvation.worst_delay
 
     def inherit(self, parent: Engine) -> None:

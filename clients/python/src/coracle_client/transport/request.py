@@ -9,6 +9,7 @@ from urllib.parse import quote_from_bytes
 
 from ..duration import milliseconds
 from ..errors import InvalidError
+from ..runtime.signal import Signal
 from ..value import JSON, ValueLike, as_value, value_fields
 
 Query = Mapping[str, object]
@@ -37,6 +38,8 @@ class Request:
     """Whether any attempt had an unknown effect, even if a later one was rejected."""
     needs_own_request: bool = False
     """Whether a shared request has failed in a way that another one would repeat."""
+    stops: Sequence[Signal] = ()
+    """Each begins a shutdown, which shortens the attempts that have no `wait`."""
 
     def with_json(self, document: object) -> Request:
         try:

@@ -1,9 +1,11 @@
 """Sends a call: retries it with one idempotency key, and fails over between the endpoints."""
 
+import contextlib
 import math
 import random
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
 
 from ..call_timeout import current_timeout
 from ..clock import now
@@ -20,7 +22,7 @@ from ..errors import (
 )
 from ..generated import codes
 from ..runtime.log import log
-from ..runtime.signal import Signal, any_set
+from ..runtime.signal import OnAny, Signal, any_set
 from .credentials import Credentials
 from .endpoints import Route
 from .idempotency import IdempotencyKeys
@@ -30,6 +32,8 @@ from .response import Response
 from .routes import SILENCE_LIMIT, ClusterSwitchedError, Routes
 from .wire import ATTEMPT_TIMEOUT, Attempt, Reminder, Wire
 
+STOPPING_ATTEMPT = 2.0
+"""The limit of an attempt during a shutdown, whose time must suffice for a retry."""
 _LAST_ATTEMPT = 0.5
 _ACCEPTED_AFTER = 1.0
 """A wait that lasts this many seconds had valid credentials, whatever ends it."""
@@ -110,6 +114,8 @@ class Transport:
         self.wire, self.routes, self.keys, self.credentials = wire, routes, keys, credentials
         self._timeout = timeout
         self.aborts = (closed,) if closed else ()
+        self.stops: tuple[Signal, ...] = ()
+        """Each begins a shutdown, like those of a request."""
         self.has_reported_close = False
         """Whether a call has failed because the client is closed."""
         self.own_delay: Callable[[], float] = lambda: 0.0
@@ -139,6 +145,7 @@ class Transport:
         `shared_attempt` replaces `attempt`, and gets the call's deadline.
         """
         aborts = (*self.aborts, *aborts)
+        stops = (*self.stops, *request.stops)
         wait_end = now() + request.wait
         deadline = wait_end + (self.timeout if timeout is None else timeout)
         if request.needs_key and "Idempotency-Key" not in request.headers:
@@ -153,7 +160,7 @@ class Transport:
                 if shared_attempt and not request.needs_own_request:
                     return await shared_attempt(request, deadline)
                 return await self.attempt(
-                    route, request, limit, aborts, wait=wait, call_deadline=deadline
+                    route, request, limit, aborts, wait=wait, call_deadline=deadline, stops=stops
                 )
             except CoracleError as error:
                 failures += 1
@@ -206,6 +213,7 @@ class Transport:
         is_stream: bool = False,
         reminders: tuple[Reminder, ...] = (),
         call_deadline: float = 0.0,
+        stops: Sequence[Signal] = (),
     ) -> Response:
         """Sends the request to one endpoint, and leaves that endpoint if it fails."""
         target = route.endpoint.prefix + request.target
@@ -217,6 +225,13 @@ class Transport:
         end = start + timeout
         may_replace_token = request.authenticated
         effect: Effect = "none"
+        cleanup = contextlib.ExitStack()
+        overdue = Signal()
+        if stops and not wait:
+            # This also ends an attempt that began before the shutdown.
+            watch = partial(cleanup.enter_context, OnAny(stops, overdue.set))
+            reminders += (Reminder(start + STOPPING_ATTEMPT, watch),)
+        ends = (*aborts, overdue)
         try:
             while True:
                 token = None
@@ -228,7 +243,7 @@ class Transport:
                 left = end - sent
                 connect = min(left, ATTEMPT_TIMEOUT)
                 attempt = Attempt(
-                    route, request.method, target, headers, request.body, left, connect, aborts
+                    route, request.method, target, headers, request.body, left, connect, ends
                 )
                 attempt.is_stream, attempt.reminders = is_stream, reminders
                 attempt.call_deadline = call_deadline
@@ -265,6 +280,8 @@ class Transport:
             if not wait:  # The caller's own deadline, such as `asyncio.timeout`, has passed.
                 self.routes.abandon(route, start)
             raise
+        finally:
+            cleanup.close()
 
     def _headers(self, route: Route, request: Request) -> dict[str, str]:
         headers = {"Host": route.endpoint.authority, "Coracle-Values": "base64", **request.headers}

@@ -22,7 +22,7 @@ class Reminder(NamedTuple):
     """A function to call if an attempt is still running at the time `due`."""
 
     due: float
-    callback: Callable[[], None]
+    callback: Callable[[], object]
 
 
 @dataclass(slots=True, repr=False)
