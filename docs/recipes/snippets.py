@@ -20,6 +20,8 @@ LANGUAGES = (
 )
 # These pages have no example of their own.
 WITHOUT_EXAMPLES = {"README.md", "queue-flow-control.md", "run-once.md"}
+# These recipes have an example only in the first language.
+IN_ONE_LANGUAGE = {"outbox"}
 BEGIN = "<!-- Copied from the examples by docs/recipes/snippets.py. Do not edit. -->\n"
 END = "<!-- End of the copied examples. -->\n"
 REGION = re.compile(r"^\s*(?:#|//) ?docs:begin\n(.*?)^\s*(?:#|//) ?docs:end$", re.M | re.S)
@@ -59,7 +61,7 @@ def section(recipe: str) -> str:
     # GitHub collapses all languages but the first. The server's rendering drops HTML, including
     # the summary, so the sentence before each code block names the language too.
     parts: list[str] = []
-    for client, title, suffix in LANGUAGES:
+    for client, title, suffix in LANGUAGES[:1] if recipe in IN_ONE_LANGUAGE else LANGUAGES:
         example = find_example(client, suffix, recipe)
         link = Path(os.path.relpath(example, PAGES)).as_posix()
         code = region(example)
