@@ -11,7 +11,7 @@ from coracle_client.transport.routes import Routes
 
 Send = Callable[[cc.Coracle, Any], object]
 
-NEEDS_BATCH = {"Naïve": "é"}
+NEEDS_BATCH = {"name": "é"}
 SENDS: dict[str, Send] = {
     "send": lambda c, key: c.queue("q").send("a", idempotency_key=key),
     "send with headers": lambda c, key: c.queue("q").send(

@@ -110,6 +110,10 @@ def claim_options(command: Command, handles: dict[Any, Any]) -> Fields:
     }
 
 
+def send_options(command: Command) -> Fields:
+    return {name: command.get(name) for name in ("headers", "priority", "idempotency_key")}
+
+
 def report_health(id: int) -> None:
     command = health.get(id, {"result": "critical", "note": "not yet"})
     if command["result"] != "passing":

@@ -99,7 +99,7 @@ class AsyncDriver:
         queue = self.client.queue(command["queue"])
         driver.trace.set(command.get("traceparent"))
         value = driver.value_of(command)
-        await queue.send(value, headers=command.get("headers"), priority=command.get("priority"))
+        await queue.send(value, **driver.send_options(command))
 
     async def do_broadcast(self, command: Command) -> Fields:
         return driver.show_broadcast(await self.client.queue(command["queue"]).receive_broadcast())

@@ -114,7 +114,7 @@ class SyncDriver:
         queue = self.client.queue(command["queue"])
         driver.trace.set(command.get("traceparent"))
         value = driver.value_of(command)
-        queue.send(value, headers=command.get("headers"), priority=command.get("priority"))
+        queue.send(value, **driver.send_options(command))
 
     def do_broadcast(self, command: Command) -> Fields:
         return driver.show_broadcast(self.client.queue(command["queue"]).receive_broadcast())
