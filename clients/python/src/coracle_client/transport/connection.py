@@ -102,10 +102,10 @@ class Connection:
             data = self._outgoing.read()
         await self._send_raw(data)
 
-    async def receive(self) -> bytes:
+    async def receive(self, expected: int = 0) -> bytes:
         """Returns the next bytes, or none if the connection has ended."""
         if (tls := self._tls) is None:
-            return await self._receive_raw()
+            return await self._receive_raw(max(expected, _READ_SIZE))
         try:
             return await self._with_tls(lambda: tls.read(_READ_SIZE))
         except ssl.SSLEOFError, ssl.SSLZeroReturnError:
@@ -158,11 +158,11 @@ class Connection:
             except BlockingIOError:
                 await self._wait(is_write=True)
 
-    async def _receive_raw(self) -> bytes:
+    async def _receive_raw(self, size: int = _READ_SIZE) -> bytes:
         while True:
             await self._wait(is_write=False)
             try:
-                return self.socket.recv(_READ_SIZE)
+                return self.socket.recv(size)
             except BlockingIOError:
                 continue
 

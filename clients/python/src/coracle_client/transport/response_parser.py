@@ -18,7 +18,9 @@ class _Received:
     """The socket and file that `http.client` sees."""
 
     def __init__(self) -> None:
-        self.data = bytearray()
+        self.data = b""
+        """It is immutable, so a read of all its bytes copies nothing."""
+        self.consumed = 0
         self.position = 0
         self.has_ended = False
 
@@ -32,7 +34,7 @@ class _Received:
         if end > len(self.data):
             raise EOFError if self.has_ended else _Incomplete
         self.position = end
-        return bytes(self.data[start:end])
+        return self.data[start:end]
 
     def read1(self, size: int) -> bytes:
         available = len(self.data) - self.position
@@ -43,7 +45,7 @@ class _Received:
         if not (end := self.data.find(b"\n", start, start + limit) + 1):
             return self.read(limit)
         self.position = end
-        return bytes(self.data[start:end])
+        return self.data[start:end]
 
     def flush(self) -> None:
         pass
@@ -60,12 +62,19 @@ class ResponseParser:
 
     @property
     def leaves_connection_usable(self) -> bool:
-        return not (self._head.will_close or self._received.data)
+        return not self._head.will_close and self._received.consumed == len(self._received.data)
+
+    @property
+    def expected(self) -> int:
+        """How many bytes of the body are worth reading at once, or 0 if its length is unknown."""
+        return min(self._head.length or 0, _PART)
 
     def feed(self, data: bytes) -> None:
         """Adds the next bytes. No bytes mean that the connection has ended."""
-        self._received.data += data
-        self._received.has_ended = not data
+        received = self._received
+        received.data = received.data[received.consumed :] + data
+        received.consumed = received.position = 0
+        received.has_ended = not data
 
     def head(self) -> http.client.HTTPResponse | None:
         """Returns the status and headers, or `None` if more bytes are needed."""
@@ -75,7 +84,7 @@ class ResponseParser:
             try:
                 self._head.begin()
             except _Incomplete:
-                received.position = 0
+                received.position = received.consumed
                 return None
             self._consume()
             if self._head.status >= 200:
@@ -91,7 +100,7 @@ class ResponseParser:
             part = head.read1(_PART)
         except _Incomplete:
             vars(head).update(before)
-            self._received.position = 0
+            self._received.position = self._received.consumed
             return None
         if not part and head.length:
             raise EOFError
@@ -99,5 +108,4 @@ class ResponseParser:
         return part
 
     def _consume(self) -> None:
-        del self._received.data[: self._received.position]
-        self._received.position = 0
+        self._received.consumed = self._received.position

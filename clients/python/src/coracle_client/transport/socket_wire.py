@@ -1,7 +1,7 @@
 """The wire of the sync client and of the keep-alive thread. It needs only the standard library.
 
 The two differ only in how they wait: the sync client blocks its thread or greenlet, and the
-keep-alive thread, which renews thousands of sessions even while a node is silent, suspends a task.
+keep-alive thread, which has many requests open at once, suspends a task.
 """
 
 import asyncio
@@ -102,7 +102,7 @@ class SocketWire(ABC):
             received = 0
             while (part := parser.body_part()) != b"":
                 if part is None:
-                    parser.feed(await connection.receive())
+                    parser.feed(await connection.receive(parser.expected))
                 else:
                     parts.append(part)
                     if (left := attempt.extension(received, len(part))) > 0:
