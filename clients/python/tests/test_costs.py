@@ -4,19 +4,16 @@ import asyncio
 import contextlib
 import random
 import threading
-from collections import Counter, defaultdict
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 
 import pytest
 from conftest import DEADLINE, open_sockets, until
 
-from coracle_client import AsyncCoracle, UnreachableError
+from coracle_client import AsyncCoracle
 from coracle_client.generated.models import Instance
-from coracle_client.runtime.signal import Signal, wait_async
 from coracle_client.service.picker import Picker
-from coracle_client.transport import hedge, socket_wire
-from coracle_client.transport.renewal_slots import HEDGED_RENEWALS, RenewalSlots
+from coracle_client.transport import socket_wire
 from coracle_client.transport.routes import Routes
 
 JOBS = 1200
@@ -148,115 +145,6 @@ def test_a_worker_with_more_handlers_than_a_session_has_items_detaches_them(cora
             stop.set()
         worker.result()
     assert all("detach=true" in it for it in requests if "/receive" in it)
-
-
-def test_renewals_take_turns_unless_one_has_waited_too_long():
-    async def run():
-        slots, running, release, never = RenewalSlots(8), [], asyncio.Event(), (Signal(),)
-        admitted = asyncio.Event()
-
-        async def renew(name, patience):
-            async with slots.turn(patience, never, deadline=0):
-                running.append(name)
-                if name == "urgent":
-                    admitted.set()
-                await release.wait()
-
-        renewals = [asyncio.create_task(renew(it, DEADLINE)) for it in range(20)]
-        renewals.append(asyncio.create_task(renew("urgent", 0)))
-        await admitted.wait()
-        assert running == [*range(8), "urgent"]
-        renewals.pop(10).cancel()
-        release.set()
-        await asyncio.gather(*renewals)
-        assert (len(running), slots._free) == (20, 8)
-
-    asyncio.run(run())
-
-
-@pytest.mark.parametrize("is_retry", [False, True])
-def test_the_renewal_with_the_least_time_left_goes_first(monkeypatch, is_retry):
-    started = []
-
-    async def send(transport, request, *_):
-        started.append(request)
-        await asyncio.sleep(0)
-
-    async def run():
-        monkeypatch.setattr(hedge, "_send", send)
-        peak = defaultdict(lambda: RenewalSlots(1))
-        transport = SimpleNamespace(usual_renewals=RenewalSlots(8), peak_renewals=peak)
-        await asyncio.gather(
-            hedge.send_hedged(transport, "first", 6000, 4000, (), is_retry=is_retry),
-            hedge.send_hedged(transport, "long", 6000, 4000, (), is_retry=is_retry),
-            hedge.send_hedged(transport, "short", 5000, 1000, (), is_retry=is_retry),
-            hedge.send_hedged(transport, "much shorter", 1500, 1500, (), is_retry=is_retry),
-            hedge.send_hedged(transport, "long but late", 6000, 500, (), is_retry=is_retry),
-        )
-        assert started == ["first", "much shorter", "long but late", "short", "long"]
-
-    asyncio.run(run())
-
-
-@pytest.mark.parametrize("others_succeed", [False, True])
-def test_a_slow_renewal_fails_over_only_if_none_succeeds(coracle, monkeypatch, others_succeed):
-    routes = coracle._core.engine.keepalive.routes
-    old = routes.current
-    used = []
-
-    async def attempt(route, request, *_):
-        if request == "other":
-            # Its connection is from before the latest failover.
-            routes.fail_over(route)
-        else:
-            used.append(route)
-            if len(used) == 1:
-                await wait_async(())
-
-    async def run():
-        transport = SimpleNamespace(
-            routes=routes, attempt=attempt, own_delay=lambda: 0, hedges={1: RenewalSlots(1)}
-        )
-        if others_succeed:
-            await hedge._send(transport, "other", 1, DEADLINE, ())
-            assert routes.current is not old
-        await hedge._send(transport, "slow", 1, DEADLINE, ())
-
-    monkeypatch.setattr(hedge, "now", lambda: 0.0)
-    asyncio.run(run())
-    assert (used[1] is used[0]) == others_succeed
-
-
-@pytest.mark.parametrize(("fails_first", "at_once"), [(True, 256), (False, 300)])
-def test_retries_and_hedges_never_exceed_their_limits(coracle, monkeypatch, fails_first, at_once):
-    failed = set()
-    exchange, held, renewed, recovered = Routes.exchange, Counter(), set(), Signal()
-
-    async def stall(routes, wire, attempt, **options):
-        if "/renew" in attempt.target:
-            path = attempt.target.partition("?")[0]
-            if fails_first and path not in failed:
-                failed.add(path)
-                raise UnreachableError("the node is down")
-            if not recovered.is_set:
-                held[path] += 1
-                await wait_async((recovered,))
-            renewed.add(path)
-        return await exchange(routes, wire, attempt, **options)
-
-    with contextlib.ExitStack() as stack:
-        service = coracle.service("web")
-        for port in range(1, 301):
-            stack.enter_context(service.register(address="h", port=port, ttl="6s", linger=0))
-        monkeypatch.setattr(Routes, "exchange", stall)
-        stack.callback(recovered.set)
-        until(lambda: len(held) >= at_once)
-        # By the last hedge of these, the others have run out of patience.
-        until(lambda: list(held.values()).count(4) >= HEDGED_RENEWALS)
-        assert len(held) == at_once
-        assert sum(count > 1 for count in list(held.values())) == HEDGED_RENEWALS
-        recovered.set()
-        until(lambda: len(renewed) == 300)
 
 
 def instance(id, weight=1, zone=None):

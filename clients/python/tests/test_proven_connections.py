@@ -10,11 +10,10 @@ from conftest import DEADLINE
 from coracle_client import Coracle
 from coracle_client.clock import now
 from coracle_client.transport import balancer
-from coracle_client.transport.renewal_slots import PEAK_RENEWALS
 from coracle_client.transport.socket_wire import BackgroundWire
 from coracle_client.transport.wire import Attempt
 
-RENEWAL = "/v1/sessions/a/renew"
+RENEWAL = "/v1/renewals"
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -34,7 +33,6 @@ class Handler(BaseHTTPRequestHandler):
 def server():
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         server.requests = []
-        server.socket.listen(PEAK_RENEWALS)
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         yield server
@@ -73,22 +71,3 @@ def test_renewals_keep_their_proven_connections(server, monkeypatch, other):
     assert paths.count("/livez") == 1
     assert paths.count(RENEWAL) == 3
     assert len({connection for _, connection in server.requests}) == 1
-
-
-def test_a_peak_of_renewals_reuses_the_connections_of_the_last_one(server):
-    wire = BackgroundWire()
-
-    def renew():
-        attempt = Attempt(route, "GET", RENEWAL, {"Host": "a"}, None, DEADLINE, DEADLINE, ())
-        return wire.exchange(attempt)
-
-    async def main():
-        for _ in range(2):
-            await asyncio.gather(*(renew() for _ in range(PEAK_RENEWALS)))
-        await wire.close()
-
-    with Coracle(f"http://127.0.0.1:{server.server_port}") as client:
-        route = client._core.engine.keepalive.routes.current
-        asyncio.run(main())
-
-    assert len({connection for _, connection in server.requests}) == PEAK_RENEWALS

@@ -80,9 +80,11 @@ def interrupt_once(seen):
 # An interrupt can also drop a coroutine that has not started, or a socket that is not stored yet.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.filterwarnings("ignore::RuntimeWarning", "ignore::ResourceWarning")
-def test_an_interrupt_at_any_point_of_a_block_leaves_the_lock_free(coracle):
+@pytest.mark.parametrize("shares_session", [True, False])
+def test_an_interrupt_at_any_point_of_a_block_leaves_the_lock_free(coracle, shares_session):
     seen = set()
-    lock = coracle.lock("a", session=coracle.session("10m"), wait=DEADLINE)
+    lifetime = {"session": coracle.session("10m")} if shares_session else {"ttl": "10m"}
+    lock = coracle.lock("a", wait=DEADLINE, **lifetime)
     while True:
         before = len(seen)
         try:

@@ -23,7 +23,7 @@ from .generated.models import Blocker, SessionRenewed
 from .keepalive import SESSION_GONE, KeepAlive
 from .lease import Lease
 from .nesting import Nesting
-from .runtime.background import Task
+from .runtime.background import Task, Work
 from .runtime.engine import Engine
 from .runtime.log import log
 from .runtime.signal import Signal
@@ -33,8 +33,8 @@ from .transport.response import Response
 from .transport.retry import Transport, wait_steps
 from .value import Value
 
-_BUSY = (codes.LOCK_HELD, codes.PERMITS_EXHAUSTED, codes.NOT_ELECTED, codes.BARRIER_WAITING)
-_ALREADY_ENDED = (codes.CLAIM_ENDED, codes.NOT_HOLDER, codes.NOT_LEADER, *SESSION_GONE)
+BUSY = (codes.LOCK_HELD, codes.PERMITS_EXHAUSTED, codes.NOT_ELECTED, codes.BARRIER_WAITING)
+ALREADY_ENDED = (codes.CLAIM_ENDED, codes.NOT_HOLDER, codes.NOT_LEADER, *SESSION_GONE)
 
 BRIEF_WAIT = 1.0
 """How long a cancelled or failed caller waits for its cleanup, which then continues without it."""
@@ -68,6 +68,17 @@ class ClaimTarget:
     def __str__(self) -> str:
         return ", ".join(f"{self.family}/{name}" for name in self.names)
 
+    @property
+    def objects(self) -> frozenset[tuple[str, str]]:
+        return frozenset((self.family, comparable(name)) for name in self.names)
+
+    def spawn_release[T](self, engine: Engine, work: Work[T]) -> Task[T]:
+        """Starts a release, which new claims of the same objects wait for."""
+        task = engine.background.spawn(work, f"the release of {self}")
+        engine.pending_releases[task.done] = self.objects
+        task.done.subscribe(lambda: engine.pending_releases.pop(task.done, None))
+        return task
+
 
 class Claim(Lease):
     def __init__(
@@ -83,7 +94,7 @@ class Claim(Lease):
         self.nesting = Nesting()
         self._name = os.urandom(16).hex()
         self._needs_release = True
-        self._objects = _objects(target)
+        self._objects = target.objects
         self._release: Task[bool] | None = None
         self._block_left = Signal()
 
@@ -106,7 +117,7 @@ class Claim(Lease):
         `started` is set once the claim has its session.
         """
         engine.check_open()
-        await _wait_for_releases(engine, transport, target)
+        await wait_for_releases(engine, transport, target)
         if isinstance(session, KeepAlive):
             claim = cls(engine, target, session, owns_session=False)
         else:
@@ -133,7 +144,8 @@ class Claim(Lease):
 
     def request(self, method: str, path: str, query: Mapping[str, object]) -> Request:
         request = write(method, path, {"session": self.session.id, **query})
-        request.headers["Coracle-Claim"] = self._name
+        if not self.session.is_private:
+            request.headers["Coracle-Claim"] = self._name
         return request
 
     def release_request(self, method: str, path: str) -> Request:
@@ -169,12 +181,8 @@ class Claim(Lease):
             self.session.open_blocks.discard(self._block_left)
             self._block_left.set()
             self.nesting = Nesting()
-            self._release = self.engine.background.spawn(
-                self._send_releases, f"the release of {self.target}"
-            )
-            pending, done = self.engine.pending_releases, self._release.done
-            pending[done] = self._objects
-            done.subscribe(lambda: pending.pop(done, None))
+            self.session.expects_end = self.session.is_private
+            self._release = self.target.spawn_release(self.engine, self._send_releases)
         return self._release
 
     async def release(self, timeout: float | None = None) -> None:
@@ -195,11 +203,13 @@ class Claim(Lease):
     async def transfer(self, request: Request) -> None:
         # A renewal that overtakes the response must not take the transfer for a loss.
         self.session.observers.pop(self._on_renewal, None)
+        self.session.expects_end = self.session.is_private
         try:
             await self.engine.caller.send(request)
         except BaseException as error:
             if isinstance(error, CoracleError) and error.effect == "none" and not self.loss():
                 self.session.observers[self._on_renewal] = None
+                self.session.expects_end = False
             else:
                 self.end("revoked")
                 self.start_release()
@@ -240,10 +250,10 @@ class Claim(Lease):
             if target.family == "barriers":
                 self.generation = fields.get("generation")
             if response.status != 202:
-                self._accept(response, fields)
+                self.accept(response)
                 return
             if is_last:
-                raise _not_acquired(target, fields)
+                raise not_acquired(target, fields)
 
     def _explain(self, error: CoracleError, *, has_waited: bool) -> CoracleError:
         if has_code(error, *SESSION_GONE):
@@ -254,11 +264,13 @@ class Claim(Lease):
             return lost
         if isinstance(error, ProblemError) and error.effect == "none":
             self._needs_release = has_waited and error.code != codes.BARRIER_BROKEN
-            if error.code in _BUSY:
-                return _not_acquired(self.target, error.members)
+            if error.code in BUSY:
+                return not_acquired(self.target, error.members)
         return error
 
-    def _accept(self, response: Response, fields: dict[str, Any]) -> None:
+    def accept(self, response: Response) -> None:
+        """Takes the grant, and raises an error if it is no longer valid."""
+        fields = _fields(response)
         self.grant = response
         if self._owns_session:
             self.session.known_revision = response.revision or 0
@@ -274,13 +286,13 @@ class Claim(Lease):
         self.session.ended.subscribe(self._on_session_end)
         self.ended.subscribe(self._detach)
         if renewal := self.session.last_renewal:
-            self._on_renewal(*renewal)
+            self._on_renewal(renewal)
         self.engine.check_open()
         if self.loss() != "revoked":
             self.session.check()
         self.check()
 
-    def _on_renewal(self, renewed: SessionRenewed, revision: int) -> None:
+    def _on_renewal(self, renewed: SessionRenewed) -> None:
         item, granted = self.target.item, self.grant.revision or self.token or 0
         for lost in renewed.lost:
             if item is None:
@@ -292,7 +304,7 @@ class Claim(Lease):
             if is_ours and (lost.family, comparable(lost.name)) in self._objects:
                 self.end("revoked")
         # A node that is behind the grant does not list the hold yet.
-        if item is None and revision >= granted:
+        if item is None and renewed.revision >= granted:
             held = {
                 (it.family, comparable(it.name)) for it in renewed.holds if it.token == self.token
             }
@@ -305,7 +317,9 @@ class Claim(Lease):
             self.session.close()
 
     def _on_session_end(self) -> None:
-        self.loss()
+        reason = self.loss()
+        if reason and self.session.is_private and reason not in ("closed", "released"):
+            log.warning("%s", self.error(reason))
 
     def _detach(self) -> None:
         self.session.observers.pop(self._on_renewal, None)
@@ -314,38 +328,41 @@ class Claim(Lease):
     async def _send_releases(self) -> bool:
         releases = self.target.releases if self._needs_release else ()
         try:
-            if len(releases) == 1:
-                return await self._send_release(*releases[0])
-            sends = (self._send_release(*it) for it in releases)
-            results = await asyncio.gather(*sends, return_exceptions=True)
-            for result in results:
-                if isinstance(result, BaseException):
-                    raise result
-            return all(results)
+            was_held = await self._send_all(releases)
+            if self.session.is_private:
+                self.session.end("released")
+            return was_held
         finally:
             if self._owns_session:
                 self.session.close()
+
+    async def _send_all(self, releases: Sequence[tuple[str, str]]) -> bool:
+        if len(releases) == 1:
+            return await self._send_release(*releases[0])
+        sends = (self._send_release(*it) for it in releases)
+        results = await asyncio.gather(*sends, return_exceptions=True)
+        for result in results:
+            if isinstance(result, BaseException):
+                raise result
+        return all(results)
 
     async def _send_release(self, method: str, path: str) -> bool:
         try:
             request = self.release_request(method, path)
             await self.engine.keepalive.persist(request, (self.session.ended,))
         except ProblemError as error:
-            if error.code in _ALREADY_ENDED or error.status == 404:
+            if error.code in ALREADY_ENDED or error.status == 404:
                 return False
             raise
         except ClosedError:
-            if self.session.loss() != "closed":  # Closing the session releases the claim too.
+            # Closing a session releases its claims too, and a private one ends with its claim.
+            if self.session.loss() not in ("closed", "revoked"):
                 raise self._unconfirmed() from None
         return True
 
     def _unconfirmed(self) -> UnreachableError:
         message = f"the release of {self.target} was not confirmed; it ends with its session"
         return UnreachableError(message, "unknown")
-
-
-def _objects(target: ClaimTarget) -> frozenset[tuple[str, str]]:
-    return frozenset((target.family, comparable(name)) for name in target.names)
 
 
 def _fields(response: Response) -> dict[str, Any]:
@@ -355,7 +372,7 @@ def _fields(response: Response) -> dict[str, Any]:
     return fields
 
 
-def _not_acquired(target: ClaimTarget, fields: Mapping[str, Any]) -> NotAcquiredError:
+def not_acquired(target: ClaimTarget, fields: Mapping[str, Any]) -> NotAcquiredError:
     blockers = [Blocker.decode(it) for it in fields.get("blockers") or ()]
     if target.family == "barriers":
         why = f"{fields.get('waiting')} of {fields.get('parties')} parties have arrived"
@@ -365,10 +382,10 @@ def _not_acquired(target: ClaimTarget, fields: Mapping[str, Any]) -> NotAcquired
     return NotAcquiredError(f"the wait for {target} has ended: {why}", blockers)
 
 
-async def _wait_for_releases(engine: Engine, transport: Transport, target: ClaimTarget) -> None:
+async def wait_for_releases(engine: Engine, transport: Transport, target: ClaimTarget) -> None:
     """Lets this client's earlier releases of the same objects finish, so that none arrives late."""
     for done, objects in engine.pending_releases.copy().items():
-        if not objects.isdisjoint(_objects(target)):
+        if not objects.isdisjoint(target.objects):
             await transport.wire.wait((done, engine.closed), transport.timeout)
             engine.check_open()
             if not done.is_set:

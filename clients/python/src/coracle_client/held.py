@@ -11,8 +11,9 @@ from .block_scope import Scopes, find_block, scopes_of
 from .claim import BRIEF_WAIT, Claim, ClaimTarget
 from .clock import now
 from .duration import Duration, milliseconds, wait_seconds
-from .errors import CoracleError, InvalidError, SessionLostError, has_code
+from .errors import CoracleError, InvalidError, NotAcquiredError, SessionLostError, has_code
 from .fence import FencingToken
+from .first_try import FirstTry, can_try
 from .keepalive import DEFAULT_TTL, SESSION_GONE
 from .lease import AsyncLossEvent, CancelOnLoss, LossEvent
 from .runtime.blocking import blocking, run
@@ -56,6 +57,16 @@ class ClaimOptions:
         # A leader that has lost its term in an outage campaigns again before it can open a session.
         if target.family == "elections" and engine.caller.routes.affinity.chosen.header:
             started.set()
+        if isinstance(session, str) and can_try(target):
+            try:
+                claim = await FirstTry(engine, target, session).acquire(abandoned)
+                claim.nesting = nesting or claim.nesting
+                return claim
+            except NotAcquiredError, SessionLostError:  # The grant may have come too late.
+                if not wait:
+                    raise
+            wait = max(end - now(), 0.001)
+
         while True:
             try:
                 return await Claim.acquire(

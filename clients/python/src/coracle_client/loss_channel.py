@@ -4,7 +4,6 @@ It only brings renewals forward. They decide what was lost, so a stream that fai
 time but no safety.
 """
 
-import itertools
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
@@ -22,8 +21,6 @@ from .transport.request import with_query
 
 _INTERVAL = 0.25
 """Paces the frames, and the renewals that they bring forward."""
-_MAX_DOUBTFUL = 5
-"""How many sessions that only may have changed are renewed in one interval."""
 _HEARTBEAT = 5.0
 _MAX_SESSIONS = 200
 """The most that the server accepts for one stream."""
@@ -74,7 +71,7 @@ class LossChannel:
         self._engine = engine
         self._sessions: dict[str, Listener] = {}
         self._changed: set[str] = set()
-        self._doubtful: dict[str, None] = {}
+        """The sessions that have changed, or may have."""
         self._position = 0
         """The revision up to which changes have been reported."""
         self._replace_at = 0.0
@@ -113,17 +110,13 @@ class LossChannel:
             stop.set()
 
     def _renew_changed(self) -> None:
-        # Sessions that have ended must not use up the turns of the others.
-        self._doubtful = {it: None for it in self._doubtful if it in self._sessions}
         due, self._changed = self._changed, set()
-        due.update(itertools.islice(self._doubtful, _MAX_DOUBTFUL))
         for id in due:
-            self._doubtful.pop(id, None)
             if session := self._sessions.get(id):
                 session.renew_now()
 
     def _doubt(self, sessions: Iterable[Listener], revision: int) -> None:
-        self._doubtful.update((it.id, None) for it in sessions if it.known_revision < revision)
+        self._changed.update(it.id for it in sessions if it.known_revision < revision)
 
     async def _follow(self, covered: list[str], stop: Signal) -> None:
         engine = self._engine
@@ -141,8 +134,7 @@ class LossChannel:
                 if ids is None:
                     self._doubt(list(self._sessions.values()), self._position)
                 elif ids:
-                    changed = filter(None, map(self._sessions.get, ids))
-                    self._changed |= {it.id for it in changed if it.known_revision < self._position}
+                    self._doubt(filter(None, map(self._sessions.get, ids)), self._position)
                     # Through a buffering proxy, each frame has its own request, so the node cannot
                     # keep the interval.
                     await wait_async((stop,), _INTERVAL / 2)

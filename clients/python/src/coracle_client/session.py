@@ -34,8 +34,8 @@ class BaseSession:
         self._keepalive.check()
 
     def report(self, percent: int, note: str | None = None) -> None:
-        """Sets the progress that the following renewals report, for `stall_after`."""
-        # An invalid report would make every renewal fail.
+        """Sets the progress for `stall_after`. It is sent after the next renewal."""
+        # An invalid report would only fail in the background.
         if type(percent) is not int or not 0 <= percent <= 100:
             raise InvalidError(f"percent must be an int from 0 to 100, not {percent!r}")
         if note is not None and not (

@@ -20,12 +20,12 @@ from ..errors import (
 )
 from ..generated import codes
 from ..generated.models import QueueMessage, SettledMany
-from ..keepalive import BLOCK_GRACE, SESSION_GONE, KeepAlive, auth_rejection
+from ..keepalive import BLOCK_GRACE, SESSION_GONE, KeepAlive
 from ..lease import Lease
 from ..runtime.engine import CLOSE_TIMEOUT, Engine
 from ..runtime.log import log
 from ..runtime.signal import Signal, any_set, wait_async
-from ..transport.hedge import send_hedged
+from ..transport.hedge import Hedger
 from ..transport.request import Request, renewal, with_query, write
 from ..transport.response import Response
 from ..transport.retry import Backoff
@@ -148,6 +148,7 @@ class Inbox:
         self._stops = (*stops, engine.closed)
         self.acks = Acks(engine, f"{source.path}/ack", self._stops)
         self._requeues = Acks(engine, with_query(f"{source.path}/nack", GIVE_BACK), self._stops)
+        self._hedger = Hedger(engine.keepalive)
         self._open: list[Delivery] = []
         self._changed = Signal()
         self._is_renewing = False
@@ -358,8 +359,7 @@ class Inbox:
                     await self._renew(batch, expiry)
                 backoff, retry_at = Backoff(), now() + self.visibility / 12
             except CoracleError as error:
-                pause = 1.0 if auth_rejection(error) else backoff.next()
-                retry_at = now() + max(min(pause, self.visibility / 6), error.retry_after)
+                retry_at = now() + min(backoff.next(error), self.visibility / 12)
         self._is_renewing = False
         await self._close()
 
@@ -394,10 +394,10 @@ class Inbox:
                 delivery.finish("closed")
 
     async def _renew(self, deliveries: list[Delivery], expiry: float) -> None:
-        transport, request = self.engine.keepalive, self._renewal(deliveries)
+        request = self._renewal(deliveries)
         try:
-            response = await send_hedged(
-                transport, request, self.visibility, expiry - now(), (self.engine.closed,)
+            response = await self._hedger.send(
+                request, self.visibility, expiry - now(), (self.engine.closed,)
             )
             # A loss by the local clock is final, even if this renewal succeeded.
             self._apply_renewal([it for it in deliveries if now() < it.valid_until], response)

@@ -12,6 +12,7 @@ from ..combiner import Combiner
 from ..config import Config
 from ..errors import ClosedError
 from ..nesting import LockBlocks
+from ..renewer import Renewer
 from ..transport.credentials import Credentials
 from ..transport.idempotency import IdempotencyKeys
 from ..transport.liveness import Liveness
@@ -65,7 +66,7 @@ class Engine:
         self.keepalive = Transport(background_wire, routes, keys, credentials, config.timeout, None)
         """The transport for the background thread, which keeps working during `close()`."""
         self.keepalive.stops = (self.closed,)
-        self.keepalive.own_delay = self.background.starvation.worst_delay
+        self.renewer = Renewer(self.keepalive, self.background)
 
     def inherit(self, parent: Engine) -> None:
         """Continues with the cluster and credentials of the parent process."""

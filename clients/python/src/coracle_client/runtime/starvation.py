@@ -75,7 +75,7 @@ class Starvation:
         self._due = math.inf
         self.on_sleep()
 
-    def worst_delay(self) -> float:
+    def _worst_delay(self) -> float:
         """Returns the longest time for which the thread recently could not run."""
         time = now()
         recent = [delay for at, delay in self._delays.copy() if time < at + _MEMORY]
@@ -83,7 +83,7 @@ class Starvation:
 
     def describe(self) -> str:
         """Returns the cause of a missed renewal if that is in this process, or an empty string."""
-        if (delay := self.worst_delay()) < _NOTABLE_DELAY:
+        if (delay := self._worst_delay()) < _NOTABLE_DELAY:
             return ""
         return (
             f"the keep-alive thread could not run for {delay:.1f} s, because other threads held "

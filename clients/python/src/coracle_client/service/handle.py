@@ -65,7 +65,7 @@ class AsyncService(_Service):
         loop = asyncio.get_running_loop() if isinstance(self, AsyncService) else None
         health = None if check is None else HealthCheck(check, check_interval, check_timeout, loop)
         registrar = Registrar(
-            engine, path, id, dict(instance), seconds(ttl, "ttl"), health, stand_by
+            engine, self.name, path, id, dict(instance), seconds(ttl, "ttl"), health, stand_by
         )
         try:
             await engine.wait(registrar.registered, registrar.task.done)

@@ -1,7 +1,8 @@
 """Keeps a service instance registered, and registers it again when the cluster has lost it."""
 
 import math
-from typing import Literal, Self, get_args
+from collections.abc import Mapping, Sequence
+from typing import Any, Literal, Self, get_args
 
 from ..claim import BRIEF_WAIT
 from ..clock import now
@@ -22,10 +23,10 @@ from ..lease import AsyncLossEvent, Lease, LossEvent
 from ..runtime.blocking import blocking
 from ..runtime.engine import Engine
 from ..runtime.log import log
-from ..runtime.signal import Signal, wait_async
-from ..transport.hedge import send_hedged
+from ..runtime.signal import Signal, any_set, wait_async
 from ..transport.request import renewal, write
 from ..transport.retry import Backoff
+from ..transport.wire import ATTEMPT_TIMEOUT
 from .health import HealthCheck, overrides_check, to_note
 
 Status = Literal["starting", "passing", "warning", "critical", "draining", "maintenance"]
@@ -33,13 +34,18 @@ State = Literal[
     "registered", "suspended", "draining", "deregistered", "drained", "replaced", "rejected"
 ]
 
+_NEWS_RETRY = 1.0
+
 
 class Registrar(Lease):
     """Runs on the keep-alive thread, so that a cancelled caller leaves no instance behind."""
 
+    kind = "instances"
+
     def __init__(
         self,
         engine: Engine,
+        service: str,
         path: str,
         id: str,
         fields: dict[str, object],
@@ -48,29 +54,53 @@ class Registrar(Lease):
         stands_by: bool,
     ) -> None:
         super().__init__(engine)
-        self.id, self._path, self._fields, self._ttl = id, path, fields, ttl
+        self.id = id
+        self.ttl = ttl
+        self.valid_until = math.inf
+        self._service = service
+        self._path = path
+        self._fields = fields
         self.state: State = "suspended"
         self.generation: int | None = None
         self.registered = Signal()
         self.has_failed = False
         """Whether the block has failed, so that the service keeps an operator's overrides."""
         self._updates: dict[str, object] = {}
-        self._renew_now = Signal()
-        self._is_gone, self._stands_by = False, stands_by
+        self._has_news = Signal()
+        self._news_stored = -math.inf
+        """When the last call with news ended. A renewal from before then may have an old status."""
+        self._gone = Signal()
+        """Set once the cluster has lost this generation."""
+        self._stands_by = stands_by
         self._check, self._first_timeout = check, engine.caller.timeout
         self._needs_correction = False
         """Whether the last renewal returned a status that the check's status should replace."""
         self.task = engine.background.spawn(self._run)
 
     def update(self, changes: dict[str, object]) -> None:
-        """Sends `changes` with the next renewal, and keeps them for a new registration."""
+        """Sends `changes` in the background, and keeps them for a new registration."""
         self.check()
         kept = {name: it for name, it in changes.items() if name != "load"}
         is_up = changes.get("status") in ("passing", "warning")
         self._fields = self._fields | kept | ({"unverified": None} if is_up else {})
         self._updates = self._updates | changes
         if kept:
-            self._renew_now.set()
+            self._has_news.set()
+
+    def renewal(self) -> Mapping[str, object]:
+        return {"service": self._service, "id": self.id, "generation": self.generation}
+
+    def on_renewed(self, body: Any, sent: float) -> None:
+        renewed = InstanceRenewed.decode(body)
+        if self.loss():
+            return
+
+        self.valid_until = sent + self.ttl
+        self.state = "draining" if renewed.leaves else "registered"
+        if sent > self._news_stored:
+            self._compare_with_check(renewed.status)
+        if self._updates:
+            self._has_news.set()
 
     def error(self, reason: LossReason) -> CoracleError:
         return ClaimLostError(f"the registration of the instance {self.id!r}", reason)
@@ -80,12 +110,15 @@ class Registrar(Lease):
 
     async def _run(self) -> None:
         try:
-            due = await self._register()
+            await self._register()
             self.registered.set()
             if check := self._check:
                 aborts = (self.ended, self.engine.closed)
                 self.engine.background.spawn(lambda: check.run(aborts, self._on_check_change))
-            await self._keep_renewing(due)
+            while not self.loss():
+                with self.engine.renewer.keeping(self):
+                    await self._keep_sending_news((self._gone, self.ended, self.engine.closed))
+                await self._register_again()
         finally:
             self.end("closed")
         if self.loss() in ("closed", "released"):
@@ -101,8 +134,16 @@ class Registrar(Lease):
                     raise
 
     def _on_check_change(self) -> None:
-        # The status follows in a second renewal, unless the first reveals a maintenance or drain.
-        self._renew_now.set()
+        # The status follows the renewal, unless that reveals a maintenance or drain.
+        self.engine.renewer.renew_by(self, now())
+
+    def _compare_with_check(self, stored: str, sent: object = None) -> None:
+        check = self._check
+        self._needs_correction = bool(
+            check and not overrides_check(stored) and check.health.status not in (stored, sent)
+        )
+        if self._needs_correction:
+            self._has_news.set()
 
     def _with_check(self, fields: dict[str, object]) -> dict[str, object]:
         """Replaces the status and note with those of the check, unless the status overrides it."""
@@ -110,73 +151,85 @@ class Registrar(Lease):
             return fields
         return fields | self._check.health._asdict()
 
-    async def _register(self) -> float:
-        """Returns when the first renewal is due. It is not aborted, to learn the generation."""
+    async def _register(self) -> None:
+        """It is not aborted, to learn the generation."""
         fields = self._with_check(self._fields)
         if self._check:
             fields = fields | {"unverified": None if self._check.has_succeeded else True}
         body = {name: it for name, it in fields.items() if it is not None}
-        request = write("PUT", self._path, {"ttl": milliseconds(self._ttl)}).with_json(body)
-        timeout = max(self._ttl, 6.0) if self.registered.is_set else self._first_timeout
+        request = write("PUT", self._path, {"ttl": milliseconds(self.ttl)}).with_json(body)
+        timeout = max(self.ttl, ATTEMPT_TIMEOUT) if self.registered.is_set else self._first_timeout
         response = await self.engine.keepalive.send(request, timeout=timeout)
         instance = response.decode(Instance)
-        self.generation, self.state, self._is_gone = instance.generation, "registered", False
-        left = self._ttl if instance.valid_for is None else instance.valid_for.total_seconds()
-        return response.sent + left - 2 * self._ttl / 3
+        self.generation = instance.generation
+        self.state = "registered"
+        self._gone = Signal()
+        left = self.ttl if instance.valid_for is None else instance.valid_for.total_seconds()
+        self.valid_until = response.sent + left
 
-    async def _keep_renewing(self, due: float) -> None:
-        backoff, aborts = Backoff(), (self.ended, self.engine.closed)
-        has_failed = False
-        while True:
-            await wait_async((self._renew_now, *aborts), due - now())
-            if self.loss():
-                return
-            self._renew_now = Signal()
+    async def _register_again(self) -> None:
+        backoff = Backoff()
+        while self._gone.is_set and not self.loss():
             try:
-                due = await (self._register() if self._is_gone else self._renew(has_failed))
-                backoff = Backoff()
-                has_failed = False
+                await self._register()
             except CoracleError as error:
-                has_failed = True
-                if self.loss():
-                    return
-                self._handle_failure(error)
-                pause = 1.0 if auth_rejection(error) else backoff.next()
-                due = now() + max(min(pause, self._ttl / 6), error.retry_after)
+                self.on_failed(error)
+                pause = max(min(backoff.next(), self.ttl / 6), error.retry_after)
+                await wait_async((self.ended, self.engine.closed), pause)
 
-    async def _renew(self, is_retry: bool) -> float:
-        updates, aborts = self._updates, (self.ended, self.engine.closed)
-        has_status, self._needs_correction = "status" in updates or self._needs_correction, False
+    async def _keep_sending_news(self, aborts: Sequence[Signal]) -> None:
+        """Storing news needs a disk, so it has its own requests."""
+        while not any_set(aborts):
+            self._has_news = Signal()
+            if self._updates or self._needs_correction:
+                try:
+                    await self._send_news(aborts)
+                except CoracleError as error:
+                    log.debug("the instance %r could not be updated: %s", self.id, error)
+                    # A renewal shows whether the instance still exists, and then causes a retry.
+                    self._has_news = Signal()
+                    self.engine.renewer.renew_by(self, now() + _NEWS_RETRY)
+            await wait_async((self._has_news, *aborts))
+
+    async def _send_news(self, aborts: Sequence[Signal]) -> None:
+        updates = self._updates
+        has_status = "status" in updates or self._needs_correction
         sent = self._with_check(updates) if has_status else updates
         request = renewal(f"{self._path}/renew", {"generation": self.generation, **sent})
-        # A limit would leave no time for the request after a long wait for its turn.
-        response = await send_hedged(
-            self.engine.keepalive, request, self._ttl, math.inf, aborts, is_retry=is_retry
-        )
+
+        self._needs_correction = False
+        self._news_stored = math.inf
+        try:
+            transport = self.engine.keepalive
+            response = await transport.send(request, timeout=ATTEMPT_TIMEOUT, aborts=aborts)
+        finally:
+            self._news_stored = now()
+
         renewed = response.decode(InstanceRenewed)
         if self._updates is updates:
             self._updates = {}
-        self.state = "draining" if renewed.leaves else "registered"
-        if self._check and not overrides_check(renewed.status):
-            known = (renewed.status, sent.get("status"))
-            self._needs_correction = self._check.health.status not in known
-        return response.sent + (0 if self._needs_correction else self._ttl / 3)
+        self._compare_with_check(renewed.status, sent.get("status"))
 
-    def _handle_failure(self, error: CoracleError) -> None:
+    def on_failed(self, error: CoracleError) -> None:
+        if self.loss():
+            return
+
         was_draining = self.state == "draining"
         ended = error.members.get("ended") if isinstance(error, ProblemError) else None
         is_gone = has_code(error, codes.INSTANCE_NOT_FOUND, *SESSION_GONE)
         rejection = auth_rejection(error)
+        is_final = not self.engine.keepalive.credentials.is_replaceable
         if has_code(error, codes.INSTANCE_REPLACED) and not self._stands_by:
             self._stop("replaced", "revoked")
         elif ended == "deregistered":
             self._stop("deregistered", "revoked")
         elif ended == "drained" or (is_gone and was_draining):
             self._stop("drained", "revoked")
-        elif rejection and not self.engine.keepalive.credentials.is_replaceable:
+        elif rejection and is_final and now() >= self.valid_until:
             self._stop("rejected", rejection)
         else:
-            self._is_gone |= is_gone
+            if is_gone:
+                self._gone.set()
             if self.state == "registered":
                 self.state = "suspended"
                 log.warning("the instance %r could not be renewed: %s", self.id, error)
@@ -205,13 +258,13 @@ class BaseRegistration:
         weight: int | None = None,
         load: float | None = None,
     ) -> None:
-        """Sends a status or weight in the background, and a load with the next renewal.
+        """Sends a status or weight in the background, and a load after the next renewal.
 
         `note` is the reason for `status`. It is shortened to 256 bytes, and stored only if the
         status changes. With a health check, `maintenance` and `draining` override the check, and
         any other status returns control to it.
         """
-        # An invalid value would make every renewal fail.
+        # An invalid value would only fail in the background.
         if status not in (None, *get_args(Status)):
             raise InvalidError(f"status must be one of {get_args(Status)}, not {status!r}")
         if note is not None and not (status and isinstance(note, str)):

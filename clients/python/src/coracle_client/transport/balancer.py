@@ -25,8 +25,6 @@ from .wire import ATTEMPT_TIMEOUT, Attempt, Wire
 _PROOF_PERIOD = 30.0
 """How long attempts need proven connections after the last sign of a silent node."""
 _PROOF_LIFETIME = 8.0
-_MAX_PROBES = 512
-"""Proves enough connections for 1,000 distant sessions, although some probes get no response."""
 SEARCH_INTERVAL = 0.2
 """The time between the first probes on new connections."""
 _SEARCH_WIDTH = 8
@@ -53,8 +51,6 @@ class Balancer:
         self._idle = {False: deque[Route](), True: deque[Route]()}
         """The proven connections of aiohttp, and of the socket wires. They outlast a failover."""
         self._waiting = {False: deque[Signal](), True: deque[Signal]()}
-        self._probes = 0
-        """How many probes are in flight on new connections."""
         self._proved = -math.inf
         self._probed = -math.inf
         """When the latest finished probe began. If nothing was proven since, probes are futile."""
@@ -133,19 +129,12 @@ class Balancer:
         return proven or self._current().pinned(0)
 
     def start_probe(self, wire: Wire, skipped: int, abort: Signal) -> None:
-        """Probes a new connection in the background, unless too many probes are in flight."""
+        """Probes a new connection in the background."""
 
         async def run(via: Wire) -> None:
-            with self._mutex:
-                self._probes += 1
-            try:
-                if self._probes <= _MAX_PROBES:
-                    began = now()
-                    await self.prove(via, self._current().pinned(skipped), ATTEMPT_TIMEOUT, [abort])
-                    self._probed = max(self._probed, began)
-            finally:
-                with self._mutex:
-                    self._probes -= 1
+            began = now()
+            await self.prove(via, self._current().pinned(skipped), ATTEMPT_TIMEOUT, [abort])
+            self._probed = max(self._probed, began)
 
         if isinstance(wire, SocketWire):
             with contextlib.suppress(ClosedError, RuntimeError):  # The interpreter is exiting.

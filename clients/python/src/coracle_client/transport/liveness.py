@@ -21,7 +21,8 @@ from .response import Response
 from .routes import PROBE_INTERVAL, Routes
 from .socket_wire import BackgroundWire
 
-_PROBE_TIMEOUT = 6.0
+_SEARCH_TIME = 5.0
+"""How long the other nodes have for a response, before the judgment starts over."""
 _VERDICT_DELAY = 0.2
 """Lets responses that arrive together count together, as after a pause of this process."""
 _VERDICT_FACTOR = 6
@@ -58,7 +59,7 @@ class Liveness:
         rounds = itertools.count()
         try:
             while self._is_needed(route):
-                due = route.last_heard + PROBE_INTERVAL
+                due = route.last_heard + self._routes.probe_interval
                 if now() < due:
                     await wait_async((self._closed,), min(due - now(), PROBE_INTERVAL))
                 elif self._routes.balancer.needs_proof:
@@ -71,9 +72,11 @@ class Liveness:
 
     async def _probe_proven(self, quiet: Route, wire: BackgroundWire, skipped: int) -> None:
         """This needs no verdict, because a response reports a further silent member."""
-        balancer, end = self._routes.balancer, now() + PROBE_INTERVAL
+        balancer = self._routes.balancer
+        interval = self._routes.probe_interval
+        end = now() + interval
         idle = balancer.take(wire)
-        if idle and await balancer.prove(wire, idle, PROBE_INTERVAL, [self._closed]):
+        if idle and await balancer.prove(wire, idle, interval, [self._closed]):
             quiet.last_heard = now()
         else:
             balancer.start_probe(wire, skipped, self._closed)
@@ -115,11 +118,11 @@ class Liveness:
 
         probes = [asyncio.create_task(probe_suspect())]
         try:
-            await wait_async(ends, PROBE_INTERVAL)
+            await wait_async(ends, self._routes.probe_interval)
             if is_silent():
                 others = self._routes.alternatives(suspect, self._routes.balancer.start_search())
                 probes += [asyncio.create_task(probe_other(*it)) for it in enumerate(others)]
-                await wait_async((found, *ends), started + _PROBE_TIMEOUT - now())
+                await wait_async((found, *ends), _SEARCH_TIME)
             return responsive[0] if responsive and is_silent() else None
         finally:
             if unfinished := [it for it in probes if it.cancel()]:
@@ -138,4 +141,8 @@ class Liveness:
         return is_node and not self._routes.affinity.chosen.conflicts_with(seen)
 
     async def _probe(self, wire: BackgroundWire, route: Route) -> Response | None:
-        return await self._routes.balancer.probe(wire, route, _PROBE_TIMEOUT)
+        sent = now()
+        timeout = self._routes.probe_interval + _SEARCH_TIME
+        if response := await self._routes.balancer.probe(wire, route, timeout):
+            self._routes.response_time = now() - sent
+        return response

@@ -3,7 +3,6 @@
 import contextlib
 import math
 import random
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 
@@ -26,7 +25,6 @@ from ..runtime.signal import OnAny, Signal, any_set
 from .credentials import Credentials
 from .endpoints import Route
 from .idempotency import IdempotencyKeys
-from .renewal_slots import HEDGED_RENEWALS, PEAK_RENEWALS, USUAL_RENEWALS, RenewalSlots
 from .request import Request, with_query
 from .response import Response
 from .routes import SILENCE_LIMIT, ClusterSwitchedError, Routes
@@ -118,13 +116,6 @@ class Transport:
         """Each begins a shutdown, like those of a request."""
         self.has_reported_close = False
         """Whether a call has failed because the client is closed."""
-        self.own_delay: Callable[[], float] = lambda: 0.0
-        """Returns how long this process recently kept the transport's thread from running."""
-        self.usual_renewals = RenewalSlots(USUAL_RENEWALS)
-        self.peak_renewals = defaultdict[int, RenewalSlots](lambda: RenewalSlots(PEAK_RENEWALS))
-        """By the logarithm of the TTL, so that a short one never waits behind longer ones."""
-        self.hedges = defaultdict[int, RenewalSlots](lambda: RenewalSlots(HEDGED_RENEWALS))
-        """Likewise."""
         self.traceparent: Callable[[], str | None] | None = None
 
     @property

@@ -1,7 +1,7 @@
 """Chooses the endpoint for each request, and accepts responses from only one cluster."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from ..clock import now
 from ..config import Config
@@ -20,7 +20,7 @@ from .wire import Attempt, Reminder, Wire
 SILENCE_LIMIT = 1.0
 """An endpoint is left if it responds to nothing for this long after an abandoned attempt began."""
 PROBE_INTERVAL = 1.0
-"""How long a node with pending requests may be quiet, and how long its probe may then take."""
+"""The least `probe_interval`."""
 _FIRST_CONTACT_LIMIT = 2.0
 _AVOID_SILENT = 5.0
 
@@ -42,8 +42,8 @@ class Routes:
             lambda: self._current, self._restart if self.is_single_url else None, background, closed
         )
         self._mutex = Mutex()
-        self.last_renewal = -math.inf
-        """When a renewal last succeeded on any route. A new one can take long to connect."""
+        self.response_time = 0.0
+        """How many seconds the last response to a probe or to a session's renewal took."""
         self._paused_until: dict[Endpoint, float] = {}
         self._avoided_until: dict[Endpoint, float] = {}
         self.monitor: Callable[[Route], None] = lambda _: None
@@ -57,6 +57,11 @@ class Routes:
         if route.silent_since is not None and now() >= route.silent_since + SILENCE_LIMIT:
             self.fail_over(route)
         return self._current
+
+    @property
+    def probe_interval(self) -> float:
+        """How long a node with pending requests may be quiet, and its probe may then take."""
+        return max(PROBE_INTERVAL, 2 * self.response_time)
 
     def has_tried_all(self, tls_failures: int) -> bool:
         """Returns whether a call's TLS failures stand for every known address of every URL.
@@ -88,6 +93,18 @@ class Routes:
         """Returns new routes to the other endpoints, or to the only one, which may balance load."""
         count = len(self.endpoints) - 1 or width
         return [self._after(route, steps + 1) for steps in range(count)]
+
+    def for_hedge(self, used: Sequence[Route]) -> Route:
+        """Returns the route for a request that has not succeeded on the `used` routes."""
+        current = self.current
+        return self._after(current, len(used) - used.index(current)) if current in used else current
+
+    def prefer(self, faster: Route) -> None:
+        """Stays with the route of a hedge that has responded first."""
+        with self._mutex:
+            if self._current is not faster and not (faster.has_failed or faster.silenced.is_set):
+                self._current.has_failed = True
+                self._current = faster
 
     def leave_silent(self, silent: Route, responsive: Route) -> None:
         """Ends all attempts on a route, so that they are repeated on a node that responds."""
@@ -148,7 +165,7 @@ class Routes:
         if self._contact_due < math.inf and not is_wait:
             attempt.reminders += (Reminder(self._contact_due, self._warn_of_no_contact),)
         # A prompt response needs no probe, and so no keep-alive thread.
-        slow = Reminder(now() + PROBE_INTERVAL, lambda: self.add_pending(route, ticket))
+        slow = Reminder(now() + self.probe_interval, lambda: self.add_pending(route, ticket))
         attempt.reminders += (slow,)
         attempt.aborts = (*attempt.aborts, route.silenced)
         try:
