@@ -61,6 +61,9 @@ if __name__ == "__main__":
         while relay_batch(c, db):
             pass
 
-        (message,) = c.topic("orders.paid").read(start="first").items
-        assert message.value.text() == "order/1"
-        assert message.traceparent == trace
+        billing = c.topic("orders.paid").subscription("billing")
+        billing.configure(start="first")
+        (job,) = billing.receive(10)
+        with job:
+            assert job.value.text() == "order/1"
+            assert job.traceparent == trace

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable, Iterator
 
 import pytest
-from conftest import DEADLINE
+from conftest import DEADLINE, until
 
 import coracle_client as cc
 
@@ -56,7 +56,9 @@ def in_a_pick(client: cc.Coracle, other: cc.Coracle) -> Iterator[None]:
 @contextlib.contextmanager
 def in_a_signal_handler(client: cc.Coracle, other: cc.Coracle) -> Iterator[None]:
     """The signal has arrived while the thread was passing work to the keep-alive thread."""
-    with client._core.engine.background._mutex:
+    background = client._core.engine.background
+    until(lambda: background._running)
+    with background._mutex:
         yield
 
 

@@ -58,8 +58,13 @@ def database(tmp_path: Path, coracle: cc.Coracle) -> Iterator[Path]:
         yield path
 
         assert db.execute("SELECT * FROM outbox").fetchall() == []
-    messages = coracle.topic("orders").read(start="first", limit=1000).items
-    assert [(it.value.text(), it.traceparent) for it in messages] == EVENTS
+
+    subscription = coracle.topic("orders").subscription("billing")
+    subscription.configure(start="first", visibility="1h")
+    jobs: list[cc.Job] = []
+    while received := subscription.receive(100, wait=0):
+        jobs += received
+    assert [(it.value.text(), it.traceparent) for it in jobs] == EVENTS
 
 
 def test_a_relay_survives_a_kill_at_each_step(database: Path) -> None:

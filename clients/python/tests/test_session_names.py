@@ -18,5 +18,8 @@ def test_a_session_is_named_after_program_and_host(coracle, monkeypatch, script,
     monkeypatch.setattr("sys.argv", [script, "--password=secret"])
     process = f"{program}@{socket.gethostname()}/{os.getpid()}"
 
-    with coracle.session(), coracle.session(name="own"), coracle.lock("secret"):
+    with coracle.session(), coracle.session(name="own"), coracle.election("secret").campaign():
         assert set(names(coracle)) == {process, "own"}
+
+    with coracle.lock("secret"):
+        assert [it.owner for it in coracle.lock("secret").show().holders] == [process]

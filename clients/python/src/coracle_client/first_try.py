@@ -15,6 +15,7 @@ from .duration import seconds
 from .errors import CoracleError, ProblemError
 from .keepalive import KeepAlive
 from .model import Model
+from .nesting import Nesting
 from .runtime.background import Task
 from .runtime.engine import Engine
 from .runtime.signal import OnAny, Signal
@@ -42,11 +43,13 @@ class FirstTry:
         self._request = write(*target.acquire, {**target.query, "owner": owner, "ttl": ttl})
         self._undoing: Task[None] | None = None
 
-    async def acquire(self, abandoned: Signal | None) -> Claim:
+    async def acquire(self, abandoned: Signal | None, nesting: Nesting) -> Claim:
         """Raises `NotAcquiredError` if the object is not free. See also `Claim.acquire`."""
         engine = self._engine
         await wait_for_releases(engine, engine.caller, self._target)
         self._request.headers["Idempotency-Key"] = engine.caller.keys.generate()
+        if enclosing := nesting.header(""):
+            self._request.headers["Coracle-Within"] = enclosing
 
         claim = None
         try:
@@ -57,6 +60,7 @@ class FirstTry:
                 session = KeepAlive(engine, grant.session, self._ttl, grant.valid_for, response)
                 session.is_private = True
                 claim = Claim(engine, self._target, session, owns_session=True)
+            claim.nesting = nesting
             if abandoned:
                 abandoned.subscribe(claim.abandon)
             claim.accept(response)

@@ -16,6 +16,7 @@ from .fence import FencingToken
 from .first_try import FirstTry, can_try
 from .keepalive import DEFAULT_TTL, SESSION_GONE
 from .lease import AsyncLossEvent, CancelOnLoss, LossEvent
+from .nesting import Nesting
 from .runtime.blocking import blocking, run
 from .runtime.engine import Core
 from .runtime.log import log
@@ -59,9 +60,8 @@ class ClaimOptions:
             started.set()
         if isinstance(session, str) and can_try(target):
             try:
-                claim = await FirstTry(engine, target, session).acquire(abandoned)
-                claim.nesting = nesting or claim.nesting
-                return claim
+                first_try = FirstTry(engine, target, session)
+                return await first_try.acquire(abandoned, nesting or Nesting())
             except NotAcquiredError, SessionLostError:  # The grant may have come too late.
                 if not wait:
                     raise

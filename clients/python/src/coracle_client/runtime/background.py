@@ -84,7 +84,7 @@ class _Loop(asyncio.SelectorEventLoop):
 class Background:
     """Runs tasks on a daemon thread that starts on demand.
 
-    The thread takes the mutex only to end, because a signal handler can keep another thread inside.
+    It takes the mutex only to start and end, because a signal handler can keep a caller inside.
     """
 
     def __init__(self, on_idle: Callable[[], Awaitable[None]]) -> None:
@@ -135,6 +135,7 @@ class Background:
     def _start_thread(self) -> None:
         loop, previous, stopped = _Loop(self.starvation), self._stopped, Signal()
         self._idle_since = now()
+        self.starvation.on_tick()  # A thread that cannot even start is late too.
         thread = start_os_thread(lambda: self._run(loop, previous, stopped), "coracle-keepalive")
         self._loop, self._thread, self._stopped = loop, thread, stopped
 
