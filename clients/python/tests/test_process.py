@@ -193,7 +193,7 @@ with cc.Coracle() as c:
 def test_a_loss_names_a_keepalive_thread_that_could_not_run(coracle_server):
     output, errors = run_python("-c", HOLDS_THE_GIL)
     assert "other threads held the GIL" in output
-    assert "has ended" in errors
+    assert "locks/a is not held" in errors
 
 
 def test_a_call_timeout_applies_only_inside_its_block(scripted):
