@@ -20,17 +20,17 @@ from ..errors import (
 )
 from ..generated import codes
 from ..generated.models import QueueMessage, SettledMany
-from ..keepalive import BLOCK_GRACE, SESSION_GONE, KeepAlive, auth_rejection
+from ..keepalive import BLOCK_GRACE, SESSION_GONE, KeepAlive
 from ..lease import Lease
-from ..runtime.background import log
-from ..runtime.engine import Engine
+from ..runtime.engine import CLOSE_TIMEOUT, Engine
+from ..runtime.log import log
 from ..runtime.signal import Signal, any_set, wait_async
-from ..transport.hedge import send_hedged
+from ..transport.hedge import Hedger
 from ..transport.request import Request, renewal, with_query, write
 from ..transport.response import Response
 from ..transport.retry import Backoff
 from ..watch import Gap
-from .acks import SETTLE_TIMEOUT, Acks, CarriedAcks, Outcome, is_stale
+from .acks import Acks, CarriedAcks, Outcome, is_stale
 from .generation import check_whole
 from .source import MAX_MESSAGES, Message, Source
 
@@ -148,6 +148,7 @@ class Inbox:
         self._stops = (*stops, engine.closed)
         self.acks = Acks(engine, f"{source.path}/ack", self._stops)
         self._requeues = Acks(engine, with_query(f"{source.path}/nack", GIVE_BACK), self._stops)
+        self._hedger = Hedger(engine.keepalive)
         self._open: list[Delivery] = []
         self._changed = Signal()
         self._is_renewing = False
@@ -171,6 +172,7 @@ class Inbox:
         request = write("POST", f"{self.source.path}/receive", query, wait)
         # An ack of its own is exempt from limits that can keep rejecting a receive.
         request.has_fallback = carried is not None
+        request.stops = self._stops
         aborts = [stop, self.engine.closed]
         try:
             response = await self.engine.keepalive.send(request, timeout=timeout, aborts=aborts)
@@ -260,6 +262,7 @@ class Inbox:
     async def _nack(self, delivery: Delivery, query: Mapping[str, object]) -> bool:
         """Each has its own reason and delay, so they are not combined."""
         request = write("POST", f"{self.source.path}/nack", {"receipt": delivery.receipt, **query})
+        request.stops = self._stops
         try:
             (await self.engine.keepalive.persist(request, (delivery.finished,))).decode(SettledMany)
         except ProblemError as error:
@@ -278,11 +281,12 @@ class Inbox:
     async def _requeue(self, deliveries: list[Delivery]) -> None:
         timeout = min(self.visibility, self.engine.config.timeout)
         if any_set(self._stops):
-            timeout = min(timeout, SETTLE_TIMEOUT)
+            timeout = min(timeout, CLOSE_TIMEOUT)
 
         for batch in _batches(deliveries):
             request = write("POST", f"{self.source.path}/nack", GIVE_BACK)
             request.with_json({"receipts": [it.receipt for it in batch]})
+            request.stops = self._stops
             try:
                 await self.engine.keepalive.send(request, timeout=timeout)
             except CoracleError as error:
@@ -355,8 +359,7 @@ class Inbox:
                     await self._renew(batch, expiry)
                 backoff, retry_at = Backoff(), now() + self.visibility / 12
             except CoracleError as error:
-                pause = 1.0 if auth_rejection(error) else backoff.next()
-                retry_at = now() + max(min(pause, self.visibility / 6), error.retry_after)
+                retry_at = now() + min(backoff.next(error), self.visibility / 12)
         self._is_renewing = False
         await self._close()
 
@@ -391,10 +394,10 @@ class Inbox:
                 delivery.finish("closed")
 
     async def _renew(self, deliveries: list[Delivery], expiry: float) -> None:
-        transport, request = self.engine.keepalive, self._renewal(deliveries)
+        request = self._renewal(deliveries)
         try:
-            response = await send_hedged(
-                transport, request, self.visibility, expiry - now(), (self.engine.closed,)
+            response = await self._hedger.send(
+                request, self.visibility, expiry - now(), (self.engine.closed,)
             )
             # A loss by the local clock is final, even if this renewal succeeded.
             self._apply_renewal([it for it in deliveries if now() < it.valid_until], response)

@@ -12,6 +12,7 @@ from ..combiner import Combiner
 from ..config import Config
 from ..errors import ClosedError
 from ..nesting import LockBlocks
+from ..renewer import Renewer
 from ..transport.credentials import Credentials
 from ..transport.idempotency import IdempotencyKeys
 from ..transport.liveness import Liveness
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 
 
 CLOSE_TIMEOUT = 5.0
-"""How many seconds `close()` spends on releasing what the client holds."""
+"""How many seconds `close()`, or a worker that stops, spends on releasing what it holds."""
 
 _inherited: list[Engine] = []
 """The engines of parent processes. Their finalizers would disturb the parent's connections."""
@@ -64,7 +65,8 @@ class Engine:
         self.combiner = Combiner(self)
         self.keepalive = Transport(background_wire, routes, keys, credentials, config.timeout, None)
         """The transport for the background thread, which keeps working during `close()`."""
-        self.keepalive.own_delay = self.background.starvation.worst_delay
+        self.keepalive.stops = (self.closed,)
+        self.renewer = Renewer(self.keepalive, self.background)
 
     def inherit(self, parent: Engine) -> None:
         """Continues with the cluster and credentials of the parent process."""

@@ -9,12 +9,14 @@ from urllib.parse import quote_from_bytes
 
 from ..duration import milliseconds
 from ..errors import InvalidError
+from ..runtime.signal import Signal
 from ..value import JSON, ValueLike, as_value, value_fields
 
 Query = Mapping[str, object]
 
 _RECEIPT_LIKE = re.compile(r"[\w.:~-]*", re.ASCII)
 """Text in which only colons need escaping. A busy worker sends one for each job."""
+_OWN_KEY = re.compile(r"[!-~]([ -~]{0,253}[!-~])?")
 
 
 @dataclass(slots=True)
@@ -28,7 +30,7 @@ class Request:
     body: bytes | None = field(default=None, repr=False)
     wait: float = 0.0
     needs_key: bool = False
-    """Whether the transport adds an `Idempotency-Key`."""
+    """Whether the transport generates an `Idempotency-Key`, which it may also replace."""
     authenticated: bool = True
     has_fallback: bool = False
     """Whether the caller prefers an error to a retry, as long as no attempt may have applied."""
@@ -36,6 +38,8 @@ class Request:
     """Whether any attempt had an unknown effect, even if a later one was rejected."""
     needs_own_request: bool = False
     """Whether a shared request has failed in a way that another one would repeat."""
+    stops: Sequence[Signal] = ()
+    """Each begins a shutdown, which shortens the attempts that have no `wait`."""
 
     def with_json(self, document: object) -> Request:
         try:
@@ -50,6 +54,20 @@ class Request:
     def with_value(self, value: ValueLike) -> Request:
         value = as_value(value)
         self.body, self.headers["Content-Type"] = value.data, value.content_type
+        return self
+
+    def with_key(self, key: str | None) -> Request:
+        """Uses the caller's idempotency key, if there is one, instead of a generated key."""
+        if key is None:
+            return self
+        if not (isinstance(key, str) and _OWN_KEY.fullmatch(key)):
+            raise InvalidError(
+                "idempotency_key must be 1 to 255 printable ASCII characters, without a space at "
+                f"either end, not {key!r}"
+            )
+
+        self.headers["Idempotency-Key"] = key
+        self.needs_key = False
         return self
 
 
