@@ -29,6 +29,7 @@ SCALARS = {
 }
 
 IMPORTS = (
+    "com.fasterxml.jackson.annotation.JsonProperty",
     "coracle.client.JsonResponse",
     "coracle.client.Value",
     "coracle.client.internal.Context",
@@ -168,6 +169,12 @@ def printer(struct: Struct) -> list[str]:
     return block("@Override public String toString()", body)
 
 
+def accessor(field: Field, type_: str, name: str) -> list[str]:
+    """Without the annotation, an application's Jackson would write an empty object."""
+    method = f"@JsonProperty public {type_} {name}() {{ return {name}; }}"
+    return [*javadoc(described(field)), method]
+
+
 def response_class(api: Api, struct: Struct) -> list[str]:
     """Returns a class without a public constructor, so that a new field breaks no program."""
     fields = [(field, field_type(field), identifier(field.name)) for field in struct.fields]
@@ -175,10 +182,7 @@ def response_class(api: Api, struct: Struct) -> list[str]:
     blocks = [
         block(f"private {struct.name}(Fields in)", assigned),
         decoder(api, struct, [f"return new {struct.name}(in);"]),
-        *(
-            [*javadoc(described(field)), f"public {type_} {name}() {{ return {name}; }}"]
-            for field, type_, name in fields
-        ),
+        *(accessor(field, type_, name) for field, type_, name in fields),
         encoder(struct),
         printer(struct),
         block("@Override public boolean equals(@Nullable Object o)", ["return contentEquals(o);"]),

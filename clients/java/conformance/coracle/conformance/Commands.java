@@ -72,7 +72,12 @@ abstract class Commands {
             case "finish" -> finish(command);
             case "send" -> {
                 var queue = traced(command).queue(command.text("queue"));
-                call(() -> queue.send(command.message()), () -> queue.async().send(command.message()));
+                WriteOption[] options = command.has("idempotency_key")
+                        ? new WriteOption[] {WriteOption.idempotencyKey(command.text("idempotency_key"))}
+                        : new WriteOption[0];
+                call(
+                        () -> queue.send(command.message(), options),
+                        () -> queue.async().send(command.message(), options));
             }
             case "work" -> runWorker(command);
             case "register" -> command.handle.complete(register(command));

@@ -4,6 +4,7 @@ module coracle.client {
     requires tools.jackson.core;
     requires java.net.http;
     requires transitive org.jspecify;
+    requires static com.fasterxml.jackson.annotation;
     requires static org.junit.jupiter.api;
 
     exports coracle.client;

@@ -1,5 +1,7 @@
 package coracle.client;
 
+import coracle.client.errors.CoracleException;
+import coracle.client.errors.Effect;
 import coracle.client.errors.NotAcquiredException;
 import coracle.client.errors.SessionLostException;
 import coracle.client.generated.ErrorCode;
@@ -26,7 +28,10 @@ import java.util.function.Function;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/** Waits for one claim in steps. The position belongs to the session, so each step may go to a different node. */
+/**
+ * Obtains one claim. A free lock or permit takes one request, which also opens the claim's session. Otherwise it waits in
+ * steps. The position belongs to the session, so each step may go to a different node.
+ */
 final class Acquisition {
     /**
      * What is claimed.
@@ -64,6 +69,7 @@ final class Acquisition {
     private final Context context;
     private final ClaimSettings settings;
     private final Target target;
+    private final List<String> objects;
     private final Duration wait;
     private final Nesting waiting;
     private final Nesting lasting;
@@ -82,6 +88,9 @@ final class Acquisition {
         context = handle.context;
         settings = handle.settings;
         target = handle.target();
+        objects = target.names().stream()
+                .map(name -> target.family() + "/" + Names.fold(name))
+                .toList();
         this.wait = Durations.checked("the wait", wait);
     }
 
@@ -108,19 +117,71 @@ final class Acquisition {
     }
 
     private CompletableFuture<Claim> attempt(Cancellation cancellation) {
-        var objects = target.names().stream()
-                .map(name -> target.family() + "/" + Names.fold(name))
-                .toList();
+        if (settings.session() != null || target.family().equals("elections")) {
+            return waitInSteps(cancellation);
+        }
+
+        var tried = ClaimSettings.awaitReleases(context, objects, cancellation).thenCompose(_ -> tryOnce(cancellation));
+        return Futures.recover(
+                tried,
+                error -> isBusy(error) && !wait.isZero()
+                        ? waitInSteps(cancellation)
+                        : CompletableFuture.failedFuture(explain(error)));
+    }
+
+    /** Claims a free object with a private session, which has no name that would identify this process. */
+    private CompletableFuture<Claim> tryOnce(Cancellation cancellation) {
+        Call call = target.request()
+                .get()
+                .query("ttl", settings.ttl())
+                .query("owner", settings.name())
+                .header("Coracle-Within", waiting.header(null));
+
+        return Futures.then(
+                context.send(call, cancellation),
+                response -> {
+                    var release = Release.ofPrivate(context, Session.adopt(context, response, settings.ttl()), objects);
+                    startWait();
+                    return orWithdraw(
+                            release,
+                            Futures.attempt(() -> CompletableFuture.completedFuture(grant(release, response))));
+                },
+                error -> error instanceof CoracleException known && known.effect() == Effect.NONE
+                        ? CompletableFuture.failedFuture(error)
+                        : Release.failAfter(undoTry(call), error));
+    }
+
+    /** Only the response to a try has the session that can release it, so the request is repeated with its key. */
+    private CompletableFuture<?> undoTry(Call call) {
+        var undone = context.withTimeout(settings.ttl())
+                .send(call, context.engine().background())
+                .thenApply(response -> response.decode(json -> new Fields(json).required("session", Fields.STRING)))
+                .thenCompose(id -> context.cleanUp(Call.delete("/v1/sessions/" + Text.segment(id))));
+        return context.scheduler()
+                .endedWithin(context.timeout(), context.engine().track(undone, objects));
+    }
+
+    private CompletableFuture<Claim> waitInSteps(Cancellation cancellation) {
         return settings.prepare(context, objects, cancellation).thenCompose(release -> {
-            Context.Deadline deadline = Objects.requireNonNullElse(end, context.deadline(wait));
-            end = deadline;
-            var granted = cancellation.orElse(
-                    release.session().keepAlive().ended(), stop -> Futures.repeat(() -> step(release, deadline, stop)));
-            return Futures.recover(
-                    granted,
-                    error -> release.withdraw(
-                            target.names().stream().map(target::release).toList(), explain(error)));
+            Context.Deadline deadline = startWait();
+            Cancellation sessionEnded = release.session().keepAlive().ended();
+            return orWithdraw(
+                    release,
+                    cancellation.orElse(sessionEnded, stop -> Futures.repeat(() -> step(release, deadline, stop))));
         });
+    }
+
+    private Context.Deadline startWait() {
+        Context.Deadline deadline = Objects.requireNonNullElse(end, context.deadline(wait));
+        end = deadline;
+        return deadline;
+    }
+
+    private CompletableFuture<Claim> orWithdraw(Release release, CompletableFuture<Claim> granted) {
+        return Futures.recover(
+                granted,
+                error -> release.withdraw(
+                        target.names().stream().map(target::release).toList(), explain(error)));
     }
 
     private CompletableFuture<Optional<Claim>> step(Release release, Context.Deadline deadline, Cancellation stop) {
@@ -134,15 +195,7 @@ final class Acquisition {
 
         return release.request(call, stop).thenApply(response -> {
             if (!response.isPending()) {
-                List<Claim.Hold> holds = target.grants().apply(response);
-                release.session().check();
-                return Optional.of(new Claim(
-                        context,
-                        target,
-                        release,
-                        holds,
-                        lasting,
-                        response.revision().orElse(holds.get(0).token())));
+                return Optional.of(grant(release, response));
             }
 
             if (deadline.hasPassed()) {
@@ -157,8 +210,24 @@ final class Acquisition {
         });
     }
 
+    private Claim grant(Release release, Response response) {
+        List<Claim.Hold> holds = target.grants().apply(response);
+        release.session().check();
+        return new Claim(
+                context,
+                target,
+                release,
+                holds,
+                lasting,
+                response.revision().orElse(holds.get(0).token()));
+    }
+
+    private static boolean isBusy(RuntimeException error) {
+        return Failures.hasCode(error, ErrorCode.LOCK_HELD, ErrorCode.PERMITS_EXHAUSTED, ErrorCode.NOT_ELECTED);
+    }
+
     private RuntimeException explain(RuntimeException error) {
-        if (Failures.hasCode(error, ErrorCode.LOCK_HELD, ErrorCode.PERMITS_EXHAUSTED, ErrorCode.NOT_ELECTED)) {
+        if (isBusy(error)) {
             return new NotAcquiredException(target + " was not granted: " + error.getMessage(), error);
         }
         if (Failures.isSessionGone(error)) {

@@ -13,6 +13,7 @@ import coracle.client.internal.Names;
 import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.PlatformThreads;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import java.time.Duration;
@@ -124,11 +125,11 @@ public final class Claim implements AutoCloseable {
      */
     @Override
     public void close() {
-        Blocking.join(release());
+        context.join(this::release);
     }
 
     public CompletableFuture<Void> closeAsync() {
-        return context.observe(release());
+        return context.observe(this::release);
     }
 
     /**
@@ -136,7 +137,7 @@ public final class Claim implements AutoCloseable {
      * lets it expire instead of releasing it, so that the next holder does not start at once.
      */
     public void markInUse() {
-        ending.thenRun(session().enterBlock());
+        PlatformThreads.run(() -> ending.thenRun(session().enterBlock()));
     }
 
     /**
@@ -166,13 +167,15 @@ public final class Claim implements AutoCloseable {
             }
 
             transfers.incrementAndGet();
+            Runnable expectNoEnd = keepAlive.expectEnd();
             return Futures.then(context.send(call, cancellation), response -> endTransferred(), error -> {
-                transfers.decrementAndGet();
-                if (!(error instanceof CoracleException known && known.effect() == Effect.NONE)) {
-                    lose("it may have been transferred", error);
-                }
-                return failedFuture(error);
-            });
+                        transfers.decrementAndGet();
+                        if (!(error instanceof CoracleException known && known.effect() == Effect.NONE)) {
+                            lose("it may have been transferred", error);
+                        }
+                        return failedFuture(error);
+                    })
+                    .whenComplete((value, error) -> expectNoEnd.run());
         });
     }
 
@@ -251,20 +254,19 @@ public final class Claim implements AutoCloseable {
                 : new ClaimLostException(reason.getMessage(), reason.getCause());
     }
 
-    private void inspect(KeepAlive.Report report) {
+    private void inspect(Model.SessionRenewed renewed) {
         if (transfers.get() > 0) {
             return;
         }
         for (Hold hold : holds) {
-            for (Model.Lost lost : report.renewed().lost()) {
+            for (Model.Lost lost : renewed.lost()) {
                 if (hold.is(lost.family(), lost.name(), lost.token())) {
                     lose(lost.reason(), null);
                 }
             }
             // A response that was read before the grant says nothing about it.
-            if (report.readAt() >= grantRevision
-                    && report.renewed().holds().stream()
-                            .noneMatch(held -> hold.is(held.family(), held.name(), held.token()))) {
+            if (renewed.revision() >= grantRevision
+                    && renewed.holds().stream().noneMatch(held -> hold.is(held.family(), held.name(), held.token()))) {
                 lose("its session no longer holds it", null);
             }
         }

@@ -40,28 +40,36 @@ record ClaimSettings(
         return new ClaimSettings(session, ttl, owner, nesting.within(enclosing));
     }
 
+    /** Returns the name of the claim's own session, or else of its holder. */
+    String name() {
+        return owner != null ? owner : SessionNames.DEFAULT;
+    }
+
     /** Waits for earlier releases of the objects, and opens a session unless one was given. */
     CompletableFuture<Release> prepare(Context context, List<String> objects, Cancellation cancellation) {
-        var released = context.engine().cleanupsOf(objects);
-        var ready = released.isDone()
-                ? released
-                : cancellation.waitFor(context.scheduler().endedWithin(context.timeout(), released));
-
-        return ready.thenCompose(_ -> {
-            if (!released.isDone()) {
-                throw new UnreachableException(
-                        "an earlier release of " + objects + " has not reached the cluster yet", Effect.NONE, null);
-            }
-
+        return awaitReleases(context, objects, cancellation).thenCompose(_ -> {
             if (session != null) {
                 session.check();
                 session.markShared();
                 return completedFuture(new Release(context, session, false, objects));
             }
 
-            String name = owner != null ? owner : SessionNames.DEFAULT;
-            return Session.open(context, new Requests.SessionCreate().ttl(ttl).name(name), cancellation)
+            return Session.open(context, new Requests.SessionCreate().ttl(ttl).name(name()), cancellation)
                     .thenApply(own -> new Release(context, own, true, objects));
+        });
+    }
+
+    static CompletableFuture<Void> awaitReleases(Context context, List<String> objects, Cancellation cancellation) {
+        var released = context.engine().cleanupsOf(objects);
+        var ready = released.isDone()
+                ? released
+                : cancellation.waitFor(context.scheduler().endedWithin(context.timeout(), released));
+
+        return ready.thenRun(() -> {
+            if (!released.isDone()) {
+                throw new UnreachableException(
+                        "an earlier release of " + objects + " has not reached the cluster yet", Effect.NONE, null);
+            }
         });
     }
 }

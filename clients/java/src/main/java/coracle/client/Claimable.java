@@ -9,6 +9,7 @@ import coracle.client.errors.NotAcquiredException;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.concurrent.Interruption;
+import coracle.client.internal.concurrent.PlatformThreads;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
@@ -104,7 +105,7 @@ public abstract sealed class Claimable<S> permits Lock, Locks, Semaphore, Electi
         Arguments.required("the block", block);
         try (Claim held = acquire(wait, nestingHere())) {
             var interruption = new Interruption();
-            Runnable detach = held.onLoss(interruption::interrupt);
+            Runnable detach = PlatformThreads.call(() -> held.onLoss(() -> interruption.start(context.scheduler())));
             Runnable leaveNesting = held.isLock() ? Nesting.enterBlock(held) : () -> {};
 
             try {
@@ -119,8 +120,8 @@ public abstract sealed class Claimable<S> permits Lock, Locks, Semaphore, Electi
                         : new InterruptedCallException(Effect.UNKNOWN);
             } finally {
                 leaveNesting.run();
-                detach.run();
                 interruption.leave();
+                PlatformThreads.run(detach);
             }
         }
     }

@@ -8,7 +8,6 @@ import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
-import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.json.Text;
@@ -53,9 +52,7 @@ public final class Coracle implements AutoCloseable {
 
     /** Returns a view of this client whose calls have another timeout. Closing the view closes the client. */
     public Coracle withTimeout(Duration timeout) {
-        return new Coracle(
-                new Context(context.engine(), Durations.positive("the timeout", timeout), context.traceparent()),
-                description);
+        return new Coracle(context.withTimeout(Durations.positive("the timeout", timeout)), description);
     }
 
     /** Returns a view of this client whose calls carry a W3C trace context. Closing the view closes the client. */
@@ -188,7 +185,7 @@ public final class Coracle implements AutoCloseable {
      */
     @Override
     public void close() {
-        Blocking.join(context.engine().close());
+        context.join(context.engine()::close);
     }
 
     @Override
@@ -305,7 +302,7 @@ public final class Coracle implements AutoCloseable {
         }
 
         public CompletableFuture<Void> close() {
-            return context.engine().close();
+            return context.enter(context.engine()::close);
         }
     }
 }

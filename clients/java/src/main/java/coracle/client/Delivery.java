@@ -3,6 +3,7 @@ package coracle.client;
 import coracle.client.errors.ClaimLostException;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.concurrent.PlatformThreads;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
@@ -16,7 +17,7 @@ final class Delivery {
 
     private final String receipt;
     private final Cancellation ended = new Cancellation();
-    private Moment validUntil;
+    private volatile Moment validUntil;
     private int settling;
     private boolean isSettled;
     private @Nullable ClaimLostException deferredLoss;
@@ -72,8 +73,13 @@ final class Delivery {
         return isRenewed;
     }
 
-    synchronized Duration validFor() {
-        return ended.isCancelled() ? Duration.ZERO : validUntil.remaining();
+    Duration validFor() {
+        if (ended.isCancelled()) {
+            return Duration.ZERO;
+        }
+        // Zero is final, so it has to wait for a renewal that is being applied.
+        Duration left = validUntil.remaining();
+        return left.isZero() ? PlatformThreads.call(this::validUntil).remaining() : left;
     }
 
     synchronized Moment validUntil() {
@@ -82,8 +88,8 @@ final class Delivery {
 
     /** Reads the clock, because the timer may not have run yet after a pause of the process. */
     boolean isOpen() {
-        if (validFor().isZero()) {
-            expire();
+        if (!ended.isCancelled() && validFor().isZero()) {
+            PlatformThreads.run(this::expire);
         }
         return !ended.isCancelled();
     }

@@ -15,8 +15,8 @@ import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Recurring;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
+import coracle.client.internal.transport.Hedger;
 import coracle.client.internal.transport.Response;
-import coracle.client.internal.transport.Urgency;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -45,6 +45,7 @@ final class DeliveryRenewer {
 
     private final Source<?> source;
     private final Context context;
+    private final Hedger hedger;
     private final Set<Delivery> open = ConcurrentHashMap.newKeySet();
     private final Backoff backoff = new Backoff();
     private volatile Duration visibility = Duration.ZERO;
@@ -54,6 +55,7 @@ final class DeliveryRenewer {
     DeliveryRenewer(Source<?> source) {
         this.source = source;
         context = source.context();
+        hedger = new Hedger(context.transport(), context.scheduler());
     }
 
     /** Renews the deliveries of one receive until they end, first when two thirds of {@code timeout} are left. */
@@ -156,10 +158,8 @@ final class DeliveryRenewer {
                                 + Failures.visible(error).getMessage());
             }
 
-            Duration pause = Failures.isDenied(error)
-                    ? timeout.dividedBy(3)
-                    : Durations.min(backoff.next(), timeout.dividedBy(12));
-            return context.scheduler().now().plus(Failures.pauseAfter(error, pause));
+            Duration pause = Durations.min(Failures.pauseAfter(error, backoff.next()), timeout.dividedBy(12));
+            return context.scheduler().now().plus(pause);
         });
     }
 
@@ -167,11 +167,9 @@ final class DeliveryRenewer {
         Call call = source.settle(
                         "renew", deliveries.stream().map(Delivery::receipt).toList())
                 .query("visibility", timeout);
-        Duration left = deliveries.stream().map(Delivery::validFor).reduce(timeout, Durations::min);
 
         return Futures.then(
-                context.transport()
-                        .renew(call, timeout, new Urgency(left, false), stop, response -> validity(response, timeout)),
+                hedger.send(call, timeout, stop, response -> validity(response, timeout)),
                 valid -> {
                     for (Delivery delivery : deliveries) {
                         Moment until = valid.get(delivery.receipt());

@@ -77,7 +77,7 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
                         () -> {
                             stop.check();
                             var interruption = Interruption.observed();
-                            Runnable detach = stop.onCancel(reason -> interruption.interrupt());
+                            Runnable detach = stop.onCancel(reason -> interruption.start(context.scheduler()));
 
                             try {
                                 handler.handle(job);

@@ -9,7 +9,6 @@ import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Engine;
-import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
@@ -143,56 +142,58 @@ public final class Job<M> implements AutoCloseable {
     public CompletableFuture<Void> lost() {
         mayNoticeStop = true;
         keepWhenDropped();
-        var lost = new CompletableFuture<Void>();
-        delivery.ended().onCancel(reason -> lost.complete(null));
-        stopRequest.onCancel(reason -> lost.complete(null));
-        return source.context().observe(lost);
+        return source.context().observe(() -> {
+            var lost = new CompletableFuture<Void>();
+            delivery.ended().onCancel(reason -> lost.complete(null));
+            stopRequest.onCancel(reason -> lost.complete(null));
+            return lost;
+        });
     }
 
     /** Removes the message. Fails with {@code receipt_stale} if the delivery was lost. An interrupt does not cancel this. */
     public void ack() {
-        Blocking.join(settle(ackCall()));
+        source.context().join(() -> settle(ackCall()));
     }
 
     public CompletableFuture<Void> ackAsync() {
-        return source.context().observe(settle(ackCall()));
+        return source.context().observe(() -> settle(ackCall()));
     }
 
     /** Counts a failure, and redelivers the message after {@code delay}, or according to the queue's {@code retry} if it is null. */
     public void nack(String reason, @Nullable Duration delay) {
-        Blocking.join(settle(nackCall(reason, delay)));
+        source.context().join(() -> settle(nackCall(reason, delay)));
     }
 
     public CompletableFuture<Void> nackAsync(String reason, @Nullable Duration delay) {
-        return source.context().observe(settle(nackCall(reason, delay)));
+        return source.context().observe(() -> settle(nackCall(reason, delay)));
     }
 
     /** Redelivers the message after {@code delay}, without counting this delivery. */
     public void postpone(Duration delay) {
-        Blocking.join(settle(postponeCall(delay)));
+        source.context().join(() -> settle(postponeCall(delay)));
     }
 
     public CompletableFuture<Void> postponeAsync(Duration delay) {
-        return source.context().observe(settle(postponeCall(delay)));
+        return source.context().observe(() -> settle(postponeCall(delay)));
     }
 
     /** Makes the message a dead letter now, without further deliveries. */
     public void reject(String reason) {
-        Blocking.join(settle(nackCall(reason, null).flag("fatal", true)));
+        source.context().join(() -> settle(nackCall(reason, null).flag("fatal", true)));
     }
 
     public CompletableFuture<Void> rejectAsync(String reason) {
-        return source.context().observe(settle(nackCall(reason, null).flag("fatal", true)));
+        return source.context().observe(() -> settle(nackCall(reason, null).flag("fatal", true)));
     }
 
     /** Requeues the message without counting a failure, unless it was already settled or lost. */
     @Override
     public void close() {
-        Blocking.join(requeue());
+        source.context().join(this::requeue);
     }
 
     public CompletableFuture<Void> closeAsync() {
-        return source.context().observe(requeue());
+        return source.context().observe(this::requeue);
     }
 
     /** The application can go on with only the receipt or the future from {@link #lost}. */

@@ -6,18 +6,18 @@ import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Context;
 import coracle.client.internal.Engine;
-import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
-import coracle.client.internal.concurrent.Recurring;
+import coracle.client.internal.concurrent.PlatformThreads;
 import coracle.client.internal.concurrent.Scheduler;
 import coracle.client.internal.json.RequestBody;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
-import coracle.client.internal.transport.Urgency;
+import coracle.client.internal.transport.Renewer;
+import coracle.client.internal.transport.Response;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Map;
@@ -25,6 +25,8 @@ import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -34,39 +36,37 @@ final class KeepAlive {
     private final Context context;
     private final Scheduler scheduler;
     private final String id;
-    private final String path;
     private final Duration ttl;
-    private final Moment opened;
     private final Cancellation ended = new Cancellation();
-    private final Backoff backoff = new Backoff();
-    private final Recurring renewals;
-    private final Set<Consumer<Report>> listeners = ConcurrentHashMap.newKeySet();
+    private final Set<Consumer<Model.SessionRenewed>> listeners = ConcurrentHashMap.newKeySet();
     private final AtomicReference<@Nullable Map<String, Object>> progress = new AtomicReference<>();
-    private Moment validUntil;
+    private final AtomicBoolean isSendingProgress = new AtomicBoolean();
+    /** The number of open requests that may end the session. Their responses decide what its end means. */
+    private final AtomicInteger endings = new AtomicInteger();
+
+    private volatile Moment validUntil;
     private Runnable cancelExpiry = () -> {};
+    private volatile Runnable renewEarly = () -> {};
     private volatile long revision;
     private volatile @Nullable RuntimeException lastFailure;
 
-    /** A successful renewal. {@code readAt} is the revision at which the node read the session's holds. */
-    record Report(Model.SessionRenewed renewed, long readAt, Moment sent) {}
-
-    KeepAlive(Context context, Model.SessionCreated created, Moment sent) {
+    KeepAlive(Context context, String id, Duration ttl, long revision, Moment validUntil) {
         this.context = context;
+        this.id = id;
+        this.ttl = ttl;
+        this.revision = revision;
+        this.validUntil = validUntil;
         scheduler = context.scheduler();
-        id = created.id();
-        path = "/v1/sessions/" + Text.segment(id);
-        ttl = created.ttl();
-        opened = sent;
-        revision = created.revision();
-        validUntil = sent.plus(created.validFor());
-        renewals = new Recurring(scheduler, ended, this::renew);
     }
 
-    /** Starts renewing. A session from a replayed response has already used up part of its TTL. */
-    void start(boolean isReplayed) {
+    /** Starts renewing. A session from a replayed response may already have used up part of its TTL. */
+    void start() {
         synchronized (this) {
             cancelExpiry = scheduler.at(validUntil, this::expire);
         }
+        Moment due = validUntil.plus(ttl.multipliedBy(2).dividedBy(3).negated());
+        renewEarly = renewUntil(ended, due, this::afterSuccess, this::afterFailure);
+
         // Another cluster does not know the session, so a renewal there ends it.
         Runnable detach = context.transport().onSwitch(this::renewNow);
         ended.onCancel(reason -> {
@@ -78,7 +78,12 @@ final class KeepAlive {
                 cancelExpiry.run();
             }
         });
-        renewals.runBy(isReplayed ? opened : opened.plus(ttl.dividedBy(3)));
+    }
+
+    private Runnable renewUntil(
+            Cancellation stop, Moment due, Consumer<Response> onSuccess, Consumer<RuntimeException> onFailure) {
+        var item = new Renewer.Item("sessions", ttl, () -> Map.of("id", id, "after", revision), onSuccess, onFailure);
+        return context.engine().renewer().keepAlive(item, due, stop);
     }
 
     /** Is cancelled when the session is lost or closed. */
@@ -86,8 +91,13 @@ final class KeepAlive {
         return ended;
     }
 
-    synchronized Duration validFor() {
-        return ended.isCancelled() ? Duration.ZERO : validUntil.remaining();
+    Duration validFor() {
+        if (ended.isCancelled()) {
+            return Duration.ZERO;
+        }
+        // Zero is final, so it has to wait for a renewal that is being applied.
+        Duration left = validUntil.remaining();
+        return left.isZero() ? PlatformThreads.call(this::untilExpiry) : left;
     }
 
     Session.State state() {
@@ -99,8 +109,8 @@ final class KeepAlive {
 
     /** Reads the clock, because the timer may not have run yet after a pause of the process. */
     boolean hasEnded() {
-        if (validFor().isZero()) {
-            expire();
+        if (!ended.isCancelled() && validFor().isZero()) {
+            PlatformThreads.run(this::expire);
         }
         return ended.isCancelled();
     }
@@ -111,7 +121,7 @@ final class KeepAlive {
     }
 
     void report(Requests.Progress latest) {
-        // A report is part of a renewal, so an invalid one has to fail here and not there.
+        // A report is sent in the background, so an invalid one has to fail here.
         Map<String, Object> fields = RequestBody.copyFields(latest);
         if (!(fields.get("percent") instanceof Long percent) || percent < 0 || percent > 100) {
             throw new InvalidException("the progress's percent must be 0 to 100, but is " + fields.get("percent"));
@@ -123,7 +133,7 @@ final class KeepAlive {
     }
 
     /** Passes on each renewal, until the returned action runs. */
-    Runnable listen(Consumer<Report> listener) {
+    Runnable listen(Consumer<Model.SessionRenewed> listener) {
         listeners.add(listener);
         return () -> listeners.remove(listener);
     }
@@ -145,14 +155,16 @@ final class KeepAlive {
         if (hasEnded() || signal.isCancelled()) {
             return CompletableFuture.completedFuture(null);
         }
-        var future = new CompletableFuture<Void>();
-        Runnable stopWatching = watchForLosses();
-        Runnable detach = signal.onCancel(reason -> scheduler.execute(() -> future.complete(null)));
-        future.whenComplete((value, error) -> {
-            stopWatching.run();
-            detach.run();
+        return PlatformThreads.call(() -> {
+            var future = new CompletableFuture<Void>();
+            Runnable stopWatching = watchForLosses();
+            Runnable detach = signal.onCancel(reason -> scheduler.execute(() -> future.complete(null)));
+            future.whenComplete((value, error) -> PlatformThreads.run(() -> {
+                stopWatching.run();
+                detach.run();
+            }));
+            return future;
         });
-        return future;
     }
 
     /** Returns what is left of the last renewal, even if the session was closed locally. */
@@ -163,24 +175,25 @@ final class KeepAlive {
     /** Keeps a session that was closed locally alive in the cluster, until the returned action runs. */
     Runnable prolong() {
         var stop = new Cancellation();
-        new Recurring(scheduler, stop, () -> {
-                    Moment next = scheduler.now().plus(ttl.dividedBy(6));
-                    return context.transport()
-                            .renew(Call.post(path + "/renew"), ttl, new Urgency(ttl, false), stop, response -> response)
-                            .handle((response, error) -> next);
-                })
-                .runBy(scheduler.now());
+        renewUntil(stop, scheduler.now(), response -> {}, error -> {});
         return () -> stop.cancel(new CancellationException("the session is no longer needed"));
     }
 
     /** Ends the session, because the cluster has reported with {@code error} that it no longer exists. */
     void noteGone(RuntimeException error) {
         ended.cancel(new SessionLostException(
-                "session " + id + " has expired or was ended by another client", Failures.visible(error)));
+                "session " + id + " has expired, or another client has ended it or broken its only claim",
+                Failures.visible(error)));
     }
 
-    private void renewNow() {
-        renewals.runBy(scheduler.now());
+    /** Keeps a renewal from reporting a loss during a request that ends a private session, until the returned action runs. */
+    Runnable expectEnd() {
+        endings.incrementAndGet();
+        return endings::decrementAndGet;
+    }
+
+    void renewNow() {
+        renewEarly.run();
     }
 
     private void expire() {
@@ -192,79 +205,51 @@ final class KeepAlive {
         }
     }
 
-    private CompletableFuture<Moment> renew() {
-        check();
-        Call call = Call.post(path + "/renew").query("after", revision);
-        Map<String, Object> reported = progress.get();
-        if (reported != null) {
-            call.json(Map.of("progress", reported));
-        }
-
-        return context.transport()
-                .renew(
-                        call,
-                        ttl,
-                        new Urgency(validFor(), backoff.hasFailed()),
-                        ended,
-                        response -> new Report(
-                                response.decode(Model.SessionRenewed::fromJson),
-                                response.revision().orElse(0L),
-                                response.sent()))
-                .handle((report, error) -> {
-                    if (error != null) {
-                        RuntimeException cause = Futures.cause(error);
-                        return reported != null && Failures.isInvalidRequest(cause)
-                                ? dropProgress(reported, cause)
-                                : afterFailure(cause);
-                    }
-
-                    progress.compareAndSet(reported, null);
-                    return afterSuccess(report);
-                });
-    }
-
-    /** Renews again at once without the rejected report, which would otherwise fail every renewal. */
-    private Moment dropProgress(Map<String, Object> rejected, RuntimeException error) {
-        progress.compareAndSet(rejected, null);
-        Engine.LOG.log(
-                Level.WARNING,
-                "a progress report of session " + id + " was rejected: "
-                        + Failures.visible(error).getMessage());
-        return scheduler.now();
-    }
-
-    private Moment afterSuccess(Report report) {
+    private void afterSuccess(Response response) {
+        var renewed = response.decode(Model.SessionRenewed::fromJson);
         synchronized (this) {
             // The application may already have seen the loss, so a late response must not undo it.
             if (!validFor().isZero()) {
-                validUntil =
-                        validUntil.orLater(report.sent().plus(report.renewed().validFor()));
+                validUntil = validUntil.orLater(response.sent().plus(renewed.validFor()));
                 cancelExpiry.run();
                 cancelExpiry = scheduler.at(validUntil, this::expire);
                 lastFailure = null;
             }
         }
-        backoff.reset();
-        revision = Math.max(revision, report.renewed().revision());
-        listeners.forEach(listener -> listener.accept(report));
-        return report.sent().plus(ttl.dividedBy(3));
+
+        revision = Math.max(revision, renewed.revision());
+        listeners.forEach(listener -> listener.accept(renewed));
+        sendProgress();
     }
 
-    private Moment afterFailure(RuntimeException error) {
+    private void afterFailure(RuntimeException error) {
         lastFailure = Failures.visible(error);
-        if (Failures.isSessionGone(error)) {
+        if (Failures.isSessionGone(error) && endings.get() == 0) {
             noteGone(error);
         }
-        if (context.transport().isDeniedForGood(error)) {
-            Engine.LOG.log(
-                    Level.WARNING,
-                    "session " + id + " is no longer renewed: "
-                            + Failures.visible(error).getMessage());
+    }
+
+    /** A report has to be stored, so it travels apart from the renewals. */
+    private void sendProgress() {
+        Map<String, Object> reported = progress.get();
+        if (reported == null || isSendingProgress.getAndSet(true)) {
+            return;
         }
-        Duration pause =
-                Failures.isDenied(error) ? ttl.dividedBy(12) : Durations.min(backoff.next(), ttl.dividedBy(12));
-        return scheduler
-                .now()
-                .plus(context.transport().isDeniedForGood(error) ? Moment.FOREVER : Failures.pauseAfter(error, pause));
+
+        Call call = Call.post("/v1/sessions/" + Text.segment(id) + "/renew").unkeyed();
+        Futures.attempt(() -> context.send(call.json(Map.of("progress", reported)), ended))
+                .whenComplete((response, failure) -> {
+                    boolean isRejected = failure != null && Failures.isInvalidRequest(Futures.cause(failure));
+                    if (isRejected) {
+                        Engine.LOG.log(
+                                Level.WARNING,
+                                "a progress report of session " + id + " was rejected: "
+                                        + Futures.cause(failure).getMessage());
+                    }
+                    if (failure == null || isRejected) {
+                        progress.compareAndSet(reported, null);
+                    }
+                    isSendingProgress.set(false);
+                });
     }
 }

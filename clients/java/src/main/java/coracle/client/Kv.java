@@ -13,9 +13,11 @@ import coracle.client.internal.transport.Call;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Function;
 
 /** The key-value store. */
 public final class Kv {
@@ -162,22 +164,23 @@ public final class Kv {
         private Async() {}
 
         public CompletableFuture<Optional<Model.Entry>> get(String key) {
-            return context.find(
-                    Call.forKey("GET", key).query("format", "json"), Model.Entry::fromJson, ErrorCode.KEY_NOT_FOUND);
+            return read(key, Call.forKey("GET", key), entry -> entry);
         }
 
         public CompletableFuture<Optional<Model.Entry>> get(String key, long revision) {
-            return context.find(
-                    Call.forKey("GET", key).query("format", "json").query("revision", revision),
-                    Model.Entry::fromJson,
-                    ErrorCode.KEY_NOT_FOUND);
+            return read(key, Call.forKey("GET", key).query("revision", revision), entry -> entry);
         }
 
         public CompletableFuture<Optional<String>> getText(String key) {
-            return context.find(
-                    Call.forKey("GET", key).query("format", "json"),
-                    json -> new Fields(json).requiredValue().text(),
-                    ErrorCode.KEY_NOT_FOUND);
+            return read(
+                    key,
+                    Call.forKey("GET", key),
+                    entry -> Objects.requireNonNull(entry.value()).text());
+        }
+
+        private <T> CompletableFuture<Optional<T>> read(String key, Call call, Function<Model.Entry, T> result) {
+            return context.start(cancellation -> context.sendUnless(call, cancellation, ErrorCode.KEY_NOT_FOUND)
+                    .thenApply(response -> response.map(found -> result.apply(found.entry(key)))));
         }
 
         public CompletableFuture<Model.Put> put(String key, Value value, WriteOption... options) {

@@ -13,7 +13,6 @@ import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Backoff;
-import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Text;
@@ -106,17 +105,17 @@ public final class Membership implements AutoCloseable {
 
     /** Returns a future that completes when the member has left, or was removed, replaced or denied. */
     public CompletableFuture<Void> ended() {
-        return context.observe(ended);
+        return context.observe(() -> ended);
     }
 
     /** Leaves the group, so that its slots move at once. */
     @Override
     public void close() {
-        Blocking.join(leave());
+        context.join(this::leave);
     }
 
     public CompletableFuture<Void> closeAsync() {
-        return context.observe(leave());
+        return context.observe(this::leave);
     }
 
     CompletableFuture<Void> leave() {
@@ -167,7 +166,7 @@ public final class Membership implements AutoCloseable {
         KeepAlive keepAlive = session.keepAlive();
         // The session is this member's own, so a loss in any group concerns it. One before the join is that of an
         // attempt which the node undid, because its response was not delivered.
-        keepAlive.listen(report -> report.renewed().lost().stream()
+        keepAlive.listen(renewed -> renewed.lost().stream()
                 .filter(lost -> lost.family().equals("groups") && lost.revision() > joinedAt)
                 .findAny()
                 .ifPresent(lost -> end(new ClaimLostException(

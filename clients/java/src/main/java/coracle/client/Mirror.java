@@ -15,6 +15,7 @@ import java.util.Optional;
 import java.util.SortedMap;
 import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -40,8 +41,10 @@ public final class Mirror implements AutoCloseable {
     }
 
     CompletableFuture<Mirror> start(Cancellation cancellation) {
-        Futures.<Void>repeat(() -> Futures.again(watch.take().thenAccept(this::apply)))
-                .whenComplete((value, error) -> fail(Futures.cause(error)));
+        // Readers share the copy's lock, so no timer or network thread may wait for it.
+        Executor updates = watch.context().scheduler();
+        Futures.<Void>repeat(() -> Futures.again(watch.take().thenAcceptAsync(this::apply, updates)))
+                .whenCompleteAsync((value, error) -> fail(Futures.cause(error)), updates);
         return cancellation.bind(loaded).whenComplete((mirror, error) -> {
             if (error != null) {
                 close();

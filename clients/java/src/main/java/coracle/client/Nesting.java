@@ -56,7 +56,7 @@ record Nesting(List<Claim> declared, List<Claim> inferred) {
 
     /** Returns the value of {@code Coracle-Within} for an acquire with the given session, if there is one. */
     @Nullable
-    String header(Session own) {
+    String header(@Nullable Session own) {
         // A shared session can also hold locks for threads that do not wait.
         String sessions = Stream.concat(
                         declared.stream(),

@@ -7,7 +7,6 @@ import coracle.client.errors.NotAcquiredException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
-import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
@@ -89,11 +88,11 @@ public final class Party implements AutoCloseable {
      */
     @Override
     public void close() {
-        Blocking.join(withdraw());
+        context.join(this::withdraw);
     }
 
     public CompletableFuture<Void> closeAsync() {
-        return context.observe(withdraw());
+        return context.observe(this::withdraw);
     }
 
     CompletableFuture<Party> enter(Duration wait, Cancellation cancellation) {

@@ -60,7 +60,7 @@ final class Receiver<M> {
         return Call.post(source.path() + "/receive")
                 .query("max", max)
                 .query("visibility", visibility)
-                .query("session", session == null ? null : session.id())
+                .query("session", session == null ? null : session.passOn())
                 .query("owner", source.owner())
                 .waiting(wait);
     }

@@ -13,17 +13,18 @@ import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Backoff;
-import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
-import coracle.client.internal.concurrent.Recurring;
+import coracle.client.internal.concurrent.PlatformThreads;
 import coracle.client.internal.json.RequestBody;
+import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
+import coracle.client.internal.transport.Renewer;
 import coracle.client.internal.transport.Response;
-import coracle.client.internal.transport.Urgency;
+import coracle.client.internal.transport.Transport;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.HashMap;
@@ -33,6 +34,8 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -68,46 +71,47 @@ public final class Registration implements AutoCloseable {
     }
 
     private final Context context;
+    private final String service;
     private final String path;
     private final String id;
     private final Duration ttl;
     private final Duration linger;
     private final Cancellation stop = new Cancellation();
-    private final Recurring renewals;
-    private final Backoff backoff = new Backoff();
+    /** The application could hold this object's own monitor. */
+    private final Object lock = new Object();
+
     private final CompletableFuture<State> ended = new CompletableFuture<>();
     /** The body for registering again, including later updates. */
     private final Map<String, Object> body;
-    /** The updates that no renewal has delivered yet. The value of "status" is a {@link Health}. */
-    private final Map<String, Object> unsent = new HashMap<>();
+    /** The updates that the cluster does not have yet. The value of "status" is a {@link Health}. */
+    private final Map<String, Object> unsent = new ConcurrentHashMap<>();
 
     private final @Nullable HealthChecker checker;
-    /** Whether the last renewal returned a status that the check's status should replace. */
-    private boolean needsCorrection;
+    private final AtomicBoolean isSendingUpdates = new AtomicBoolean();
 
     private CompletableFuture<?> registering = completedFuture(null);
     private @Nullable CompletableFuture<Void> deregistering;
     private volatile State state = State.REGISTERED;
     private volatile long generation;
     private volatile boolean standsBy;
-    /** Stays set until registering has succeeded. After a lost response, renewing would look like a replacement. */
-    private volatile boolean mustRegister;
+    private volatile boolean hasFailed;
+    private volatile Runnable renewEarly = () -> {};
 
     Registration(
             Context context,
-            String path,
+            String service,
             String id,
             Requests.Registration instance,
             Duration ttl,
             Duration linger,
             @Nullable HealthCheck check) {
         this.context = context;
-        this.path = path;
+        this.service = service;
+        path = "/v1/services/" + Text.segment(service) + "/instances/" + Text.segment(id);
         this.id = id;
         this.ttl = ttl;
         this.linger = linger;
         body = RequestBody.copyFields(Arguments.required("the instance", instance));
-        renewals = new Recurring(context.scheduler(), stop, this::renew);
         checker = check == null ? null : new HealthChecker(check, context.scheduler(), stop);
     }
 
@@ -118,13 +122,14 @@ public final class Registration implements AutoCloseable {
         return Futures.then(
                 cancellation.waitFor(registered),
                 due -> {
-                    renewals.runBy(due);
+                    keepAlive(due);
                     if (checker != null) {
                         checker.start(this::renewNow);
                     }
                     return completedFuture(this);
                 },
                 error -> {
+                    markFailed();
                     deregister();
                     return failedFuture(error);
                 });
@@ -149,7 +154,7 @@ public final class Registration implements AutoCloseable {
 
     /** Returns a future that completes with the permanent state. Shut down when it does. */
     public CompletableFuture<State> ended() {
-        return context.observe(ended);
+        return context.observe(() -> ended);
     }
 
     /**
@@ -163,14 +168,13 @@ public final class Registration implements AutoCloseable {
     /** Sets the instance's health, with a reason that is shortened to 256 bytes and stored if the status changes. */
     public void setStatus(Status status, String note) {
         var health = new Health(status, note);
-        synchronized (this) {
+        update(() -> {
             health.writeTo(body);
             if (health.isUp()) {
                 body.remove("unverified");
             }
             unsent.put("status", health);
-        }
-        renewNow();
+        });
     }
 
     /** Sets the instance's share of the traffic, 0 to 1000. It is sent in the background, at once. */
@@ -178,29 +182,45 @@ public final class Registration implements AutoCloseable {
         if (weight < 0 || weight > 1000) {
             throw new InvalidException("the weight must be 0 to 1000, but is " + weight);
         }
-        synchronized (this) {
+        update(() -> {
             body.put("weight", weight);
             unsent.put("weight", weight);
-        }
-        renewNow();
+        });
     }
 
-    /** Reports the instance's load, 0 to 1, with the next renewal. */
-    public synchronized void setLoad(double load) {
+    private void update(Runnable change) {
+        PlatformThreads.run(() -> {
+            synchronized (lock) {
+                change.run();
+            }
+            renewNow();
+        });
+    }
+
+    /** Reports the instance's load, 0 to 1, after the next renewal. */
+    public void setLoad(double load) {
         if (!(load >= 0 && load <= 1)) {
             throw new InvalidException("the load must be 0 to 1, but is " + load);
         }
         unsent.put("load", String.format(Locale.ROOT, "%.3f", load));
     }
 
+    /**
+     * Records that the instance ends because of a failure, so call it before closing. If an operator has disabled the
+     * instance, it then stays disabled when the same ID registers again.
+     */
+    public void markFailed() {
+        hasFailed = true;
+    }
+
     /** Deregisters, and then lingers so that callers notice. Close your port after this returns. */
     @Override
     public void close() {
-        Blocking.join(deregisterAndLinger());
+        context.join(this::deregisterAndLinger);
     }
 
     public CompletableFuture<Void> closeAsync() {
-        return context.observe(deregisterAndLinger());
+        return context.observe(this::deregisterAndLinger);
     }
 
     private CompletableFuture<Void> deregisterAndLinger() {
@@ -213,7 +233,7 @@ public final class Registration implements AutoCloseable {
     CompletableFuture<Void> deregister() {
         var done = new CompletableFuture<Void>();
         CompletableFuture<?> inFlight;
-        synchronized (this) {
+        synchronized (lock) {
             if (deregistering != null) {
                 return deregistering;
             }
@@ -230,7 +250,9 @@ public final class Registration implements AutoCloseable {
                 .thenCompose(_ -> hasEnded || generation == 0
                         ? completedFuture(Optional.<Response>empty())
                         : context.sendUnless(
-                                Call.delete(path).query("generation", generation),
+                                Call.delete(path)
+                                        .query("generation", generation)
+                                        .flag("failed", hasFailed),
                                 context.engine().background(),
                                 ErrorCode.INSTANCE_NOT_FOUND,
                                 ErrorCode.INSTANCE_REPLACED));
@@ -248,14 +270,14 @@ public final class Registration implements AutoCloseable {
     }
 
     private void renewNow() {
-        renewals.runBy(context.scheduler().now());
+        renewEarly.run();
     }
 
     private static boolean overridesCheck(@Nullable Object status) {
         return "maintenance".equals(status) || "draining".equals(status);
     }
 
-    private synchronized Map<String, Object> registrationBody() {
+    private Map<String, Object> registrationBody() {
         var fields = new HashMap<>(body);
         if (checker != null) {
             synchronized (checker) {
@@ -268,36 +290,12 @@ public final class Registration implements AutoCloseable {
         return fields;
     }
 
-    /**
-     * The check's status is sent only right after a renewal has returned another one. So it does not overwrite a
-     * maintenance that an operator has started since the previous renewal.
-     */
-    private synchronized Map<String, Object> renewalParameters(Map<String, Object> updates) {
-        var parameters = new HashMap<>(updates);
-        if (updates.get("status") instanceof Health health) {
-            health.writeTo(parameters);
-        }
-        Object status = parameters.get("status");
-        if (checker != null && (status != null || needsCorrection) && !overridesCheck(status)) {
-            checker.health().writeTo(parameters);
-        }
-        needsCorrection = false;
-        return parameters;
-    }
-
-    private synchronized void compareWithCheck(String recorded, @Nullable Object sent) {
-        if (checker != null && !overridesCheck(recorded)) {
-            String status = checker.health().status;
-            needsCorrection = !status.equals(recorded) && !status.equals(sent);
-        }
-    }
-
     /** Registers, and returns when the first renewal is due. It is never cancelled, so that the generation is known. */
     private CompletableFuture<Moment> register() {
         var registered = new CompletableFuture<Moment>();
         Call call;
         CompletableFuture<Void> earlier;
-        synchronized (this) {
+        synchronized (lock) {
             if (deregistering != null) {
                 return failedFuture(new ClosedException("the registration is closed", Effect.NONE));
             }
@@ -313,7 +311,6 @@ public final class Registration implements AutoCloseable {
                         .thenApply(response -> {
                             generation =
                                     response.decode(Model.Instance::fromJson).generation();
-                            mustRegister = false;
                             state = State.REGISTERED;
                             return response.isReplayed()
                                     ? response.sent()
@@ -323,65 +320,98 @@ public final class Registration implements AutoCloseable {
         return registered;
     }
 
-    private CompletableFuture<Moment> renew() {
-        if (mustRegister) {
-            return registerAgain();
-        }
+    /** Renews the current generation from {@code due} on. */
+    private void keepAlive(Moment due) {
+        var period = new Cancellation();
+        Runnable detach = stop.onCancel(period::cancel);
+        period.onCancel(reason -> detach.run());
 
-        Map<String, Object> updates;
-        synchronized (this) {
-            updates = Map.copyOf(unsent);
-        }
-
-        Moment started = context.scheduler().now();
-        var parameters = renewalParameters(updates);
-        Call call = Call.post(path + "/renew").query("generation", generation).queries(parameters);
-        return Futures.then(
-                context.transport()
-                        .renew(
-                                call,
-                                ttl,
-                                new Urgency(ttl, backoff.hasFailed()),
-                                stop,
-                                response -> response.decode(Model.InstanceRenewed::fromJson)),
-                renewed -> {
-                    Moment due;
-                    synchronized (this) {
-                        updates.forEach(unsent::remove);
-                        compareWithCheck(renewed.status(), parameters.get("status"));
-                        due = needsCorrection ? started : started.plus(ttl.dividedBy(3));
-                    }
-
-                    backoff.reset();
-                    state = renewed.status().equals("draining") && renewed.leaves() != null
-                            ? State.DRAINING
-                            : State.REGISTERED;
-                    return completedFuture(due);
-                },
-                this::afterFailedRenewal);
+        var item = new Renewer.Item(
+                "instances",
+                ttl,
+                () -> Map.of("service", service, "id", id, "generation", generation),
+                this::afterRenewal,
+                error -> afterFailedRenewal(error, period));
+        renewEarly = context.engine().renewer().keepAlive(item, due, period);
     }
 
-    private CompletableFuture<Moment> afterFailedRenewal(RuntimeException error) {
+    private void afterRenewal(Response response) {
+        var renewed = response.decode(Model.InstanceRenewed::fromJson);
+        state = renewed.status().equals("draining") && renewed.leaves() != null ? State.DRAINING : State.REGISTERED;
+        sendUpdates(renewed.status());
+    }
+
+    /**
+     * Sends the updates apart from the renewals, because they have to be stored. The check's status is sent only right
+     * after a renewal has returned another one, so that it does not overwrite a maintenance that an operator has started.
+     */
+    private void sendUpdates(String recorded) {
+        Map<String, Object> updates = Map.copyOf(unsent);
+        var parameters = new HashMap<>(updates);
+        if (updates.get("status") instanceof Health health) {
+            health.writeTo(parameters);
+        }
+        if (checker != null) {
+            Health checked = checker.health();
+            boolean hasStatus = updates.containsKey("status");
+            boolean applies = !overridesCheck(hasStatus ? parameters.get("status") : recorded);
+            if (applies && (hasStatus || !checked.status.equals(recorded))) {
+                checked.writeTo(parameters);
+            }
+        }
+        if (parameters.isEmpty() || isSendingUpdates.getAndSet(true)) {
+            return;
+        }
+
+        // A longer call could deliver a status that the next renewal would have shown to be outdated.
+        Context brief = context.withTimeout(Durations.max(ttl.dividedBy(3), Transport.ATTEMPT_TIMEOUT));
+        Call call = Call.post(path + "/renew").query("generation", generation).queries(parameters);
+        brief.send(call.unkeyed(), stop).whenComplete((response, error) -> {
+            if (error == null) {
+                updates.forEach(unsent::remove);
+            }
+            isSendingUpdates.set(false);
+            // The renewal for an update that was made meanwhile may have found this one still in flight.
+            if (error == null && (unsent.containsKey("status") || unsent.containsKey("weight"))) {
+                renewNow();
+            }
+        });
+    }
+
+    private void afterFailedRenewal(RuntimeException error, Cancellation period) {
         Object cause = Failures.member(error, "ended");
         boolean isGone = Failures.isSessionGone(error) || Failures.hasCode(error, ErrorCode.INSTANCE_NOT_FOUND);
-        if (Failures.hasCode(error, ErrorCode.INSTANCE_REPLACED) && !standsBy) {
+        boolean isReplaced = Failures.hasCode(error, ErrorCode.INSTANCE_REPLACED);
+        if (isReplaced && !standsBy) {
             end(State.REPLACED);
         } else if ("deregistered".equals(cause)) {
             end(State.DEREGISTERED);
         } else if ("drained".equals(cause) || (isGone && state == State.DRAINING)) {
             end(State.DRAINED);
         } else if (isGone) {
-            return registerAgain();
+            period.cancel(error);
+            registerAgain();
+        } else if (isReplaced) {
+            suspend(error);
+            period.cancel(error);
+            keepAlive(context.scheduler().now().plus(ttl.dividedBy(3)));
+        } else {
+            suspend(error);
         }
-        return completedFuture(retryLater(error));
     }
 
-    private CompletableFuture<Moment> registerAgain() {
-        mustRegister = true;
-        return register().exceptionally(failure -> retryLater(Futures.cause(failure)));
+    /** Repeats until it succeeds. After a lost response, renewing the old generation would look like a replacement. */
+    private void registerAgain() {
+        var backoff = new Backoff();
+        Futures.repeat(() -> Futures.recover(register().thenApply(Optional::of), error -> {
+                    suspend(error);
+                    return Futures.again(
+                            context.scheduler().sleep(Durations.min(backoff.next(), ttl.dividedBy(6)), stop));
+                }))
+                .thenAccept(this::keepAlive);
     }
 
-    private Moment retryLater(RuntimeException error) {
+    private void suspend(RuntimeException error) {
         if (context.transport().endsDiscovery(error)) {
             end(State.DENIED);
         }
@@ -392,9 +422,6 @@ public final class Registration implements AutoCloseable {
                             + Failures.visible(error).getMessage());
         }
         state = state == State.DRAINING ? state : State.SUSPENDED;
-        return context.scheduler()
-                .now()
-                .plus(Failures.pauseAfter(error, Durations.min(backoff.next(), ttl.dividedBy(6))));
     }
 
     private void end(State permanent) {

@@ -37,10 +37,21 @@ final class Release {
     private final Session session;
     private final boolean ownsSession;
     private final List<String> objects;
-    private final String name = UUID.randomUUID().toString();
+    private final @Nullable String name;
 
     /** {@code objects} identifies what is claimed. New claims on those wait for this release. */
     Release(Context context, Session session, boolean ownsSession, List<String> objects) {
+        this(context, session, ownsSession, objects, UUID.randomUUID().toString());
+    }
+
+    /** Returns the release of a grant with a private session. Such a claim has no name. */
+    static Release ofPrivate(Context context, Session session, List<String> objects) {
+        return new Release(context, session, true, objects, null);
+    }
+
+    private Release(
+            Context context, Session session, boolean ownsSession, List<String> objects, @Nullable String name) {
+        this.name = name;
         this.context = context;
         this.session = session;
         this.ownsSession = ownsSession;
@@ -72,11 +83,15 @@ final class Release {
             return completedFuture(false);
         }
 
+        if (ownsSession) {
+            keepAlive.expectEnd();
+        }
         var firstTries = calls.stream().map(call -> sendOnce(identify(call))).toList();
         var first = Futures.all(firstTries).thenApply(_ -> firstTries.stream().allMatch(CompletableFuture::join));
         if (ownsSession) {
             // Ending the session also ends the claim, and stops the renewals even if the cluster is unreachable.
-            var closed = Futures.ended(first).thenCompose(_ -> Futures.ended(closeOwnSession()));
+            var closed = Futures.ended(Futures.then(
+                    first, wasHeld -> wasHeld ? session.endAfterRelease() : session.end(), error -> session.end()));
             context.engine().track(closed, objects);
             return first.thenCompose(wasHeld -> closed.thenApply(_ -> wasHeld));
         }
@@ -88,9 +103,13 @@ final class Release {
         return first;
     }
 
-    /** Ends a claim that failed with {@code error}, and then fails with it. After an outage or cancellation it does not wait. */
+    /** Ends a claim that failed with {@code error}, and then fails with it. */
     <T> CompletableFuture<T> withdraw(List<Call> calls, RuntimeException error) {
-        var released = send(calls);
+        return failAfter(send(calls), error);
+    }
+
+    /** Fails once the claim is released, or at once after an outage or cancellation. */
+    static <T> CompletableFuture<T> failAfter(CompletableFuture<?> released, RuntimeException error) {
         boolean waits = error instanceof NotAcquiredException
                 || (error instanceof ProblemException && !Failures.isOutage(error));
         return waits ? Futures.failAfter(released, error) : failedFuture(error);

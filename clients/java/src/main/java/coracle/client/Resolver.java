@@ -1,7 +1,5 @@
 package coracle.client;
 
-import static java.util.concurrent.CompletableFuture.completedFuture;
-
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
 import coracle.client.errors.ProtocolException;
@@ -11,6 +9,7 @@ import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.PlatformThreads;
 import coracle.client.internal.json.Json;
 import coracle.client.internal.stream.ResumableStream;
 import coracle.client.internal.transport.Call;
@@ -125,7 +124,7 @@ public final class Resolver implements AutoCloseable {
 
     @Override
     public void close() {
-        stop.cancel(new ClosedException("the resolver is closed", Effect.NONE));
+        PlatformThreads.run(() -> stop.cancel(new ClosedException("the resolver is closed", Effect.NONE)));
     }
 
     /** Follows one watch. */
@@ -135,7 +134,9 @@ public final class Resolver implements AutoCloseable {
                 context,
                 frames,
                 stop,
-                update -> completedFuture(apply(update, frames) ? Optional.empty() : Optional.of(true)));
+                // Readers share the copy's lock, so no timer or network thread may wait for it.
+                update -> CompletableFuture.supplyAsync(
+                        () -> apply(update, frames) ? Optional.empty() : Optional.of(true), context.scheduler()));
         return ended.thenCompose(_ -> context.scheduler().sleep(PAUSE, stop));
     }
 

@@ -22,6 +22,7 @@ import org.jspecify.annotations.Nullable;
 /** A service in the registry: its instances register themselves, and its callers pick one. */
 public final class Service {
     private final Context context;
+    private final String name;
     private final String path;
     private final Duration ttl;
     private final Duration linger;
@@ -29,18 +30,19 @@ public final class Service {
     private final @Nullable HealthCheck check;
 
     Service(Context context, String name) {
-        this(context, "/v1/services/" + Text.segment(name), Session.DEFAULT_TTL, Duration.ofSeconds(1), Map.of(), null);
+        this(context, name, Session.DEFAULT_TTL, Duration.ofSeconds(1), Map.of(), null);
     }
 
     private Service(
             Context context,
-            String path,
+            String name,
             Duration ttl,
             Duration linger,
             Map<String, Object> filters,
             @Nullable HealthCheck check) {
         this.context = context;
-        this.path = path;
+        this.name = name;
+        path = "/v1/services/" + Text.segment(name);
         this.ttl = ttl;
         this.linger = linger;
         this.filters = filters;
@@ -49,17 +51,17 @@ public final class Service {
 
     /** Sets how long a crashed instance can still be picked, 15 s by default. */
     public Service ttl(Duration duration) {
-        return new Service(context, path, Durations.positive("the TTL", duration), linger, filters, check);
+        return new Service(context, name, Durations.positive("the TTL", duration), linger, filters, check);
     }
 
     /** Sets how long closing a registration waits for callers to notice, 1 s by default. */
     public Service linger(Duration duration) {
-        return new Service(context, path, ttl, Durations.checked("the linger time", duration), filters, check);
+        return new Service(context, name, ttl, Durations.checked("the linger time", duration), filters, check);
     }
 
     /** Lets a health check decide the status of the instances that {@link #register} registers. */
     public Service check(HealthCheck healthCheck) {
-        return new Service(context, path, ttl, linger, filters, Arguments.required("the health check", healthCheck));
+        return new Service(context, name, ttl, linger, filters, Arguments.required("the health check", healthCheck));
     }
 
     /** Restricts {@link #resolver}, {@link #instances} and {@link #watch} to instances that have all these tags. */
@@ -91,7 +93,7 @@ public final class Service {
     private Service where(String parameter, Object value) {
         var changed = new LinkedHashMap<>(filters);
         changed.put(parameter, value);
-        return new Service(context, path, ttl, linger, changed, check);
+        return new Service(context, name, ttl, linger, changed, check);
     }
 
     /** Registers an instance with a random ID. Without a {@link #check}, call this once the port is listening. */
@@ -166,7 +168,7 @@ public final class Service {
         }
 
         private Registration prepare(String id, Requests.Registration instance) {
-            return new Registration(context, path + "/instances/" + Text.segment(id), id, instance, ttl, linger, check);
+            return new Registration(context, name, id, instance, ttl, linger, check);
         }
 
         public CompletableFuture<Resolver> resolver() {

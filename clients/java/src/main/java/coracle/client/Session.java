@@ -11,14 +11,15 @@ import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.Engine;
-import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.RequestBody;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
+import coracle.client.internal.transport.Response;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.List;
@@ -53,11 +54,26 @@ public final class Session implements AutoCloseable {
     private final Set<CompletableFuture<Void>> blocks = ConcurrentHashMap.newKeySet();
     private final AtomicReference<@Nullable CompletableFuture<Void>> closing = new AtomicReference<>();
     private volatile boolean isShared;
+    /** Whether the server ends the session with its claim, because it is private and has nothing else. */
+    private volatile boolean endsWithClaim;
 
-    private Session(Context context, Model.SessionCreated created, Moment sent) {
+    private Session(Context context, String id, Duration ttl, long revision, Moment validUntil) {
         this.context = context;
-        id = created.id();
-        keepAlive = new KeepAlive(context, created, sent);
+        this.id = id;
+        keepAlive = new KeepAlive(context, id, ttl, revision, validUntil);
+        keepAlive.start();
+    }
+
+    /** Takes over the private session that the server has opened for a grant. */
+    static Session adopt(Context context, Response grant, Duration ttl) {
+        Session session = grant.decode(json -> {
+            var fields = new Fields(json);
+            String id = fields.required("session", Fields.STRING);
+            Moment validUntil = grant.sent().plus(fields.required("valid_for", Fields.DURATION));
+            return new Session(context, id, ttl, grant.revision().orElse(0L), validUntil);
+        });
+        session.endsWithClaim = true;
+        return session.until(context.engine().calls(), session::end);
     }
 
     static CompletableFuture<Session> open(
@@ -79,9 +95,9 @@ public final class Session implements AutoCloseable {
         body.putIfAbsent("name", SessionNames.DEFAULT);
 
         return context.send(Call.post("/v1/sessions").json(body), cancellation).thenApply(response -> {
-            var session = new Session(context, response.decode(Model.SessionCreated::fromJson), response.sent());
-            session.keepAlive.start(response.isReplayed());
-            return session;
+            var created = response.decode(Model.SessionCreated::fromJson);
+            Moment validUntil = response.sent().plus(created.validFor());
+            return new Session(context, created.id(), created.ttl(), created.revision(), validUntil);
         });
     }
 
@@ -120,8 +136,8 @@ public final class Session implements AutoCloseable {
     }
 
     /**
-     * Sends the work's progress with the next renewal, for a session that was opened with {@code stallAfter}. If the server
-     * rejects the report, a warning is logged and the session is renewed without it.
+     * Sends the work's progress after the next renewal, for a session that was opened with {@code stallAfter}. If the
+     * server rejects the report, a warning is logged.
      */
     public void reportProgress(Requests.Progress progress) {
         keepAlive.report(Arguments.required("the progress", progress));
@@ -135,11 +151,11 @@ public final class Session implements AutoCloseable {
      */
     @Override
     public void close() {
-        Blocking.join(end());
+        context.join(this::end);
     }
 
     public CompletableFuture<Void> closeAsync() {
-        return context.observe(end());
+        return context.observe(this::end);
     }
 
     /** Marks a block as running under one of this session's claims, until the returned action runs. */
@@ -165,6 +181,13 @@ public final class Session implements AutoCloseable {
     /** Records that the application has passed this session to a claim. */
     void markShared() {
         isShared = true;
+        passOn();
+    }
+
+    /** Returns the ID for a call of the application, which may attach more to the session. */
+    String passOn() {
+        endsWithClaim = false;
+        return id;
     }
 
     boolean isShared() {
@@ -176,7 +199,19 @@ public final class Session implements AutoCloseable {
     }
 
     CompletableFuture<Void> end() {
-        return end(new ClosedException("session " + id + " is closed", Effect.NONE));
+        return end(closed());
+    }
+
+    /** Ends the session of a claim that was just released. That takes no request if the session has ended with it. */
+    CompletableFuture<Void> endAfterRelease() {
+        if (endsWithClaim && closing.compareAndSet(null, completedFuture(null))) {
+            keepAlive.ended().cancel(closed());
+        }
+        return end();
+    }
+
+    private ClosedException closed() {
+        return new ClosedException("session " + id + " is closed", Effect.NONE);
     }
 
     private CompletableFuture<Void> end(RuntimeException reason) {

@@ -56,6 +56,12 @@ record Source<M>(
                 null);
     }
 
+    /** Returns the source for a worker that starts to stop when {@code stopping} is cancelled. */
+    Source<M> stoppedBy(Cancellation stopping) {
+        var hurried = new Context(context.engine(), context.timeout(), context.traceparent(), stopping);
+        return new Source<>(hurried, path, decoder, ack, visibility, session, owner, onGap, timeLimit);
+    }
+
     Source<M> withVisibility(Duration timeout) {
         return new Source<>(context, path, decoder, ack, timeout, session, owner, onGap, timeLimit);
     }

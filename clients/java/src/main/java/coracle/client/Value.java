@@ -2,6 +2,7 @@ package coracle.client;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import com.fasterxml.jackson.annotation.JsonProperty;
 import coracle.client.errors.InvalidException;
 import coracle.client.internal.json.Text;
 import java.nio.ByteBuffer;
@@ -44,6 +45,7 @@ public final class Value {
     }
 
     /** Returns a copy of the bytes. */
+    @JsonProperty
     public byte[] bytes() {
         return bytes.clone();
     }
@@ -61,6 +63,7 @@ public final class Value {
         }
     }
 
+    @JsonProperty
     public String contentType() {
         return contentType;
     }

@@ -11,6 +11,7 @@ import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.PlatformThreads;
 import coracle.client.internal.stream.ResumableStream;
 import java.time.Duration;
 import java.util.Iterator;
@@ -39,10 +40,12 @@ public final class Watch<U> implements Iterable<U>, AutoCloseable {
         this.context = context;
         // An invalid key fails here instead of at the first update.
         frames.resume();
-        Runnable detach = context.engine().calls().onCancel(stop::cancel);
-        stop.onCancel(reason -> detach.run());
-        stream = new ResumableStream<>(context, frames, heartbeat, stop);
-        upcoming = fetch();
+        stream = context.enter(() -> {
+            Runnable detach = context.engine().calls().onCancel(stop::cancel);
+            stop.onCancel(reason -> detach.run());
+            return new ResumableStream<>(context, frames, heartbeat, stop);
+        });
+        upcoming = context.enter(this::fetch);
     }
 
     /**
@@ -56,6 +59,10 @@ public final class Watch<U> implements Iterable<U>, AutoCloseable {
 
     /** Returns the next update. Cancelling the future, or a timeout on it, loses no update. */
     public CompletableFuture<U> nextAsync() {
+        return context.enter(this::offerNext);
+    }
+
+    private CompletableFuture<U> offerNext() {
         var result = new CompletableFuture<U>();
         CompletableFuture<U> offered;
         synchronized (this) {
@@ -161,6 +168,6 @@ public final class Watch<U> implements Iterable<U>, AutoCloseable {
     /** Closes the connection. Any thread may call this. */
     @Override
     public void close() {
-        stop.cancel(closed);
+        PlatformThreads.run(() -> stop.cancel(closed));
     }
 }

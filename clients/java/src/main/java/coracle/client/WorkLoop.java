@@ -19,10 +19,10 @@ import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.concurrent.PlatformThreads;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Rotation;
-import coracle.client.internal.transport.Transport;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.HashSet;
@@ -43,8 +43,8 @@ import org.jspecify.annotations.Nullable;
 final class WorkLoop<M> {
     /** How long a stopping worker waits for the handlers that it has cancelled. */
     private static final Duration CANCEL_TIMEOUT = Duration.ofSeconds(3);
-    /** How long it waits for acks and nacks, from the same moment. That outlasts an attempt without a response. */
-    private static final Duration SETTLE_TIMEOUT = Transport.ATTEMPT_TIMEOUT.plusSeconds(2);
+    /** How long it waits for acks and nacks, from the same moment. */
+    private static final Duration SETTLE_TIMEOUT = Duration.ofSeconds(5);
 
     private static final Duration SETTINGS_LIFETIME = Duration.ofMinutes(1);
     private static final Duration MAX_RETRY_DELAY = Duration.ofMinutes(1);
@@ -88,9 +88,8 @@ final class WorkLoop<M> {
     /** Whether the last receive returned jobs, so that the next one may find some without waiting. */
     private boolean hasReceivedJobs;
 
-    private WorkLoop(
-            Source<M> source, int concurrency, BiFunction<Job<M>, Cancellation, CompletableFuture<?>> handler) {
-        this.source = source;
+    private WorkLoop(Source<M> inbox, int concurrency, BiFunction<Job<M>, Cancellation, CompletableFuture<?>> handler) {
+        source = inbox.stoppedBy(stopReceiving);
         this.concurrency = concurrency;
         this.handler = handler;
         context = source.context();
@@ -104,7 +103,7 @@ final class WorkLoop<M> {
             Source<M> source, int concurrency, BiFunction<Job<M>, Cancellation, CompletableFuture<?>> handler) {
         Arguments.positive("the concurrency", concurrency);
         var loop = new WorkLoop<>(source, concurrency, handler);
-        loop.run();
+        PlatformThreads.run(loop::run);
         return new Worker(source.context(), loop);
     }
 

@@ -3,7 +3,6 @@ package coracle.client;
 import static coracle.client.internal.concurrent.Blocking.await;
 
 import coracle.client.internal.Context;
-import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Durations;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
@@ -27,7 +26,7 @@ public final class Worker implements AutoCloseable {
     }
 
     public CompletableFuture<Void> joinAsync() {
-        return context.observe(loop.ended());
+        return context.observe(loop::ended);
     }
 
     /**
@@ -35,17 +34,17 @@ public final class Worker implements AutoCloseable {
      * them like {@link #close}.
      */
     public void stop(Duration grace) {
-        Blocking.join(loop.stop(Durations.checked("the grace period", grace)));
+        context.join(() -> loop.stop(Durations.checked("the grace period", grace)));
     }
 
     public CompletableFuture<Void> stopAsync(Duration grace) {
-        return context.observe(loop.stop(Durations.checked("the grace period", grace)));
+        return context.observe(() -> loop.stop(Durations.checked("the grace period", grace)));
     }
 
     /**
      * Stops receiving, cancels the running handlers and requeues their jobs without counting a failure. It waits up to
      * three seconds for a handler that ignores the cancellation. That job stays in flight until its handler ends, or
-     * times out once the client is closed. It waits up to eight seconds for acks and requeues, and warns of those
+     * times out once the client is closed. It waits up to five seconds for acks and requeues, and warns of those
      * that the cluster has not confirmed.
      */
     @Override

@@ -39,7 +39,7 @@ public sealed class WriteOption permits FencingToken {
 
     /** Attaches a key, or an item of a barrier queue, to a session. It is removed when the session ends. */
     public static WriteOption session(Session session) {
-        String id = Arguments.required("the session", session).id();
+        String id = Arguments.required("the session", session).passOn();
         return new WriteOption(call -> call.query("session", id), put -> put.session(id));
     }
 
@@ -101,6 +101,15 @@ public sealed class WriteOption permits FencingToken {
     /** Makes a send remove the waiting message with the same {@link Message#dedupId}, instead of being a duplicate. */
     public static WriteOption replace() {
         return new WriteOption(call -> call.flag("replace", true));
+    }
+
+    /**
+     * Gives the write your own idempotency key, so that a restarted process can repeat it without a second effect. The
+     * cluster remembers a key for an hour, and rejects it with {@code idempotency_key_reused} for a different request.
+     */
+    public static WriteOption idempotencyKey(String key) {
+        String checked = Text.header("the idempotency key", key);
+        return new WriteOption(call -> call.setIdempotencyKey(checked));
     }
 
     /** Publishes only if the topic's last sequence number is {@code seq}; otherwise {@code seq_mismatch}. */

@@ -21,7 +21,9 @@ class SessionNamesTest {
                 var claim = coracle.lock("secret").acquire(Duration.ZERO)) {
             String process = nameOf(coracle, session);
             assertTrue(process.matches("[^/]+@.+/" + ProcessHandle.current().pid()), process);
-            assertEquals(process, nameOf(coracle, claim.session()));
+            var holder = coracle.lock("secret").show().orElseThrow().holders().getFirst();
+            assertEquals(claim.session().id(), holder.session());
+            assertEquals(process, holder.owner());
         }
     }
 }

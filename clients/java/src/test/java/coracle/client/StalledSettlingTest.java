@@ -3,7 +3,6 @@ package coracle.client;
 import static coracle.client.Conditions.eventually;
 import static coracle.client.Conditions.result;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
@@ -108,7 +107,7 @@ class StalledSettlingTest {
 
             worker.close();
             replay.release();
-            assertTrue(hasWarned("receive from /v1/queues/q is not undone yet"), warnings::toString);
+            eventually("the worker has warned", () -> hasWarned("receive from /v1/queues/q is not undone yet"));
         }
     }
 

@@ -2,6 +2,7 @@
 
 package coracle.client.generated;
 
+import com.fasterxml.jackson.annotation.JsonProperty;
 import coracle.client.JsonResponse;
 import coracle.client.Value;
 import coracle.client.internal.json.Fields;
@@ -40,22 +41,22 @@ public final class Model {
         }
 
         /** The session that holds the lock. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** Time until the session expires unless it is renewed, counted from when the request was sent. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         /** The holders and earlier waiters that block this claim. */
-        public List<Blocker> blockers() { return blockers; }
+        @JsonProperty public List<Blocker> blockers() { return blockers; }
 
         /** If present, the lock is not granted to any client before this time. */
-        public @Nullable Instant closedUntil() { return closedUntil; }
+        @JsonProperty public @Nullable Instant closedUntil() { return closedUntil; }
 
         /** The granted locks, sorted by name. */
-        public List<AcquiredOne> items() { return items; }
+        @JsonProperty public List<AcquiredOne> items() { return items; }
 
         /** The position in the wait queue. Position 1 is next. */
-        public @Nullable Long position() { return position; }
+        @JsonProperty public @Nullable Long position() { return position; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("session", session(), "valid_for", validFor(),
@@ -96,13 +97,13 @@ public final class Model {
         }
 
         /** The lock mode: exclusive or shared. Known values: <code>exclusive</code>, <code>shared</code>. */
-        public String mode() { return mode; }
+        @JsonProperty public String mode() { return mode; }
 
         /** The lock's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The fencing token. It is greater than those of all earlier grants. */
-        public long token() { return token; }
+        @JsonProperty public long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("mode", mode(), "name", name(), "token", token());
@@ -151,31 +152,31 @@ public final class Model {
         }
 
         /** The session that holds the lock. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** Time until the session expires unless it is renewed, counted from when the request was sent. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         /** The holders and earlier waiters that block this claim. */
-        public List<Blocker> blockers() { return blockers; }
+        @JsonProperty public List<Blocker> blockers() { return blockers; }
 
         /** If present, the lock is not granted to any client before this time. */
-        public @Nullable Instant closedUntil() { return closedUntil; }
+        @JsonProperty public @Nullable Instant closedUntil() { return closedUntil; }
 
         /** The number of releases needed to end the hold. Only present if it is more than one. */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /** The lock mode: exclusive or shared. Known values: <code>exclusive</code>, <code>shared</code>. */
-        public @Nullable String mode() { return mode; }
+        @JsonProperty public @Nullable String mode() { return mode; }
 
         /** The number of earlier grants since the lock was last idle. */
-        public @Nullable Long ordinal() { return ordinal; }
+        @JsonProperty public @Nullable Long ordinal() { return ordinal; }
 
         /** The position in the wait queue. Position 1 is next. */
-        public @Nullable Long position() { return position; }
+        @JsonProperty public @Nullable Long position() { return position; }
 
         /** The fencing token. It is greater than those of all earlier grants. */
-        public @Nullable Long token() { return token; }
+        @JsonProperty public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("session", session(), "valid_for", validFor(),
@@ -224,25 +225,25 @@ public final class Model {
         }
 
         /** Responses of this node with a 5xx status per second. */
-        public double errors() { return errors; }
+        @JsonProperty public double errors() { return errors; }
 
         /** The number of keys in the key-value store. */
-        public long keys() { return keys; }
+        @JsonProperty public long keys() { return keys; }
 
         /** Responses of this node per second. */
-        public double requests() { return requests; }
+        @JsonProperty public double requests() { return requests; }
 
         /** The number of sessions. */
-        public long sessions() { return sessions; }
+        @JsonProperty public long sessions() { return sessions; }
 
         /** When the sample was taken. */
-        public Instant time() { return time; }
+        @JsonProperty public Instant time() { return time; }
 
         /** The bytes of live data. */
-        public long usedBytes() { return usedBytes; }
+        @JsonProperty public long usedBytes() { return usedBytes; }
 
         /** Log entries per second. This includes the writes through all nodes. */
-        public double writes() { return writes; }
+        @JsonProperty public double writes() { return writes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("errors", errors(), "keys", keys(), "requests", requests(),
@@ -287,19 +288,19 @@ public final class Model {
         }
 
         /** The resource type, such as <code>locks</code> or <code>kv</code>. */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /** The object's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /**
          * The item's state, which depends on the resource type: <code>attached</code>, <code>joined</code> or
          * <code>delivered</code>.
          */
-        public String state() { return state; }
+        @JsonProperty public String state() { return state; }
 
         /** The part of the object, if any: the ID of a service instance, group member or message. */
-        public @Nullable String item() { return item; }
+        @JsonProperty public @Nullable String item() { return item; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "state", state(), "item", item());
@@ -354,31 +355,31 @@ public final class Model {
          * <code>waiters</code> or <code>dead_letters</code>. The manual's page <code>reference/attention</code>
          * lists all kinds. Newer servers may add some.
          */
-        public String kind() { return kind; }
+        @JsonProperty public String kind() { return kind; }
 
         /** Full sentences that state what is wrong and what to do. Names and commands are in backticks. */
-        public String message() { return message; }
+        @JsonProperty public String message() { return message; }
 
         /** How urgent it is. Known values: <code>critical</code>, <code>warning</code>. */
-        public String severity() { return severity; }
+        @JsonProperty public String severity() { return severity; }
 
         /** True if <code>POST /v1/attention/dismiss</code> ends the problem. Otherwise absent. */
-        public boolean dismissible() { return dismissible; }
+        @JsonProperty public boolean dismissible() { return dismissible; }
 
         /** The resource type, if it is about objects. */
-        public @Nullable String family() { return family; }
+        @JsonProperty public @Nullable String family() { return family; }
 
         /** The number of messages that were lost since the problem began. Absent if it is unknown. */
-        public @Nullable Long lost() { return lost; }
+        @JsonProperty public @Nullable Long lost() { return lost; }
 
         /** The name of the object, member or token, if it is about exactly one. For a session, it is the ID. */
-        public @Nullable String name() { return name; }
+        @JsonProperty public @Nullable String name() { return name; }
 
         /** When the problem began, or the oldest affected work arrived. Absent if that is unknown. */
-        public @Nullable Instant since() { return since; }
+        @JsonProperty public @Nullable Instant since() { return since; }
 
         /** The name of the subscription, if it is about a subscription's lost messages. */
-        public @Nullable String subscription() { return subscription; }
+        @JsonProperty public @Nullable String subscription() { return subscription; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("kind", kind(), "message", message(), "severity", severity(),
@@ -426,19 +427,19 @@ public final class Model {
         }
 
         /** Whether all objects were examined. If not, use a longer prefix, or the summary, which examines all. */
-        public boolean complete() { return complete; }
+        @JsonProperty public boolean complete() { return complete; }
 
         /** The 100 worst problems, ranked by harm and then by age. */
-        public List<AttentionItem> items() { return items; }
+        @JsonProperty public List<AttentionItem> items() { return items; }
 
         /** The revision at which the objects were read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The number of objects that were examined. */
-        public long scanned() { return scanned; }
+        @JsonProperty public long scanned() { return scanned; }
 
         /** The number of all problems that were found. */
-        public long total() { return total; }
+        @JsonProperty public long total() { return total; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("complete", complete(), "items", items(), "revision", revision(),
@@ -477,13 +478,13 @@ public final class Model {
         }
 
         /** Whether the principal has all the permissions that were checked. */
-        public boolean allowed() { return allowed; }
+        @JsonProperty public boolean allowed() { return allowed; }
 
         /** Whether the token has expired, so that it is allowed nothing. */
-        public boolean expired() { return expired; }
+        @JsonProperty public boolean expired() { return expired; }
 
         /** The rules to add. */
-        public List<String> missing() { return missing; }
+        @JsonProperty public List<String> missing() { return missing; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("allowed", allowed(), "expired", expired(), "missing", missing());
@@ -521,13 +522,13 @@ public final class Model {
         }
 
         /** Whether requests are being checked: authentication is disabled and at least one role exists. */
-        public boolean active() { return active; }
+        @JsonProperty public boolean active() { return active; }
 
         /** The number of older entries that the node dropped to limit its memory. */
-        public long dropped() { return dropped; }
+        @JsonProperty public long dropped() { return dropped; }
 
         /** The most recent first. A client is left out once its roles have the permissions that it lacked. */
-        public List<AuthRejection> rejections() { return rejections; }
+        @JsonProperty public List<AuthRejection> rejections() { return rejections; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("active", active(), "dropped", dropped(), "rejections", rejections());
@@ -573,25 +574,25 @@ public final class Model {
         }
 
         /** The number of such requests. */
-        public long count() { return count; }
+        @JsonProperty public long count() { return count; }
 
         /** The time of the last request. */
-        public Instant lastSeen() { return lastSeen; }
+        @JsonProperty public Instant lastSeen() { return lastSeen; }
 
         /** Up to 8 of the rules that the principal lacks. */
-        public List<String> missing() { return missing; }
+        @JsonProperty public List<String> missing() { return missing; }
 
         /** The principal that sent the requests. */
-        public String principal() { return principal; }
+        @JsonProperty public String principal() { return principal; }
 
         /** Why the requests would have been rejected. */
-        public String reason() { return reason; }
+        @JsonProperty public String reason() { return reason; }
 
         /** The route or etcd method of the last request. */
-        public String request() { return request; }
+        @JsonProperty public String request() { return request; }
 
         /** The client's IP address. */
-        public @Nullable String from() { return from; }
+        @JsonProperty public @Nullable String from() { return from; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "last_seen", lastSeen(), "missing", missing(),
@@ -639,28 +640,28 @@ public final class Model {
         }
 
         /** Permission rules, such as <code>write locks/team-a.*</code>. */
-        public List<String> allow() { return allow; }
+        @JsonProperty public List<String> allow() { return allow; }
 
         /** Resource limits for the principals that have this role. */
-        public RoleLimits limits() { return limits; }
+        @JsonProperty public RoleLimits limits() { return limits; }
 
         /** The role's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The revision at which the role was last changed. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The current usage that counts toward <code>limits.bytes</code>. */
-        public @Nullable Long bytes() { return bytes; }
+        @JsonProperty public @Nullable Long bytes() { return bytes; }
 
         /** Explanations of rules that are valid, but probably mistyped. */
-        public List<String> warnings() { return warnings; }
+        @JsonProperty public List<String> warnings() { return warnings; }
 
         /**
          * Maximum bytes per second that all principals of this role together may write. Absent if there is no
          * limit.
          */
-        public @Nullable Long writeRate() { return writeRate; }
+        @JsonProperty public @Nullable Long writeRate() { return writeRate; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("allow", allow(), "limits", limits(), "name", name(), "revision", revision(),
@@ -700,16 +701,16 @@ public final class Model {
         }
 
         /** The items of this page. */
-        public List<AuthRole> items() { return items; }
+        @JsonProperty public List<AuthRole> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
@@ -760,22 +761,22 @@ public final class Model {
          * such as <code>read backup</code>. <code>*</code> stands for all types except <code>auth</code>, but
          * includes <code>sessions</code> and <code>cluster</code> only if <code>prefix</code> is empty.
          */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /** Every verb that the rule grants. A rule with <code>admin</code> also lists all other verbs. */
-        public List<String> verbs() { return verbs; }
+        @JsonProperty public List<String> verbs() { return verbs; }
 
         /** The end of that range, which is not included. Absent if the range has no end. */
-        public @Nullable String end() { return end; }
+        @JsonProperty public @Nullable String end() { return end; }
 
         /** The only name that the rule matches. */
-        public @Nullable String name() { return name; }
+        @JsonProperty public @Nullable String name() { return name; }
 
         /** The prefix of the names that the rule matches. It is empty if the rule matches all names. */
-        public @Nullable String prefix() { return prefix; }
+        @JsonProperty public @Nullable String prefix() { return prefix; }
 
         /** The first key of the range that the rule matches. */
-        public @Nullable String start() { return start; }
+        @JsonProperty public @Nullable String start() { return start; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "verbs", verbs(), "end", end(), "name", name(),
@@ -810,7 +811,7 @@ public final class Model {
         }
 
         /** Whether authentication is enabled. */
-        public boolean closed() { return closed; }
+        @JsonProperty public boolean closed() { return closed; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("closed", closed());
@@ -849,16 +850,16 @@ public final class Model {
         }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The roles that were created or changed. */
-        public List<AuthRole> roles() { return roles; }
+        @JsonProperty public List<AuthRole> roles() { return roles; }
 
         /** The tokens that were created or replaced, without their secrets. */
-        public List<Token> tokens() { return tokens; }
+        @JsonProperty public List<Token> tokens() { return tokens; }
 
         /** The users that were created or changed. */
-        public List<User> users() { return users; }
+        @JsonProperty public List<User> users() { return users; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "roles", roles(), "tokens", tokens(), "users", users());
@@ -921,49 +922,49 @@ public final class Model {
          * The generation that is gathering or has entered. Generations count up from the revision at which the
          * barrier was created.
          */
-        public long generation() { return generation; }
+        @JsonProperty public long generation() { return generation; }
 
         /** The number of participants inside the barrier. */
-        public long inside() { return inside; }
+        @JsonProperty public long inside() { return inside; }
 
         /** The type of barrier. Known values: <code>gate</code>, <code>cyclic</code>, <code>double</code>. */
-        public String kind() { return kind; }
+        @JsonProperty public String kind() { return kind; }
 
         /** The number of participants that have left while others are still inside. */
-        public long leaving() { return leaving; }
+        @JsonProperty public long leaving() { return leaving; }
 
         /** The barrier's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The number of waiting participants. */
-        public long waiting() { return waiting; }
+        @JsonProperty public long waiting() { return waiting; }
 
         /** When the generation breaks for the waiting participants. Absent if no timeout is running. */
-        public @Nullable Instant breaks() { return breaks; }
+        @JsonProperty public @Nullable Instant breaks() { return breaks; }
 
         /**
          * For a double barrier: whether a participant that arrives after all have entered waits for the next
          * generation.
          */
-        public boolean exact() { return exact; }
+        @JsonProperty public boolean exact() { return exact; }
 
         /** The first 100 declared members that have not arrived. */
-        public List<String> missing() { return missing; }
+        @JsonProperty public List<String> missing() { return missing; }
 
         /** Whether the gate is open. Only present for a gate. */
-        public boolean open() { return open; }
+        @JsonProperty public boolean open() { return open; }
 
         /** The number of participants that must arrive. Absent for a gate. */
-        public @Nullable Long parties() { return parties; }
+        @JsonProperty public @Nullable Long parties() { return parties; }
 
         /** The first 100 participants: those inside, and those waiting in order of arrival. */
-        public List<Party> present() { return present; }
+        @JsonProperty public List<Party> present() { return present; }
 
         /** For a cyclic barrier: the time after the first arrival at which the generation breaks. */
-        public @Nullable Duration timeout() { return timeout; }
+        @JsonProperty public @Nullable Duration timeout() { return timeout; }
 
         /** The barrier is deleted this long after its last use. Absent if it has no TTL. */
-        public @Nullable Duration ttl() { return ttl; }
+        @JsonProperty public @Nullable Duration ttl() { return ttl; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("generation", generation(), "inside", inside(), "kind", kind(),
@@ -1011,28 +1012,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Barrier> items() { return items; }
+        @JsonProperty public List<Barrier> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -1082,25 +1083,25 @@ public final class Model {
         }
 
         /** The blocking session. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** When the blocker was granted its claim or started waiting. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** The blocker's mode. Only present for a lock. Known values: <code>exclusive</code>, <code>shared</code>. */
-        public @Nullable String mode() { return mode; }
+        @JsonProperty public @Nullable String mode() { return mode; }
 
         /** Free-form text with which the client identified itself, if any. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         /** The blocker's number of permits. Only present for a semaphore. */
-        public @Nullable Long permits() { return permits; }
+        @JsonProperty public @Nullable Long permits() { return permits; }
 
         /** The fencing token, if the blocker is a holder. Absent if it is a waiter further ahead in the wait queue. */
-        public @Nullable Long token() { return token; }
+        @JsonProperty public @Nullable Long token() { return token; }
 
         /** Time until the session expires. Absent if unknown. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("session", session(), "since", since(), "mode", mode(), "owner", owner(),
@@ -1139,13 +1140,13 @@ public final class Model {
         }
 
         /** The previous holders, at most 500. Their fencing tokens are no longer valid. */
-        public List<Holder> broken() { return broken; }
+        @JsonProperty public List<Holder> broken() { return broken; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** True if <code>broken</code> is truncated. */
-        public boolean more() { return more; }
+        @JsonProperty public boolean more() { return more; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("broken", broken(), "revision", revision(), "more", more());
@@ -1187,19 +1188,19 @@ public final class Model {
         }
 
         /** The position in the wait queue. Position 1 is next. */
-        public long position() { return position; }
+        @JsonProperty public long position() { return position; }
 
         /** The campaign's priority, 0 to 255. Candidates with a higher priority are elected first. */
-        public long priority() { return priority; }
+        @JsonProperty public long priority() { return priority; }
 
         /** The candidate's session. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** When the candidate started waiting. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** Free-form text with which the client identified itself, if any. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("position", position(), "priority", priority(), "session", session(),
@@ -1238,19 +1239,19 @@ public final class Model {
         }
 
         /** The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>. */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /**
          * True if more than 100 objects have changed, or a key that is not valid UTF-8 or is longer than 1,024
          * bytes.
          */
-        public boolean many() { return many; }
+        @JsonProperty public boolean many() { return many; }
 
         /**
          * Up to 100 names in byte order: keys for <code>kv</code>, and IDs for <code>sessions</code>. Absent if
          * <code>many</code> is set.
          */
-        public List<String> names() { return names; }
+        @JsonProperty public List<String> names() { return names; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "many", many(), "names", Trees.unlessEmpty(names()));
@@ -1320,73 +1321,73 @@ public final class Model {
         }
 
         /** The last Raft log index that the responding node has applied. */
-        public long appliedIndex() { return appliedIndex; }
+        @JsonProperty public long appliedIndex() { return appliedIndex; }
 
         /** The cluster's ID. */
-        public String clusterId() { return clusterId; }
+        @JsonProperty public String clusterId() { return clusterId; }
 
         /** The last Raft log index that the responding node knows to be committed. */
-        public long committedIndex() { return committedIndex; }
+        @JsonProperty public long committedIndex() { return committedIndex; }
 
         /** History up to and including this revision has been compacted. */
-        public long compactRevision() { return compactRevision; }
+        @JsonProperty public long compactRevision() { return compactRevision; }
 
         /**
          * When the cluster was last restored, in seconds since 1970, or 0 if never. Fencing tokens from before the
          * restore are rejected.
          */
-        public long epoch() { return epoch; }
+        @JsonProperty public long epoch() { return epoch; }
 
         /** The active feature level: the version of the rules by which log entries are applied. */
-        public long featureLevel() { return featureLevel; }
+        @JsonProperty public long featureLevel() { return featureLevel; }
 
         /** The member ID of the responding node. */
-        public String memberId() { return memberId; }
+        @JsonProperty public String memberId() { return memberId; }
 
         /** The name of the responding node. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The revision that the responding node has applied. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The Raft role of the responding node. Known values: <code>voter</code>, <code>learner</code>,
          * <code>unknown</code>.
          */
-        public String role() { return role; }
+        @JsonProperty public String role() { return role; }
 
         /** The current Raft term. */
-        public long term() { return term; }
+        @JsonProperty public long term() { return term; }
 
         /** The software version of the responding node. */
-        public String version() { return version; }
+        @JsonProperty public String version() { return version; }
 
         /**
          * The retained history, which starts after <code>compact_revision</code>, as stored on the responding
          * node.
          */
-        public @Nullable HistoryStatus history() { return history; }
+        @JsonProperty public @Nullable HistoryStatus history() { return history; }
 
         /** Whether the responding node was started with <code>--hold-level</code>. */
-        public boolean holdLevel() { return holdLevel; }
+        @JsonProperty public boolean holdLevel() { return holdLevel; }
 
         /** The member ID of the Raft leader, or null if there is none. */
-        public @Nullable String leader() { return leader; }
+        @JsonProperty public @Nullable String leader() { return leader; }
 
         /**
          * The highest feature level that the responding node supports. It becomes active once all members support
          * it and none is started with <code>--hold-level</code>.
          */
-        public @Nullable Long newestLevel() { return newestLevel; }
+        @JsonProperty public @Nullable Long newestLevel() { return newestLevel; }
 
         /** The active cluster settings, as known to the responding node. */
-        public @Nullable ClusterSettings settings() { return settings; }
+        @JsonProperty public @Nullable ClusterSettings settings() { return settings; }
 
         /** The hash of the state at <code>revision</code>. All nodes have the same hash at the same revision. */
-        public @Nullable String stateHash() { return stateHash; }
+        @JsonProperty public @Nullable String stateHash() { return stateHash; }
 
         /** True if the responding node is an unoptimized build, which is several times slower. Otherwise absent. */
-        public boolean unoptimized() { return unoptimized; }
+        @JsonProperty public boolean unoptimized() { return unoptimized; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("applied_index", appliedIndex(), "cluster_id", clusterId(),
@@ -1442,22 +1443,22 @@ public final class Model {
          * The minimum time for which history is retained, unless <code>history_count</code> or
          * <code>history_bytes</code> is exceeded. <code>876000h</code> means unlimited.
          */
-        public Duration historyAge() { return historyAge; }
+        @JsonProperty public Duration historyAge() { return historyAge; }
 
         /** The maximum size of the retained history, in bytes. 9007199254740991 means unlimited. */
-        public long historyBytes() { return historyBytes; }
+        @JsonProperty public long historyBytes() { return historyBytes; }
 
         /** The maximum number of changes retained in history. 9007199254740991 means unlimited. */
-        public long historyCount() { return historyCount; }
+        @JsonProperty public long historyCount() { return historyCount; }
 
         /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
-        public long quotaBytes() { return quotaBytes; }
+        @JsonProperty public long quotaBytes() { return quotaBytes; }
 
         /**
          * The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
          * Absent below feature level 8, where all history is in memory.
          */
-        public @Nullable Long historyMemoryBytes() { return historyMemoryBytes; }
+        @JsonProperty public @Nullable Long historyMemoryBytes() { return historyMemoryBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("history_age", historyAge(), "history_bytes", historyBytes(),
@@ -1498,13 +1499,13 @@ public final class Model {
         }
 
         /** The result, or a problem. */
-        public Map<String, Object> body() { return body; }
+        @JsonProperty public Map<String, Object> body() { return body; }
 
         /** The HTTP status. */
-        public long status() { return status; }
+        @JsonProperty public long status() { return status; }
 
         /** The seconds of the <code>Retry-After</code> header. */
-        public @Nullable Long retryAfter() { return retryAfter; }
+        @JsonProperty public @Nullable Long retryAfter() { return retryAfter; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("body", body(), "status", status(), "retry_after", retryAfter());
@@ -1545,13 +1546,13 @@ public final class Model {
          * The value before the request. After <code>add?delta=100</code>, the numbers from <code>previous +
          * 1</code> to <code>value</code> are reserved for the caller.
          */
-        public long previous() { return previous; }
+        @JsonProperty public long previous() { return previous; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The value after the request. */
-        public long value() { return value; }
+        @JsonProperty public long value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("previous", previous(), "revision", revision(), "value", value());
@@ -1591,16 +1592,16 @@ public final class Model {
         }
 
         /** The initial count. */
-        public long count() { return count; }
+        @JsonProperty public long count() { return count; }
 
         /** False if this ID had already counted down, or the latch was already open. */
-        public boolean counted() { return counted; }
+        @JsonProperty public boolean counted() { return counted; }
 
         /** The number of count-downs remaining. */
-        public long left() { return left; }
+        @JsonProperty public long left() { return left; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "counted", counted(), "left", left(), "revision", revision());
@@ -1641,13 +1642,13 @@ public final class Model {
          * The revision of the last change, for use with <code>if_match</code>. It is 0 if the counter was never
          * written.
          */
-        public long modRevision() { return modRevision; }
+        @JsonProperty public long modRevision() { return modRevision; }
 
         /** The counter's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The current value, within ±(2^53 - 1). */
-        public long value() { return value; }
+        @JsonProperty public long value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("mod_revision", modRevision(), "name", name(), "value", value());
@@ -1689,28 +1690,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Counter> items() { return items; }
+        @JsonProperty public List<Counter> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -1751,20 +1752,20 @@ public final class Model {
         }
 
         /** The number of keys deleted. It is always 1 if the caller lacks permission to read the key. */
-        public long deleted() { return deleted; }
+        @JsonProperty public long deleted() { return deleted; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The deleted entry. Only present when a single key is deleted with <code>return=previous</code>. */
-        public @Nullable Entry previous() { return previous; }
+        @JsonProperty public @Nullable Entry previous() { return previous; }
 
         /**
          * After a cancellation, the number of messages with the <code>dedup_id</code> that are left and may still
          * run. They are in flight, or beyond the 1,000 that one request removes. Absent below feature level 11,
          * and for other requests.
          */
-        public @Nullable Long remaining() { return remaining; }
+        @JsonProperty public @Nullable Long remaining() { return remaining; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deleted", deleted(), "revision", revision(), "previous", previous(),
@@ -1811,25 +1812,25 @@ public final class Model {
         }
 
         /** Time until the session expires unless it is renewed, counted from when the request was sent. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         /** The holders and earlier waiters that block this claim. */
-        public List<Blocker> blockers() { return blockers; }
+        @JsonProperty public List<Blocker> blockers() { return blockers; }
 
         /** If present, the lock is not granted to any client before this time. */
-        public @Nullable Instant closedUntil() { return closedUntil; }
+        @JsonProperty public @Nullable Instant closedUntil() { return closedUntil; }
 
         /** The leader's session, which is the caller's. */
-        public @Nullable String leader() { return leader; }
+        @JsonProperty public @Nullable String leader() { return leader; }
 
         /** The position in the wait queue. Position 1 is next. */
-        public @Nullable Long position() { return position; }
+        @JsonProperty public @Nullable Long position() { return position; }
 
         /** The same as <code>leader</code>, under the field name that other claims use. Older servers omit it. */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** The fencing token of this term. It is greater than those of all earlier terms. */
-        public @Nullable Long token() { return token; }
+        @JsonProperty public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("valid_for", validFor(), "blockers", Trees.unlessEmpty(blockers()),
@@ -1872,16 +1873,16 @@ public final class Model {
         }
 
         /** The waiting candidates, in order of succession. */
-        public List<Candidate> candidates() { return candidates; }
+        @JsonProperty public List<Candidate> candidates() { return candidates; }
 
         /** The election's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The current leader, or null if there is none. */
-        public @Nullable Leader leader() { return leader; }
+        @JsonProperty public @Nullable Leader leader() { return leader; }
 
         /** The total number of candidates. Only present if <code>candidates</code> is truncated. */
-        public @Nullable Long waiting() { return waiting; }
+        @JsonProperty public @Nullable Long waiting() { return waiting; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("candidates", candidates(), "name", name(), "leader", leader(),
@@ -1924,28 +1925,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Election> items() { return items; }
+        @JsonProperty public List<Election> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -1996,34 +1997,34 @@ public final class Model {
         }
 
         /** The participant's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** The generation. It is greater than all earlier ones, so it can be used as a fencing token. */
-        public @Nullable Long generation() { return generation; }
+        @JsonProperty public @Nullable Long generation() { return generation; }
 
         /** The participant's arrival order, starting at 0. Absent if it was requested too late to be known. */
-        public @Nullable Long index() { return index; }
+        @JsonProperty public @Nullable Long index() { return index; }
 
         /** Declared members that have not arrived. */
-        public List<String> missing() { return missing; }
+        @JsonProperty public List<String> missing() { return missing; }
 
         /** The number of participants that must arrive. */
-        public @Nullable Long parties() { return parties; }
+        @JsonProperty public @Nullable Long parties() { return parties; }
 
         /** The participant's position in order of arrival, starting at 1. */
-        public @Nullable Long position() { return position; }
+        @JsonProperty public @Nullable Long position() { return position; }
 
         /**
          * The session that is inside the barrier. Absent for a cyclic barrier, which holds nothing after the
          * release.
          */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** Time until <code>session</code> expires unless it is renewed. Absent if there is no session. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         /** The number of waiting participants. */
-        public @Nullable Long waiting() { return waiting; }
+        @JsonProperty public @Nullable Long waiting() { return waiting; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "generation", generation(), "index", index(),
@@ -2076,31 +2077,31 @@ public final class Model {
         }
 
         /** The revision at which the key was created. */
-        public long createRevision() { return createRevision; }
+        @JsonProperty public long createRevision() { return createRevision; }
 
         /** The revision at which the key was last changed. */
-        public long modRevision() { return modRevision; }
+        @JsonProperty public long modRevision() { return modRevision; }
 
         /** The number of writes to the key since it was created, starting at 1. */
-        public long version() { return version; }
+        @JsonProperty public long version() { return version; }
 
         /** When the key expires, if it has a deadline. */
-        public @Nullable Instant expiresAt() { return expiresAt; }
+        @JsonProperty public @Nullable Instant expiresAt() { return expiresAt; }
 
         /** The key, if it is valid UTF-8. */
-        public @Nullable String key() { return key; }
+        @JsonProperty public @Nullable String key() { return key; }
 
         /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
-        public byte @Nullable [] keyBytes() { return keyBytes; }
+        @JsonProperty public byte @Nullable [] keyBytes() { return keyBytes; }
 
         /** The session that the key is attached to, if any. */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** The size of the value in bytes. Only present in a list with <code>keys_only</code>. */
-        public @Nullable Long size() { return size; }
+        @JsonProperty public @Nullable Long size() { return size; }
 
         /** The stored value and its content type. */
-        public @Nullable Value value() { return value; }
+        @JsonProperty public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("create_revision", createRevision(), "mod_revision", modRevision(),
@@ -2186,10 +2187,10 @@ public final class Model {
         }
 
         /** The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>. */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /** The operation, which depends on the resource type. Newer servers may add operations. */
-        public String op() { return op; }
+        @JsonProperty public String op() { return op; }
 
         /**
          * Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
@@ -2198,92 +2199,92 @@ public final class Model {
          * <code>deleted</code>, <code>purged</code> or <code>redriven</code>; for a returned one
          * <code>nacked</code> or <code>timed_out</code>. Newer servers may add causes.
          */
-        public @Nullable String cause() { return cause; }
+        @JsonProperty public @Nullable String cause() { return cause; }
 
         /** True if the key did not exist before. */
-        public boolean create() { return create; }
+        @JsonProperty public boolean create() { return create; }
 
         /** When the written key expires, if it has a deadline. */
-        public @Nullable Instant expiresAt() { return expiresAt; }
+        @JsonProperty public @Nullable Instant expiresAt() { return expiresAt; }
 
         /** The affected part of the object, such as a message, service instance or group member. */
-        public @Nullable String item() { return item; }
+        @JsonProperty public @Nullable String item() { return item; }
 
         /** The key, if the resource type is <code>kv</code> and the key is valid UTF-8. */
-        public @Nullable String key() { return key; }
+        @JsonProperty public @Nullable String key() { return key; }
 
         /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
-        public byte @Nullable [] keyBytes() { return keyBytes; }
+        @JsonProperty public byte @Nullable [] keyBytes() { return keyBytes; }
 
         /** The lock mode, if applicable. Known values: <code>exclusive</code>, <code>shared</code>. */
-        public @Nullable String mode() { return mode; }
+        @JsonProperty public @Nullable String mode() { return mode; }
 
         /** The object's name, for all resource types except <code>kv</code>. */
-        public @Nullable String name() { return name; }
+        @JsonProperty public @Nullable String name() { return name; }
 
         /**
          * Where a message that is <code>sent</code> or <code>removed</code> came from, if it was forwarded,
          * dead-lettered or redriven.
          */
-        public @Nullable MessageOrigin origin() { return origin; }
+        @JsonProperty public @Nullable MessageOrigin origin() { return origin; }
 
         /** Free-form text with which the client identified itself, if any. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         /** The revision of the previous change. It is 0 or absent if the key did not exist. */
-        public @Nullable Long previousRevision() { return previousRevision; }
+        @JsonProperty public @Nullable Long previousRevision() { return previousRevision; }
 
         /**
          * The user or token whose request caused the event, if authentication is enabled. It is absent on a grant
          * or delivery that another client's request caused, such as a release.
          */
-        public @Nullable String principal() { return principal; }
+        @JsonProperty public @Nullable String principal() { return principal; }
 
         /** The leader's priority, in an election. */
-        public @Nullable Long priority() { return priority; }
+        @JsonProperty public @Nullable Long priority() { return priority; }
 
         /** The session's progress, if it reports any. */
-        public @Nullable Progress progress() { return progress; }
+        @JsonProperty public @Nullable Progress progress() { return progress; }
 
         /** Why a hold or a barrier was broken, or why a delivery failed. */
-        public @Nullable String reason() { return reason; }
+        @JsonProperty public @Nullable String reason() { return reason; }
 
         /** The session that the key is attached to, or the session of the holder or waiter. */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** The size in bytes of a value that was left out. */
-        public @Nullable Long size() { return size; }
+        @JsonProperty public @Nullable Long size() { return size; }
 
         /**
          * The session's state, for an event about a live session. Known values: <code>active</code>,
          * <code>expired</code>, <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
          */
-        public @Nullable String state() { return state; }
+        @JsonProperty public @Nullable String state() { return state; }
 
         /**
          * The status of a service instance after the event. Known values: <code>passing</code>,
          * <code>critical</code>, <code>starting</code>, <code>warning</code>, <code>draining</code>,
          * <code>maintenance</code>.
          */
-        public @Nullable String status() { return status; }
+        @JsonProperty public @Nullable String status() { return status; }
 
         /** The fencing token, if the event is a grant. */
-        public @Nullable Long token() { return token; }
+        @JsonProperty public @Nullable Long token() { return token; }
 
         /**
          * The W3C <code>traceparent</code> of the request that caused the event, if it was traced and the node
          * still has it.
          */
-        public @Nullable String traceparent() { return traceparent; }
+        @JsonProperty public @Nullable String traceparent() { return traceparent; }
 
         /** The stored value and its content type. */
-        public @Nullable Value value() { return value; }
+        @JsonProperty public @Nullable Value value() { return value; }
 
         /**
          * The number of changes to the key since it was created, including this one. It is 0 or absent for a
          * delete.
          */
-        public @Nullable Long version() { return version; }
+        @JsonProperty public @Nullable Long version() { return version; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "op", op(), "cause", cause(), "create", create(),
@@ -2333,16 +2334,16 @@ public final class Model {
         }
 
         /** The resource type, such as <code>locks</code>. */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /** The number of objects. */
-        public long total() { return total; }
+        @JsonProperty public long total() { return total; }
 
         /**
          * The number of objects that its list returns with <code>attention=true</code>. Absent if the list has no
          * such filter.
          */
-        public @Nullable Long attention() { return attention; }
+        @JsonProperty public @Nullable Long attention() { return attention; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "total", total(), "attention", attention());
@@ -2380,13 +2381,13 @@ public final class Model {
         }
 
         /** The revision at which <code>token</code> was last raised, or 0 if the fence was never checked. */
-        public long modRevision() { return modRevision; }
+        @JsonProperty public long modRevision() { return modRevision; }
 
         /** The name of the protected resource. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The highest fencing token seen so far. */
-        public long token() { return token; }
+        @JsonProperty public long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("mod_revision", modRevision(), "name", name(), "token", token());
@@ -2428,28 +2429,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Fence> items() { return items; }
+        @JsonProperty public List<Fence> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -2488,13 +2489,13 @@ public final class Model {
         }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The fencing token that was accepted. */
-        public long token() { return token; }
+        @JsonProperty public long token() { return token; }
 
         /** The highest token before this check. Absent if there was none. */
-        public @Nullable Long previous() { return previous; }
+        @JsonProperty public @Nullable Long previous() { return previous; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "token", token(), "previous", previous());
@@ -2533,10 +2534,10 @@ public final class Model {
         }
 
         /** The last position before the gap. */
-        public long from() { return from; }
+        @JsonProperty public long from() { return from; }
 
         /** The last position in the gap. */
-        public long to() { return to; }
+        @JsonProperty public long to() { return to; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("from", from(), "to", to());
@@ -2571,13 +2572,13 @@ public final class Model {
         }
 
         /** Whether the gate is open. */
-        public boolean open() { return open; }
+        @JsonProperty public boolean open() { return open; }
 
         /**
          * The revision of the response or of the change. Pass it as <code>after</code> to be notified of every
          * later opening.
          */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("open", open(), "revision", revision());
@@ -2616,19 +2617,19 @@ public final class Model {
         }
 
         /** The group's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The number of members. */
-        public long size() { return size; }
+        @JsonProperty public long size() { return size; }
 
         /**
          * The revision at which a member last joined or left. Two different divisions of the work never have the
          * same view.
          */
-        public long view() { return view; }
+        @JsonProperty public long view() { return view; }
 
         /** The members, sorted by ID. Absent in a list of groups. */
-        public List<GroupMember> members() { return members; }
+        @JsonProperty public List<GroupMember> members() { return members; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("name", name(), "size", size(), "view", view(),
@@ -2673,22 +2674,22 @@ public final class Model {
         }
 
         /** The member's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** The session that the membership is attached to. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** When the member joined. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** The progress that the member last reported, 0 to 100. */
-        public @Nullable Long progress() { return progress; }
+        @JsonProperty public @Nullable Long progress() { return progress; }
 
         /** The slots assigned to the member. Only present if the request had <code>slots=N</code>. */
-        public List<Long> slots() { return slots; }
+        @JsonProperty public List<Long> slots() { return slots; }
 
         /** The stored value and its content type. */
-        public @Nullable Value value() { return value; }
+        @JsonProperty public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "session", session(), "since", since(), "progress", progress(),
@@ -2731,28 +2732,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Group> items() { return items; }
+        @JsonProperty public List<Group> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -2797,25 +2798,25 @@ public final class Model {
         }
 
         /** The events of this and all earlier revisions are no longer retained. */
-        public long compactRevision() { return compactRevision; }
+        @JsonProperty public long compactRevision() { return compactRevision; }
 
         /** The matching events. A page can be short or empty and still have a <code>next_cursor</code>. */
-        public List<HistoryEvent> items() { return items; }
+        @JsonProperty public List<HistoryEvent> items() { return items; }
 
         /** The node's revision when it began to read the page. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The number of stored events that the search covered, including internal ones and those of other objects. */
-        public long scanned() { return scanned; }
+        @JsonProperty public long scanned() { return scanned; }
 
         /**
          * Pass this as <code>cursor</code> to continue with older events. It is absent at the beginning of the
          * history.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /** The time of the oldest retained change, if there is one. */
-        public @Nullable Instant since() { return since; }
+        @JsonProperty public @Nullable Instant since() { return since; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("compact_revision", compactRevision(), "items", items(), "revision", revision(),
@@ -2853,10 +2854,10 @@ public final class Model {
         }
 
         /** History up to and including this revision has been compacted. */
-        public long compactRevision() { return compactRevision; }
+        @JsonProperty public long compactRevision() { return compactRevision; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("compact_revision", compactRevision(), "revision", revision());
@@ -2942,15 +2943,15 @@ public final class Model {
         }
 
         /** The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>. */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /** The operation, which depends on the resource type. Newer servers may add operations. */
-        public String op() { return op; }
+        @JsonProperty public String op() { return op; }
 
         /** The revision of the change that the event is part of. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
-        public Instant time() { return time; }
+        @JsonProperty public Instant time() { return time; }
 
         /**
          * Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
@@ -2959,92 +2960,92 @@ public final class Model {
          * <code>deleted</code>, <code>purged</code> or <code>redriven</code>; for a returned one
          * <code>nacked</code> or <code>timed_out</code>. Newer servers may add causes.
          */
-        public @Nullable String cause() { return cause; }
+        @JsonProperty public @Nullable String cause() { return cause; }
 
         /** True if the key did not exist before. */
-        public boolean create() { return create; }
+        @JsonProperty public boolean create() { return create; }
 
         /** When the written key expires, if it has a deadline. */
-        public @Nullable Instant expiresAt() { return expiresAt; }
+        @JsonProperty public @Nullable Instant expiresAt() { return expiresAt; }
 
         /** The affected part of the object, such as a message, service instance or group member. */
-        public @Nullable String item() { return item; }
+        @JsonProperty public @Nullable String item() { return item; }
 
         /** The key, if the resource type is <code>kv</code> and the key is valid UTF-8. */
-        public @Nullable String key() { return key; }
+        @JsonProperty public @Nullable String key() { return key; }
 
         /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
-        public byte @Nullable [] keyBytes() { return keyBytes; }
+        @JsonProperty public byte @Nullable [] keyBytes() { return keyBytes; }
 
         /** The lock mode, if applicable. Known values: <code>exclusive</code>, <code>shared</code>. */
-        public @Nullable String mode() { return mode; }
+        @JsonProperty public @Nullable String mode() { return mode; }
 
         /** The object's name, for all resource types except <code>kv</code>. */
-        public @Nullable String name() { return name; }
+        @JsonProperty public @Nullable String name() { return name; }
 
         /**
          * Where a message that is <code>sent</code> or <code>removed</code> came from, if it was forwarded,
          * dead-lettered or redriven.
          */
-        public @Nullable MessageOrigin origin() { return origin; }
+        @JsonProperty public @Nullable MessageOrigin origin() { return origin; }
 
         /** Free-form text with which the client identified itself, if any. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         /** The revision of the previous change. It is 0 or absent if the key did not exist. */
-        public @Nullable Long previousRevision() { return previousRevision; }
+        @JsonProperty public @Nullable Long previousRevision() { return previousRevision; }
 
         /**
          * The user or token whose request caused the event, if authentication is enabled. It is absent on a grant
          * or delivery that another client's request caused, such as a release.
          */
-        public @Nullable String principal() { return principal; }
+        @JsonProperty public @Nullable String principal() { return principal; }
 
         /** The leader's priority, in an election. */
-        public @Nullable Long priority() { return priority; }
+        @JsonProperty public @Nullable Long priority() { return priority; }
 
         /** The session's progress, if it reports any. */
-        public @Nullable Progress progress() { return progress; }
+        @JsonProperty public @Nullable Progress progress() { return progress; }
 
         /** Why a hold or a barrier was broken, or why a delivery failed. */
-        public @Nullable String reason() { return reason; }
+        @JsonProperty public @Nullable String reason() { return reason; }
 
         /** The session that the key is attached to, or the session of the holder or waiter. */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** The size in bytes of a value that was left out. */
-        public @Nullable Long size() { return size; }
+        @JsonProperty public @Nullable Long size() { return size; }
 
         /**
          * The session's state, for an event about a live session. Known values: <code>active</code>,
          * <code>expired</code>, <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
          */
-        public @Nullable String state() { return state; }
+        @JsonProperty public @Nullable String state() { return state; }
 
         /**
          * The status of a service instance after the event. Known values: <code>passing</code>,
          * <code>critical</code>, <code>starting</code>, <code>warning</code>, <code>draining</code>,
          * <code>maintenance</code>.
          */
-        public @Nullable String status() { return status; }
+        @JsonProperty public @Nullable String status() { return status; }
 
         /** The fencing token, if the event is a grant. */
-        public @Nullable Long token() { return token; }
+        @JsonProperty public @Nullable Long token() { return token; }
 
         /**
          * The W3C <code>traceparent</code> of the request that caused the event, if it was traced and the node
          * still has it.
          */
-        public @Nullable String traceparent() { return traceparent; }
+        @JsonProperty public @Nullable String traceparent() { return traceparent; }
 
         /** A counter's new value, as a number. */
-        public @Nullable Object value() { return value; }
+        @JsonProperty public @Nullable Object value() { return value; }
 
         /**
          * The number of changes to the key since it was created, including this one. It is 0 or absent for a
          * delete.
          */
-        public @Nullable Long version() { return version; }
+        @JsonProperty public @Nullable Long version() { return version; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "op", op(), "revision", revision(), "time", time(),
@@ -3101,22 +3102,22 @@ public final class Model {
         }
 
         /** The size of those changes in bytes, as the setting <code>history_bytes</code> counts it. */
-        public long bytes() { return bytes; }
+        @JsonProperty public long bytes() { return bytes; }
 
         /** The number of changes that the node has, in memory and on disk. */
-        public long changes() { return changes; }
+        @JsonProperty public long changes() { return changes; }
 
         /** The size of the node's history files, in bytes. */
-        public long diskBytes() { return diskBytes; }
+        @JsonProperty public long diskBytes() { return diskBytes; }
 
         /** The part of <code>bytes</code> that is in memory. */
-        public long memoryBytes() { return memoryBytes; }
+        @JsonProperty public long memoryBytes() { return memoryBytes; }
 
         /** The number of retained changes that the node still has to fetch from other members. */
-        public long missingChanges() { return missingChanges; }
+        @JsonProperty public long missingChanges() { return missingChanges; }
 
         /** The time of the oldest change that the node has. Absent if it has none. */
-        public @Nullable Instant oldestAt() { return oldestAt; }
+        @JsonProperty public @Nullable Instant oldestAt() { return oldestAt; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("bytes", bytes(), "changes", changes(), "disk_bytes", diskBytes(),
@@ -3170,34 +3171,34 @@ public final class Model {
         }
 
         /** The number of times that the session has acquired the lock without releasing it. */
-        public long count() { return count; }
+        @JsonProperty public long count() { return count; }
 
         /** The lock mode: exclusive or shared. Known values: <code>exclusive</code>, <code>shared</code>. */
-        public String mode() { return mode; }
+        @JsonProperty public String mode() { return mode; }
 
         /** The session that holds the lock. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** When the lock was granted. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** The fencing token. It is greater than those of all earlier grants. */
-        public long token() { return token; }
+        @JsonProperty public long token() { return token; }
 
         /** The claim's free-form description, if any. */
-        public @Nullable String note() { return note; }
+        @JsonProperty public @Nullable String note() { return note; }
 
         /** The number of earlier grants since the lock was last idle. */
-        public @Nullable Long ordinal() { return ordinal; }
+        @JsonProperty public @Nullable Long ordinal() { return ordinal; }
 
         /** True if the lock has been held for longer than its <code>max_hold</code>. */
-        public boolean overdue() { return overdue; }
+        @JsonProperty public boolean overdue() { return overdue; }
 
         /** Free-form text with which the client identified itself, if any. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         /** Time until the session expires. Absent if unknown. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "mode", mode(), "session", session(), "since", since(),
@@ -3286,102 +3287,102 @@ public final class Model {
         }
 
         /** The host name or IP address. */
-        public String address() { return address; }
+        @JsonProperty public String address() { return address; }
 
         /** The revision of the registration. It increases when the instance registers again. */
-        public long generation() { return generation; }
+        @JsonProperty public long generation() { return generation; }
 
         /** The instance's ID within its service. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /**
          * What keeps the instance registered. Known values: <code>permanent</code>, <code>session</code>,
          * <code>ttl</code>.
          */
-        public String liveness() { return liveness; }
+        @JsonProperty public String liveness() { return liveness; }
 
         /** When the instance was registered. */
-        public Instant registered() { return registered; }
+        @JsonProperty public Instant registered() { return registered; }
 
         /**
          * The effective status: <code>critical</code> if the session or TTL has expired, regardless of what the
          * instance reported. Known values: <code>passing</code>, <code>critical</code>, <code>starting</code>,
          * <code>warning</code>, <code>draining</code>, <code>maintenance</code>.
          */
-        public String status() { return status; }
+        @JsonProperty public String status() { return status; }
 
         /** The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic. */
-        public long weight() { return weight; }
+        @JsonProperty public long weight() { return weight; }
 
         /** When the ejection ends. Only present if the instance is ejected because of reported errors. */
-        public @Nullable Instant ejectedUntil() { return ejectedUntil; }
+        @JsonProperty public @Nullable Instant ejectedUntil() { return ejectedUntil; }
 
         /** When the instance will be removed. Absent if no removal is scheduled. */
-        public @Nullable Instant leaves() { return leaves; }
+        @JsonProperty public @Nullable Instant leaves() { return leaves; }
 
         /** The load that the instance last reported, if any. */
-        public @Nullable Double load() { return load; }
+        @JsonProperty public @Nullable Double load() { return load; }
 
         /** When the instance's session or TTL expired. Absent if it has not. */
-        public @Nullable Instant lost() { return lost; }
+        @JsonProperty public @Nullable Instant lost() { return lost; }
 
         /** Application-defined metadata. */
-        public Map<String, String> meta() { return meta; }
+        @JsonProperty public Map<String, String> meta() { return meta; }
 
         /** The reason that the instance or an operator gave for its status. Absent after a drain or an expiry. */
-        public @Nullable String note() { return note; }
+        @JsonProperty public @Nullable String note() { return note; }
 
         /**
          * The status that the instance will have when its maintenance ends. Only present while an operator has
          * taken it out of rotation. Known values: <code>passing</code>, <code>critical</code>,
          * <code>starting</code>, <code>warning</code>, <code>draining</code>, <code>maintenance</code>.
          */
-        public @Nullable String ownStatus() { return ownStatus; }
+        @JsonProperty public @Nullable String ownStatus() { return ownStatus; }
 
         /** The weight that the instance has reported. Only present while an operator has overridden it. */
-        public @Nullable Long ownWeight() { return ownWeight; }
+        @JsonProperty public @Nullable Long ownWeight() { return ownWeight; }
 
         /** The main port. */
-        public @Nullable Long port() { return port; }
+        @JsonProperty public @Nullable Long port() { return port; }
 
         /** Additional ports, by name. */
-        public Map<String, Long> ports() { return ports; }
+        @JsonProperty public Map<String, Long> ports() { return ports; }
 
         /** The URL scheme, such as <code>http</code>. */
-        public @Nullable String scheme() { return scheme; }
+        @JsonProperty public @Nullable String scheme() { return scheme; }
 
         /** The session that the instance is attached to, if any. */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** Application-defined tags. */
-        public List<String> tags() { return tags; }
+        @JsonProperty public List<String> tags() { return tags; }
 
         /** The instance's time to live, if it has one. */
-        public @Nullable Duration ttl() { return ttl; }
+        @JsonProperty public @Nullable Duration ttl() { return ttl; }
 
         /**
          * True if the instance registered as <code>unverified</code> and has not reported <code>passing</code> or
          * <code>warning</code> yet. Otherwise absent.
          */
-        public boolean unverified() { return unverified; }
+        @JsonProperty public boolean unverified() { return unverified; }
 
         /** Since when the instance has been available for calls. */
-        public @Nullable Instant upSince() { return upSince; }
+        @JsonProperty public @Nullable Instant upSince() { return upSince; }
 
         /** Time until the instance expires, if that was requested. Count it from when the request was sent. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         /** The instance's application-defined version. */
-        public @Nullable String version() { return version; }
+        @JsonProperty public @Nullable String version() { return version; }
 
         /**
          * A human-readable warning in the response to a registration that is permanent without having requested
          * it.
          */
-        public @Nullable String warning() { return warning; }
+        @JsonProperty public @Nullable String warning() { return warning; }
 
         /** The instance's zone, which a pick can prefer. */
-        public @Nullable String zone() { return zone; }
+        @JsonProperty public @Nullable String zone() { return zone; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("address", address(), "generation", generation(), "id", id(),
@@ -3432,16 +3433,16 @@ public final class Model {
         }
 
         /** The items of this page. */
-        public List<Instance> items() { return items; }
+        @JsonProperty public List<Instance> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
@@ -3481,7 +3482,7 @@ public final class Model {
         }
 
         /** The revision of the registration. It increases when the instance registers again. */
-        public long generation() { return generation; }
+        @JsonProperty public long generation() { return generation; }
 
         /**
          * The status recorded in the cluster. <code>draining</code> means that the instance has been asked to shut
@@ -3489,16 +3490,16 @@ public final class Model {
          * values: <code>passing</code>, <code>critical</code>, <code>starting</code>, <code>warning</code>,
          * <code>draining</code>, <code>maintenance</code>.
          */
-        public String status() { return status; }
+        @JsonProperty public String status() { return status; }
 
         /** When the instance will be removed. Absent if no removal is scheduled. */
-        public @Nullable Instant leaves() { return leaves; }
+        @JsonProperty public @Nullable Instant leaves() { return leaves; }
 
         /**
          * Time until the instance expires, counted from when the request was sent. Absent for a permanent
          * instance.
          */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("generation", generation(), "status", status(), "leaves", leaves(),
@@ -3543,25 +3544,25 @@ public final class Model {
         }
 
         /** The member's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The session that the membership is attached to. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** The number of members. */
-        public long size() { return size; }
+        @JsonProperty public long size() { return size; }
 
         /** Time until the session expires unless it is renewed, counted from when the request was sent. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         /**
          * The revision at which a member last joined or left. Two different divisions of the work never have the
          * same view.
          */
-        public long view() { return view; }
+        @JsonProperty public long view() { return view; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "revision", revision(), "session", session(), "size", size(),
@@ -3604,19 +3605,19 @@ public final class Model {
         }
 
         /** The revision of each <code>before</code>. */
-        public long from() { return from; }
+        @JsonProperty public long from() { return from; }
 
         /** The keys that differ, in key order. A page can be short or empty even if it is not the last one. */
-        public List<KeyDifference> items() { return items; }
+        @JsonProperty public List<KeyDifference> items() { return items; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The revision of each <code>after</code>. */
-        public long to() { return to; }
+        @JsonProperty public long to() { return to; }
 
         /** An opaque cursor for the next page, or null on the last page. */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("from", from(), "items", items(), "revision", revision(), "to", to(),
@@ -3657,16 +3658,16 @@ public final class Model {
         }
 
         /** The key at revision <code>to</code>, or null if it did not exist. */
-        public @Nullable Entry after() { return after; }
+        @JsonProperty public @Nullable Entry after() { return after; }
 
         /** The key at revision <code>from</code>, or null if it did not exist. */
-        public @Nullable Entry before() { return before; }
+        @JsonProperty public @Nullable Entry before() { return before; }
 
         /** The key, if it is valid UTF-8. */
-        public @Nullable String key() { return key; }
+        @JsonProperty public @Nullable String key() { return key; }
 
         /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
-        public byte @Nullable [] keyBytes() { return keyBytes; }
+        @JsonProperty public byte @Nullable [] keyBytes() { return keyBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("after", after(), "before", before(), "key", key(), "key_base64", keyBytes());
@@ -3714,34 +3715,34 @@ public final class Model {
         }
 
         /** The revision of the change. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * <code>session_expired</code> or <code>session_closed</code>, if the end of a session made the change, or
          * <code>expired</code> for a deadline.
          */
-        public @Nullable String cause() { return cause; }
+        @JsonProperty public @Nullable String cause() { return cause; }
 
         /** The <code>comment</code> of the write. */
-        public @Nullable String comment() { return comment; }
+        @JsonProperty public @Nullable String comment() { return comment; }
 
         /** The key after the change, or null if the change deleted it. */
-        public @Nullable Entry entry() { return entry; }
+        @JsonProperty public @Nullable Entry entry() { return entry; }
 
         /** The key, if it is valid UTF-8. */
-        public @Nullable String key() { return key; }
+        @JsonProperty public @Nullable String key() { return key; }
 
         /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
-        public byte @Nullable [] keyBytes() { return keyBytes; }
+        @JsonProperty public byte @Nullable [] keyBytes() { return keyBytes; }
 
         /**
          * The user or token that made the change, such as <code>user:ann</code>. Absent if the client was
          * anonymous.
          */
-        public @Nullable String principal() { return principal; }
+        @JsonProperty public @Nullable String principal() { return principal; }
 
         /** The time of the change. Absent if it was made before the prefix was versioned. */
-        public @Nullable Instant time() { return time; }
+        @JsonProperty public @Nullable Instant time() { return time; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "cause", cause(), "comment", comment(), "entry", entry(),
@@ -3783,16 +3784,16 @@ public final class Model {
         }
 
         /** The versions, newest first. Those of one revision are in key order. */
-        public List<KeyVersion> items() { return items; }
+        @JsonProperty public List<KeyVersion> items() { return items; }
 
         /** The policy under which they are kept. */
-        public VersionPolicy policy() { return policy; }
+        @JsonProperty public VersionPolicy policy() { return policy; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** An opaque cursor for the older versions, or null on the last page. */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "policy", policy(), "revision", revision(),
@@ -3833,16 +3834,16 @@ public final class Model {
         }
 
         /** Changes up to this revision may be missing because they have been compacted. */
-        public long compactRevision() { return compactRevision; }
+        @JsonProperty public long compactRevision() { return compactRevision; }
 
         /** The versions, newest last. */
-        public List<KvVersion> items() { return items; }
+        @JsonProperty public List<KvVersion> items() { return items; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** A cursor for the preceding versions, or null if no older version is retained. */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("compact_revision", compactRevision(), "items", items(), "revision", revision(),
@@ -3890,34 +3891,34 @@ public final class Model {
          * The keys of this page. Empty with <code>count_only</code>. With <code>contains</code>, a page can be
          * short or empty even if it is not the last one.
          */
-        public List<Entry> items() { return items; }
+        @JsonProperty public List<Entry> items() { return items; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of keys. Only present with <code>count_only</code>. It covers the whole range, unless
          * <code>contains</code> is given and there is a <code>next_cursor</code>.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The common prefixes, if the request had a <code>delimiter</code>. They count toward <code>limit</code>,
          * and are paged together with <code>items</code> in key order.
          */
-        public List<Prefix> prefixes() { return prefixes; }
+        @JsonProperty public List<Prefix> prefixes() { return prefixes; }
 
         /**
          * The number of keys that were examined for this page. Only present with <code>contains</code> or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -3957,13 +3958,13 @@ public final class Model {
         }
 
         /** The revision of the change. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The time of the change. */
-        public Instant time() { return time; }
+        @JsonProperty public Instant time() { return time; }
 
         /** The key after the change, or null if the change deleted it. */
-        public @Nullable Entry entry() { return entry; }
+        @JsonProperty public @Nullable Entry entry() { return entry; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "time", time(), "entry", entry());
@@ -4007,22 +4008,22 @@ public final class Model {
         }
 
         /** The initial count. */
-        public long count() { return count; }
+        @JsonProperty public long count() { return count; }
 
         /** The number of count-downs remaining. */
-        public long left() { return left; }
+        @JsonProperty public long left() { return left; }
 
         /** The latch's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** Whether the count has reached zero. An open latch lets all waiters pass and never closes again. */
-        public boolean open() { return open; }
+        @JsonProperty public boolean open() { return open; }
 
         /** The first 100 declared members that have not counted down. */
-        public List<String> missing() { return missing; }
+        @JsonProperty public List<String> missing() { return missing; }
 
         /** The latch is deleted this long after its last use. Absent if it has no TTL. */
-        public @Nullable Duration ttl() { return ttl; }
+        @JsonProperty public @Nullable Duration ttl() { return ttl; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "left", left(), "name", name(), "open", open(),
@@ -4065,28 +4066,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Latch> items() { return items; }
+        @JsonProperty public List<Latch> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -4135,28 +4136,28 @@ public final class Model {
         }
 
         /** The number of earlier leaders since the election was last idle. */
-        public long ordinal() { return ordinal; }
+        @JsonProperty public long ordinal() { return ordinal; }
 
         /** The campaign's priority, 0 to 255. Candidates with a higher priority are elected first. */
-        public long priority() { return priority; }
+        @JsonProperty public long priority() { return priority; }
 
         /** The leader's session. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** When the term began. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** The fencing token of this term. It is greater than those of all earlier terms. */
-        public long token() { return token; }
+        @JsonProperty public long token() { return token; }
 
         /** Free-form text with which the client identified itself, if any. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         /** Time until the session expires. Absent if unknown. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         /** The stored value and its content type. */
-        public @Nullable Value value() { return value; }
+        @JsonProperty public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("ordinal", ordinal(), "priority", priority(), "session", session(),
@@ -4195,10 +4196,10 @@ public final class Model {
         }
 
         /** The number of participants still inside. */
-        public long inside() { return inside; }
+        @JsonProperty public long inside() { return inside; }
 
         /** The generation that the participant left. Absent if it was only waiting; its wait is then cancelled. */
-        public @Nullable Long generation() { return generation; }
+        @JsonProperty public @Nullable Long generation() { return generation; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("inside", inside(), "generation", generation());
@@ -4237,19 +4238,19 @@ public final class Model {
         }
 
         /** The number of members removed: 0 if the member was not in the group. */
-        public long deleted() { return deleted; }
+        @JsonProperty public long deleted() { return deleted; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The number of members. */
-        public long size() { return size; }
+        @JsonProperty public long size() { return size; }
 
         /**
          * The revision at which a member last joined or left. Two different divisions of the work never have the
          * same view.
          */
-        public long view() { return view; }
+        @JsonProperty public long view() { return view; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deleted", deleted(), "revision", revision(), "size", size(), "view", view());
@@ -4393,196 +4394,196 @@ public final class Model {
         }
 
         /** Maximum size of a request body that is not a raw value. */
-        public long bodyBytesMax() { return bodyBytesMax; }
+        @JsonProperty public long bodyBytesMax() { return bodyBytesMax; }
 
         /** Maximum number of requests with named claims that one session has on one object. */
-        public long claimsPerHoldMax() { return claimsPerHoldMax; }
+        @JsonProperty public long claimsPerHoldMax() { return claimsPerHoldMax; }
 
         /** Maximum count of a latch. */
-        public long countPerLatchMax() { return countPerLatchMax; }
+        @JsonProperty public long countPerLatchMax() { return countPerLatchMax; }
 
         /** Maximum number of declared <code>members</code> of a barrier or latch. */
-        public long declaredMembersMax() { return declaredMembersMax; }
+        @JsonProperty public long declaredMembersMax() { return declaredMembersMax; }
 
         /** Maximum number of unacknowledged deliveries per subscription. */
-        public long deliveriesInFlightMax() { return deliveriesInFlightMax; }
+        @JsonProperty public long deliveriesInFlightMax() { return deliveriesInFlightMax; }
 
         /** Maximum size of the value that an election's leader publishes. */
-        public long electionValueBytesMax() { return electionValueBytesMax; }
+        @JsonProperty public long electionValueBytesMax() { return electionValueBytesMax; }
 
         /** Maximum number of item IDs that a barrier queue can wait for. */
-        public long generationIdsMax() { return generationIdsMax; }
+        @JsonProperty public long generationIdsMax() { return generationIdsMax; }
 
         /** Maximum number of items in one generation of a barrier queue. */
-        public long generationItemsMax() { return generationItemsMax; }
+        @JsonProperty public long generationItemsMax() { return generationItemsMax; }
 
         /** Maximum number of keys and claims attached to one session. */
-        public long holdsPerSessionMax() { return holdsPerSessionMax; }
+        @JsonProperty public long holdsPerSessionMax() { return holdsPerSessionMax; }
 
         /**
          * Maximum total size of the retained idempotent results, at about 60 bytes per change. Above it, the
          * oldest are evicted early.
          */
-        public long idempotencyBytesMax() { return idempotencyBytesMax; }
+        @JsonProperty public long idempotencyBytesMax() { return idempotencyBytesMax; }
 
         /** Maximum size of an <code>Idempotency-Key</code>. */
-        public long idempotencyKeyBytesMax() { return idempotencyKeyBytesMax; }
+        @JsonProperty public long idempotencyKeyBytesMax() { return idempotencyKeyBytesMax; }
 
         /** How long the result of a request with an <code>Idempotency-Key</code> is retained. */
-        public Duration idempotencyRetention() { return idempotencyRetention; }
+        @JsonProperty public Duration idempotencyRetention() { return idempotencyRetention; }
 
         /** Maximum number of instances of a service. */
-        public long instancesPerServiceMax() { return instancesPerServiceMax; }
+        @JsonProperty public long instancesPerServiceMax() { return instancesPerServiceMax; }
 
         /** Maximum size of a key or name. */
-        public long keyBytesMax() { return keyBytesMax; }
+        @JsonProperty public long keyBytesMax() { return keyBytesMax; }
 
         /** Default number of items in a page of a list. */
-        public long listItemsDefault() { return listItemsDefault; }
+        @JsonProperty public long listItemsDefault() { return listItemsDefault; }
 
         /** Maximum number of items in a page of a list. */
-        public long listItemsMax() { return listItemsMax; }
+        @JsonProperty public long listItemsMax() { return listItemsMax; }
 
         /**
          * Maximum <code>lock_delay</code>: the time for which a lock is unavailable after its holder's session
          * expires.
          */
-        public Duration lockDelayMax() { return lockDelayMax; }
+        @JsonProperty public Duration lockDelayMax() { return lockDelayMax; }
 
         /** Maximum number of locks acquired in one request. */
-        public long locksTogetherMax() { return locksTogetherMax; }
+        @JsonProperty public long locksTogetherMax() { return locksTogetherMax; }
 
         /** Maximum number of members of a group. */
-        public long membersPerGroupMax() { return membersPerGroupMax; }
+        @JsonProperty public long membersPerGroupMax() { return membersPerGroupMax; }
 
         /**
          * Maximum number of headers on a queue message. A topic message's headers are limited only by
          * <code>metadata_bytes_max</code>.
          */
-        public long messageHeadersMax() { return messageHeadersMax; }
+        @JsonProperty public long messageHeadersMax() { return messageHeadersMax; }
 
         /** Maximum value of a topic's <code>max_per_key</code>. */
-        public long messagesPerKeyMax() { return messagesPerKeyMax; }
+        @JsonProperty public long messagesPerKeyMax() { return messagesPerKeyMax; }
 
         /** Maximum size of metadata, such as a session's <code>meta</code>. */
-        public long metadataBytesMax() { return metadataBytesMax; }
+        @JsonProperty public long metadataBytesMax() { return metadataBytesMax; }
 
         /** Maximum number of participants of a barrier. */
-        public long partiesPerBarrierMax() { return partiesPerBarrierMax; }
+        @JsonProperty public long partiesPerBarrierMax() { return partiesPerBarrierMax; }
 
         /** Maximum number of instances returned by one pick. */
-        public long pickInstancesMax() { return pickInstancesMax; }
+        @JsonProperty public long pickInstancesMax() { return pickInstancesMax; }
 
         /** Maximum total size of the messages in one publish. */
-        public long publishBytesMax() { return publishBytesMax; }
+        @JsonProperty public long publishBytesMax() { return publishBytesMax; }
 
         /** Maximum number of messages in one publish. */
-        public long publishMessagesMax() { return publishMessagesMax; }
+        @JsonProperty public long publishMessagesMax() { return publishMessagesMax; }
 
         /** The storage quota for live data. */
-        public long quotaBytes() { return quotaBytes; }
+        @JsonProperty public long quotaBytes() { return quotaBytes; }
 
         /** A receive stops after the message that brings the total size of its values to this limit. */
-        public long receiveBytesMax() { return receiveBytesMax; }
+        @JsonProperty public long receiveBytesMax() { return receiveBytesMax; }
 
         /** Maximum number of messages in one receive, and of receipts in one ack. */
-        public long receiveMessagesMax() { return receiveMessagesMax; }
+        @JsonProperty public long receiveMessagesMax() { return receiveMessagesMax; }
 
         /** Maximum number of permits of a semaphore. */
-        public long semaphorePermitsMax() { return semaphorePermitsMax; }
+        @JsonProperty public long semaphorePermitsMax() { return semaphorePermitsMax; }
 
         /** Maximum number of messages in one send. */
-        public long sendMessagesMax() { return sendMessagesMax; }
+        @JsonProperty public long sendMessagesMax() { return sendMessagesMax; }
 
         /** Default TTL of a session. */
-        public Duration sessionTtlDefault() { return sessionTtlDefault; }
+        @JsonProperty public Duration sessionTtlDefault() { return sessionTtlDefault; }
 
         /** Maximum TTL of a session. */
-        public Duration sessionTtlMax() { return sessionTtlMax; }
+        @JsonProperty public Duration sessionTtlMax() { return sessionTtlMax; }
 
         /** Minimum TTL of a session. */
-        public Duration sessionTtlMin() { return sessionTtlMin; }
+        @JsonProperty public Duration sessionTtlMin() { return sessionTtlMin; }
 
         /** Maximum number of slots that a group's work is divided into. */
-        public long slotsPerGroupMax() { return slotsPerGroupMax; }
+        @JsonProperty public long slotsPerGroupMax() { return slotsPerGroupMax; }
 
         /** Maximum number of open streams per node. */
-        public long streamsMax() { return streamsMax; }
+        @JsonProperty public long streamsMax() { return streamsMax; }
 
         /** Maximum number of subscriptions to a topic. */
-        public long subscriptionsPerTopicMax() { return subscriptionsPerTopicMax; }
+        @JsonProperty public long subscriptionsPerTopicMax() { return subscriptionsPerTopicMax; }
 
         /**
          * Maximum number of keys that one transaction deletes by prefix. A prefix delete outside a transaction has
          * no limit.
          */
-        public long transactionDeletesMax() { return transactionDeletesMax; }
+        @JsonProperty public long transactionDeletesMax() { return transactionDeletesMax; }
 
         /** Maximum number of operations in a transaction. */
-        public long transactionOperationsMax() { return transactionOperationsMax; }
+        @JsonProperty public long transactionOperationsMax() { return transactionOperationsMax; }
 
         /** Maximum size of a value. */
-        public long valueBytesMax() { return valueBytesMax; }
+        @JsonProperty public long valueBytesMax() { return valueBytesMax; }
 
         /** Maximum <code>wait</code> of a request. */
-        public Duration waitMax() { return waitMax; }
+        @JsonProperty public Duration waitMax() { return waitMax; }
 
         /** Maximum length of one object's wait queue. */
-        public long waitersPerObjectMax() { return waitersPerObjectMax; }
+        @JsonProperty public long waitersPerObjectMax() { return waitersPerObjectMax; }
 
         /** Maximum number of concurrently waiting requests per node. */
-        public long waitingRequestsMax() { return waitingRequestsMax; }
+        @JsonProperty public long waitingRequestsMax() { return waitingRequestsMax; }
 
         /**
          * Maximum number of list items and object fields in a JSON body. The <code>value</code> of an operation or
          * message counts as one.
          */
-        public @Nullable Long bodyItemsMax() { return bodyItemsMax; }
+        @JsonProperty public @Nullable Long bodyItemsMax() { return bodyItemsMax; }
 
         /** Maximum size of a write's comment. */
-        public @Nullable Long commentBytesMax() { return commentBytesMax; }
+        @JsonProperty public @Nullable Long commentBytesMax() { return commentBytesMax; }
 
         /** Maximum size of the <code>note</code> of a service instance. */
-        public @Nullable Long instanceNoteBytesMax() { return instanceNoteBytesMax; }
+        @JsonProperty public @Nullable Long instanceNoteBytesMax() { return instanceNoteBytesMax; }
 
         /** Maximum time for which a deleted key keeps its versions. */
-        public @Nullable Duration keepDeletedMax() { return keepDeletedMax; }
+        @JsonProperty public @Nullable Duration keepDeletedMax() { return keepDeletedMax; }
 
         /**
          * A page of a list ends with the item that takes it past this size, and has a <code>next_cursor</code> if
          * there are more.
          */
-        public @Nullable Long pageBytesMax() { return pageBytesMax; }
+        @JsonProperty public @Nullable Long pageBytesMax() { return pageBytesMax; }
 
         /** Maximum count and burst of a rate. */
-        public @Nullable Long rateTokensMax() { return rateTokensMax; }
+        @JsonProperty public @Nullable Long rateTokensMax() { return rateTokensMax; }
 
         /** Maximum total size of the old values of the keys that have changed since a rollback's revision. */
-        public @Nullable Long rollbackBytesMax() { return rollbackBytesMax; }
+        @JsonProperty public @Nullable Long rollbackBytesMax() { return rollbackBytesMax; }
 
         /** Maximum number of keys with versions under the prefix of one rollback. */
-        public @Nullable Long rollbackKeysMax() { return rollbackKeysMax; }
+        @JsonProperty public @Nullable Long rollbackKeysMax() { return rollbackKeysMax; }
 
         /** Maximum size of the message that a schedule sends. */
-        public @Nullable Long scheduleValueBytesMax() { return scheduleValueBytesMax; }
+        @JsonProperty public @Nullable Long scheduleValueBytesMax() { return scheduleValueBytesMax; }
 
         /**
          * Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus
          * 64 bytes for each key.
          */
-        public @Nullable Long transactionResponseBytesMax() { return transactionResponseBytesMax; }
+        @JsonProperty public @Nullable Long transactionResponseBytesMax() { return transactionResponseBytesMax; }
 
         /**
          * Maximum number of keys that the ranges of a writing etcd transaction may scan, in addition to one pass
          * over all keys.
          */
-        public @Nullable Long transactionScanKeysMax() { return transactionScanKeysMax; }
+        @JsonProperty public @Nullable Long transactionScanKeysMax() { return transactionScanKeysMax; }
 
         /** Maximum number of versioned prefixes. */
-        public @Nullable Long versionedPrefixesMax() { return versionedPrefixesMax; }
+        @JsonProperty public @Nullable Long versionedPrefixesMax() { return versionedPrefixesMax; }
 
         /** Maximum number of versions that a key keeps. */
-        public @Nullable Long versionsPerKeyMax() { return versionsPerKeyMax; }
+        @JsonProperty public @Nullable Long versionsPerKeyMax() { return versionsPerKeyMax; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("body_bytes_max", bodyBytesMax(), "claims_per_hold_max", claimsPerHoldMax(),
@@ -4692,25 +4693,25 @@ public final class Model {
         }
 
         /** The current holders, at most 1000. */
-        public List<Holder> holders() { return holders; }
+        @JsonProperty public List<Holder> holders() { return holders; }
 
         /** The lock's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The waiters, in the order in which they will be granted the lock. */
-        public List<Waiter> waiters() { return waiters; }
+        @JsonProperty public List<Waiter> waiters() { return waiters; }
 
         /** If present, the lock is not granted to any client before this time. */
-        public @Nullable Instant closedUntil() { return closedUntil; }
+        @JsonProperty public @Nullable Instant closedUntil() { return closedUntil; }
 
         /** The lock's configuration, if it has one. */
-        public @Nullable LockConfig config() { return config; }
+        @JsonProperty public @Nullable LockConfig config() { return config; }
 
         /** True if <code>holders</code> is truncated. */
-        public boolean moreHolders() { return moreHolders; }
+        @JsonProperty public boolean moreHolders() { return moreHolders; }
 
         /** The total number of waiters. Only present if <code>waiters</code> is truncated. */
-        public @Nullable Long waiting() { return waiting; }
+        @JsonProperty public @Nullable Long waiting() { return waiting; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("holders", holders(), "name", name(), "waiters", waiters(),
@@ -4751,13 +4752,13 @@ public final class Model {
         }
 
         /** How long the lock is unavailable after a holder's session expires: 0 to 60 seconds. */
-        public @Nullable Duration lockDelay() { return lockDelay; }
+        @JsonProperty public @Nullable Duration lockDelay() { return lockDelay; }
 
         /** A hold that lasts longer than this is reported as overdue, but is not released. */
-        public @Nullable Duration maxHold() { return maxHold; }
+        @JsonProperty public @Nullable Duration maxHold() { return maxHold; }
 
         /** If an exclusive hold ends sooner than this, the lock is unavailable for the rest of this duration. */
-        public @Nullable Duration minHold() { return minHold; }
+        @JsonProperty public @Nullable Duration minHold() { return minHold; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("lock_delay", lockDelay(), "max_hold", maxHold(), "min_hold", minHold());
@@ -4799,28 +4800,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Lock> items() { return items; }
+        @JsonProperty public List<Lock> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -4857,10 +4858,10 @@ public final class Model {
         }
 
         /** The bearer token to send with later requests. */
-        public String token() { return token; }
+        @JsonProperty public String token() { return token; }
 
         /** Time until the token expires. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("token", token(), "valid_for", validFor());
@@ -4897,13 +4898,13 @@ public final class Model {
         }
 
         /** When the login expires. */
-        public Instant expires() { return expires; }
+        @JsonProperty public Instant expires() { return expires; }
 
         /** When the user logged in. */
-        public Instant made() { return made; }
+        @JsonProperty public Instant made() { return made; }
 
         /** The time of the last request with this login that the responding node has seen since it started. */
-        public @Nullable Instant lastUsed() { return lastUsed; }
+        @JsonProperty public @Nullable Instant lastUsed() { return lastUsed; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("expires", expires(), "made", made(), "last_used", lastUsed());
@@ -4941,16 +4942,16 @@ public final class Model {
         }
 
         /** The items of this page. */
-        public List<LoginInfo> items() { return items; }
+        @JsonProperty public List<LoginInfo> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
@@ -4994,25 +4995,25 @@ public final class Model {
         }
 
         /** The resource type, such as <code>locks</code> or <code>kv</code>. */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /** The object's name, or the key. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /**
          * <code>broken</code>, <code>removed</code>, <code>deleted</code> or <code>taken</code>. An item can be
          * taken by another writer, a visibility timeout or an operator.
          */
-        public String reason() { return reason; }
+        @JsonProperty public String reason() { return reason; }
 
         /** The revision at which it was lost. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The part of the object, if any: the ID of a service instance, group member or message. */
-        public @Nullable String item() { return item; }
+        @JsonProperty public @Nullable String item() { return item; }
 
         /** The fencing token of the grant, if there was one. */
-        public @Nullable Long token() { return token; }
+        @JsonProperty public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "reason", reason(), "revision", revision(),
@@ -5061,34 +5062,34 @@ public final class Model {
         }
 
         /** The permission rules of all those roles. */
-        public List<String> allow() { return allow; }
+        @JsonProperty public List<String> allow() { return allow; }
 
         /** Whether authentication is enabled. */
-        public boolean closed() { return closed; }
+        @JsonProperty public boolean closed() { return closed; }
 
         /**
          * The authenticated principal, such as <code>user:ann</code> or <code>token:ci</code>. It can be
          * <code>anonymous</code> if authentication is disabled.
          */
-        public String principal() { return principal; }
+        @JsonProperty public String principal() { return principal; }
 
         /** The names of the principal's roles. */
-        public List<String> roles() { return roles; }
+        @JsonProperty public List<String> roles() { return roles; }
 
         /** Whether the principal is an administrator, which means that it has the rule <code>admin *</code>. */
-        public boolean admin() { return admin; }
+        @JsonProperty public boolean admin() { return admin; }
 
         /** When the request's token or login expires. Absent if the credential does not expire. */
-        public @Nullable Instant expires() { return expires; }
+        @JsonProperty public @Nullable Instant expires() { return expires; }
 
         /**
          * The rules of <code>allow</code> as data. A rule whose name is not valid UTF-8 appears only in
          * <code>allow</code>.
          */
-        public List<AuthRule> rules() { return rules; }
+        @JsonProperty public List<AuthRule> rules() { return rules; }
 
         /** The name of the request's token. Absent for a login, a password or a certificate. */
-        public @Nullable String tokenName() { return tokenName; }
+        @JsonProperty public @Nullable String tokenName() { return tokenName; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("allow", allow(), "closed", closed(), "principal", principal(), "roles", roles(),
@@ -5141,37 +5142,37 @@ public final class Model {
         }
 
         /** The base URL for clients, such as <code>http://127.0.0.1:7070</code>. */
-        public String clientUrl() { return clientUrl; }
+        @JsonProperty public String clientUrl() { return clientUrl; }
 
         /** The member's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** Whether the member is the Raft leader. */
-        public boolean leader() { return leader; }
+        @JsonProperty public boolean leader() { return leader; }
 
         /** The member's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The <code>host:port</code> that other members connect to. */
-        public String peer() { return peer; }
+        @JsonProperty public String peer() { return peer; }
 
         /** The member's Raft role. Known values: <code>voter</code>, <code>learner</code>, <code>unknown</code>. */
-        public String role() { return role; }
+        @JsonProperty public String role() { return role; }
 
         /**
          * The member's health, as seen by the responding node. Known values: <code>up</code>, <code>down</code>,
          * <code>unknown</code>.
          */
-        public String state() { return state; }
+        @JsonProperty public String state() { return state; }
 
         /**
          * The promotion or removal in progress for this member, if any. Known values: <code>unknown</code>,
          * <code>promotion</code>, <code>removal</code>.
          */
-        public @Nullable String change() { return change; }
+        @JsonProperty public @Nullable String change() { return change; }
 
         /** The last log index known to be on the member's disk. Absent if unknown. */
-        public @Nullable Long matchedIndex() { return matchedIndex; }
+        @JsonProperty public @Nullable Long matchedIndex() { return matchedIndex; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("client_url", clientUrl(), "id", id(), "leader", leader(), "name", name(),
@@ -5212,13 +5213,13 @@ public final class Model {
         }
 
         /** The cluster's ID. */
-        public String clusterId() { return clusterId; }
+        @JsonProperty public String clusterId() { return clusterId; }
 
         /** The new member's ID. IDs are never reused. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** All members, including the new one. */
-        public List<Member> members() { return members; }
+        @JsonProperty public List<Member> members() { return members; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("cluster_id", clusterId(), "id", id(), "members", members());
@@ -5256,16 +5257,16 @@ public final class Model {
         }
 
         /** The items of this page. */
-        public List<Member> items() { return items; }
+        @JsonProperty public List<Member> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
@@ -5299,7 +5300,7 @@ public final class Model {
         }
 
         /** The ID of the removed member, which is never reused. */
-        public String removed() { return removed; }
+        @JsonProperty public String removed() { return removed; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("removed", removed());
@@ -5356,49 +5357,49 @@ public final class Model {
         }
 
         /** The base URL for clients. */
-        public String clientUrl() { return clientUrl; }
+        @JsonProperty public String clientUrl() { return clientUrl; }
 
         /** The member's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** Whether the member is the Raft leader. */
-        public boolean leader() { return leader; }
+        @JsonProperty public boolean leader() { return leader; }
 
         /** The member's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The member's Raft role. Known values: <code>voter</code>, <code>learner</code>, <code>unknown</code>. */
-        public String role() { return role; }
+        @JsonProperty public String role() { return role; }
 
         /**
          * Whether the member responded to the query for this summary. Known values: <code>up</code>,
          * <code>down</code>, <code>unknown</code>.
          */
-        public String state() { return state; }
+        @JsonProperty public String state() { return state; }
 
         /** The earliest expiry of the member's certificates and CAs. */
-        public @Nullable Instant certificateExpires() { return certificateExpires; }
+        @JsonProperty public @Nullable Instant certificateExpires() { return certificateExpires; }
 
         /** The free space on the disk of the member's data directory. */
-        public @Nullable Long diskFreeBytes() { return diskFreeBytes; }
+        @JsonProperty public @Nullable Long diskFreeBytes() { return diskFreeBytes; }
 
         /** The size of that disk. */
-        public @Nullable Long diskTotalBytes() { return diskTotalBytes; }
+        @JsonProperty public @Nullable Long diskTotalBytes() { return diskTotalBytes; }
 
         /** The duration of the last fsync of the member's log, rounded up to milliseconds. */
-        public @Nullable Duration fsync() { return fsync; }
+        @JsonProperty public @Nullable Duration fsync() { return fsync; }
 
         /** The number of log entries by which the member trails the leader. */
-        public @Nullable Long lag() { return lag; }
+        @JsonProperty public @Nullable Long lag() { return lag; }
 
         /**
          * Why the member does not count as healthy, as a clause that follows its name, such as <code>is shutting
          * down</code>.
          */
-        public @Nullable String problem() { return problem; }
+        @JsonProperty public @Nullable String problem() { return problem; }
 
         /** The member's software version. */
-        public @Nullable String version() { return version; }
+        @JsonProperty public @Nullable String version() { return version; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("client_url", clientUrl(), "id", id(), "leader", leader(), "name", name(),
@@ -5446,19 +5447,19 @@ public final class Model {
         }
 
         /** Its message group, which for a forwarded message is its key. */
-        public @Nullable String group() { return group; }
+        @JsonProperty public @Nullable String group() { return group; }
 
         /** Its ID in that queue. */
-        public @Nullable String id() { return id; }
+        @JsonProperty public @Nullable String id() { return id; }
 
         /** The queue in which it became a dead letter, if any. */
-        public @Nullable String queue() { return queue; }
+        @JsonProperty public @Nullable String queue() { return queue; }
 
         /** Its sequence number in that topic. */
-        public @Nullable Long seq() { return seq; }
+        @JsonProperty public @Nullable Long seq() { return seq; }
 
         /** The topic from which it was forwarded, if any. */
-        public @Nullable String topic() { return topic; }
+        @JsonProperty public @Nullable String topic() { return topic; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("group", group(), "id", id(), "queue", queue(), "seq", seq(), "topic", topic());
@@ -5506,28 +5507,28 @@ public final class Model {
         }
 
         /** The operation that this is the result of. */
-        public String op() { return op; }
+        @JsonProperty public String op() { return op; }
 
         /** For <code>delete</code>: the number of keys deleted. */
-        public @Nullable Long deleted() { return deleted; }
+        @JsonProperty public @Nullable Long deleted() { return deleted; }
 
         /** For <code>get</code>: the entry, or null if the key does not exist. */
-        public @Nullable Entry entry() { return entry; }
+        @JsonProperty public @Nullable Entry entry() { return entry; }
 
         /** For <code>send</code>: the message's ID. */
-        public @Nullable String id() { return id; }
+        @JsonProperty public @Nullable String id() { return id; }
 
         /** For <code>add</code>: the counter's previous value. */
-        public @Nullable Long previous() { return previous; }
+        @JsonProperty public @Nullable Long previous() { return previous; }
 
         /** For <code>publish</code>: the message's sequence number. */
-        public @Nullable Long seq() { return seq; }
+        @JsonProperty public @Nullable Long seq() { return seq; }
 
         /** For <code>add</code>: the counter's new value. */
-        public @Nullable Long value() { return value; }
+        @JsonProperty public @Nullable Long value() { return value; }
 
         /** For <code>put</code>: the key's new version. */
-        public @Nullable Long version() { return version; }
+        @JsonProperty public @Nullable Long version() { return version; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("op", op(), "deleted", deleted(), "entry", entry(), "id", id(),
@@ -5569,16 +5570,16 @@ public final class Model {
         }
 
         /** The participant's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** True if the participant is inside the barrier, false if it is waiting. */
-        public boolean inside() { return inside; }
+        @JsonProperty public boolean inside() { return inside; }
 
         /** When the participant arrived. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** The session that the participant is attached to, if any. */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "inside", inside(), "since", since(), "session", session());
@@ -5624,25 +5625,25 @@ public final class Model {
         }
 
         /** The number of permits held. */
-        public long permits() { return permits; }
+        @JsonProperty public long permits() { return permits; }
 
         /** The session that holds the permits. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** When the permits were granted. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** The fencing token. It is greater than those of all earlier grants. */
-        public long token() { return token; }
+        @JsonProperty public long token() { return token; }
 
         /** The claim's free-form description, if any. */
-        public @Nullable String note() { return note; }
+        @JsonProperty public @Nullable String note() { return note; }
 
         /** Free-form text with which the client identified itself, if any. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         /** Time until the session expires. Absent if unknown. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("permits", permits(), "session", session(), "since", since(), "token", token(),
@@ -5688,22 +5689,22 @@ public final class Model {
         }
 
         /** The number of permits requested. */
-        public long permits() { return permits; }
+        @JsonProperty public long permits() { return permits; }
 
         /** The position in the wait queue. Position 1 is next. */
-        public long position() { return position; }
+        @JsonProperty public long position() { return position; }
 
         /** The waiting session. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** When the claim started waiting. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** The claim's free-form description, if any. */
-        public @Nullable String note() { return note; }
+        @JsonProperty public @Nullable String note() { return note; }
 
         /** Free-form text with which the client identified itself, if any. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("permits", permits(), "position", position(), "session", session(),
@@ -5750,25 +5751,25 @@ public final class Model {
         }
 
         /** The session that holds the permits. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** Time until the session expires unless it is renewed, counted from when the request was sent. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         /** The holders and earlier waiters that block this claim. */
-        public List<Blocker> blockers() { return blockers; }
+        @JsonProperty public List<Blocker> blockers() { return blockers; }
 
         /** If present, the lock is not granted to any client before this time. */
-        public @Nullable Instant closedUntil() { return closedUntil; }
+        @JsonProperty public @Nullable Instant closedUntil() { return closedUntil; }
 
         /** The number of permits held. */
-        public @Nullable Long permits() { return permits; }
+        @JsonProperty public @Nullable Long permits() { return permits; }
 
         /** The position in the wait queue. Position 1 is next. */
-        public @Nullable Long position() { return position; }
+        @JsonProperty public @Nullable Long position() { return position; }
 
         /** The fencing token. Each holder has its own, which is greater than those of all earlier grants. */
-        public @Nullable Long token() { return token; }
+        @JsonProperty public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("session", session(), "valid_for", validFor(),
@@ -5809,13 +5810,13 @@ public final class Model {
         }
 
         /** The previous holders, at most 500. Their fencing tokens are no longer valid. */
-        public List<PermitHolder> broken() { return broken; }
+        @JsonProperty public List<PermitHolder> broken() { return broken; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** True if <code>broken</code> is truncated. */
-        public boolean more() { return more; }
+        @JsonProperty public boolean more() { return more; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("broken", broken(), "revision", revision(), "more", more());
@@ -5855,16 +5856,16 @@ public final class Model {
         }
 
         /** True if no or too few instances were healthy, so that these are only the best available. */
-        public boolean degraded() { return degraded; }
+        @JsonProperty public boolean degraded() { return degraded; }
 
         /** The selected instances. There is at least one. */
-        public List<Instance> items() { return items; }
+        @JsonProperty public List<Instance> items() { return items; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** A human-readable warning, present if <code>zone</code> or <code>exclude</code> looks mistaken. */
-        public @Nullable String warning() { return warning; }
+        @JsonProperty public @Nullable String warning() { return warning; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("degraded", degraded(), "items", items(), "revision", revision(),
@@ -5904,10 +5905,10 @@ public final class Model {
         }
 
         /** The prefix, including the trailing delimiter, if it is valid UTF-8. */
-        public @Nullable String prefix() { return prefix; }
+        @JsonProperty public @Nullable String prefix() { return prefix; }
 
         /** The prefix in base64, instead of <code>prefix</code>, if it is not valid UTF-8. */
-        public byte @Nullable [] prefixBytes() { return prefixBytes; }
+        @JsonProperty public byte @Nullable [] prefixBytes() { return prefixBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("prefix", prefix(), "prefix_base64", prefixBytes());
@@ -5942,10 +5943,10 @@ public final class Model {
         }
 
         /** The completion percentage, 0 to 100. */
-        public long percent() { return percent; }
+        @JsonProperty public long percent() { return percent; }
 
         /** A free-form description of the progress. */
-        public @Nullable String note() { return note; }
+        @JsonProperty public @Nullable String note() { return note; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("percent", percent(), "note", note());
@@ -5982,16 +5983,16 @@ public final class Model {
         }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The sequence number of the message, or of a batch's last message. It is 0 if the caller may not read the
          * topic.
          */
-        public long seq() { return seq; }
+        @JsonProperty public long seq() { return seq; }
 
         /** The sequence number of the first message. Only present for a batch. */
-        public @Nullable Long firstSeq() { return firstSeq; }
+        @JsonProperty public @Nullable Long firstSeq() { return firstSeq; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "seq", seq(), "first_seq", firstSeq());
@@ -6039,31 +6040,31 @@ public final class Model {
         }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The key's new version: 1 if the put created it, and 0 if the caller lacks permission to read the key. */
-        public long version() { return version; }
+        @JsonProperty public long version() { return version; }
 
         /** When the key expires, if it now has a deadline. */
-        public @Nullable Instant expiresAt() { return expiresAt; }
+        @JsonProperty public @Nullable Instant expiresAt() { return expiresAt; }
 
         /** The key, if it is valid UTF-8. */
-        public @Nullable String key() { return key; }
+        @JsonProperty public @Nullable String key() { return key; }
 
         /** The key in base64, instead of <code>key</code>, if it is not valid UTF-8. */
-        public byte @Nullable [] keyBytes() { return keyBytes; }
+        @JsonProperty public byte @Nullable [] keyBytes() { return keyBytes; }
 
         /** The entry that was replaced. Only present with <code>return=previous</code>, and if the key existed. */
-        public @Nullable Entry previous() { return previous; }
+        @JsonProperty public @Nullable Entry previous() { return previous; }
 
         /**
          * The session that the key is now attached to, if any. With <code>ttl</code>, it is a private session
          * created by this put.
          */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** Time until the private session expires. Absent if there is no private session. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "version", version(), "expires_at", expiresAt(),
@@ -6162,109 +6163,109 @@ public final class Model {
         }
 
         /** The number of messages waiting behind another message of their group. */
-        public long blocked() { return blocked; }
+        @JsonProperty public long blocked() { return blocked; }
 
         /** The total size of the message values, in bytes. */
-        public long bytes() { return bytes; }
+        @JsonProperty public long bytes() { return bytes; }
 
         /** The effective configuration, including defaults. */
-        public QueueConfig config() { return config; }
+        @JsonProperty public QueueConfig config() { return config; }
 
         /** Whether the queue was configured explicitly. A configured queue continues to exist when it is empty. */
-        public boolean configured() { return configured; }
+        @JsonProperty public boolean configured() { return configured; }
 
         /** The number of messages in the dead-letter queue. */
-        public long dead() { return dead; }
+        @JsonProperty public long dead() { return dead; }
 
         /** The number of messages whose delay has not elapsed. */
-        public long delayed() { return delayed; }
+        @JsonProperty public long delayed() { return delayed; }
 
         /** The number of barrier queue items that are not, or not yet, available to receivers. */
-        public long held() { return held; }
+        @JsonProperty public long held() { return held; }
 
         /** The number of messages delivered but not yet acknowledged. */
-        public long inFlight() { return inFlight; }
+        @JsonProperty public long inFlight() { return inFlight; }
 
         /** The total number of messages. */
-        public long length() { return length; }
+        @JsonProperty public long length() { return length; }
 
         /** The queue's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The number of messages ready for delivery. */
-        public long ready() { return ready; }
+        @JsonProperty public long ready() { return ready; }
 
         /** The number of waiting receivers. */
-        public long waiting() { return waiting; }
+        @JsonProperty public long waiting() { return waiting; }
 
         /** How many deliveries an idle queue can make at once. Only present with <code>rate</code>. */
-        public @Nullable Long burst() { return burst; }
+        @JsonProperty public @Nullable Long burst() { return burst; }
 
         /** The active consumer's session, if the queue is <code>single_active</code> and has one. */
-        public @Nullable String consumer() { return consumer; }
+        @JsonProperty public @Nullable String consumer() { return consumer; }
 
         /** The first 100 waiting receivers. Absent in a list of queues. */
-        public List<QueueConsumer> consumers() { return consumers; }
+        @JsonProperty public List<QueueConsumer> consumers() { return consumers; }
 
         /** The name of the dead-letter queue, if any. */
-        public @Nullable String deadLetter() { return deadLetter; }
+        @JsonProperty public @Nullable String deadLetter() { return deadLetter; }
 
         /**
          * <code>while_waiting</code> if a <code>dedup_id</code> lasts only until its message is delivered. Known
          * values: <code>window</code>, <code>while_waiting</code>.
          */
-        public @Nullable String dedup() { return dedup; }
+        @JsonProperty public @Nullable String dedup() { return dedup; }
 
         /** For a barrier queue: the released generation that is being delivered. */
-        public @Nullable QueueDraining draining() { return draining; }
+        @JsonProperty public @Nullable QueueDraining draining() { return draining; }
 
         /**
          * The number of messages removed without becoming dead letters, because their <code>ttl</code> or the
          * <code>retention</code> passed. Absent if 0.
          */
-        public @Nullable Long dropped() { return dropped; }
+        @JsonProperty public @Nullable Long dropped() { return dropped; }
 
         /** For a barrier queue: the generation that is collecting items. */
-        public @Nullable QueueFilling filling() { return filling; }
+        @JsonProperty public @Nullable QueueFilling filling() { return filling; }
 
         /** For a barrier queue: the number of released generations that are waiting to be delivered. */
-        public @Nullable Long generationsWaiting() { return generationsWaiting; }
+        @JsonProperty public @Nullable Long generationsWaiting() { return generationsWaiting; }
 
         /** How many messages of one group can be in flight, where 0 means any number. Absent if 1. */
-        public @Nullable Long groupConcurrency() { return groupConcurrency; }
+        @JsonProperty public @Nullable Long groupConcurrency() { return groupConcurrency; }
 
         /** How many messages can be in flight. Absent if there is no limit. */
-        public @Nullable Long maxInFlight() { return maxInFlight; }
+        @JsonProperty public @Nullable Long maxInFlight() { return maxInFlight; }
 
         /** When the rate allows the next delivery. Only present if <code>waiting_for</code> is <code>rate</code>. */
-        public @Nullable Instant nextDelivery() { return nextDelivery; }
+        @JsonProperty public @Nullable Instant nextDelivery() { return nextDelivery; }
 
         /** When the oldest remaining message was sent. Absent if the queue is empty. */
-        public @Nullable Instant oldest() { return oldest; }
+        @JsonProperty public @Nullable Instant oldest() { return oldest; }
 
         /** The age of the oldest remaining message. Absent if the queue is empty. */
-        public @Nullable Duration oldestAge() { return oldestAge; }
+        @JsonProperty public @Nullable Duration oldestAge() { return oldestAge; }
 
         /**
          * <code>fair</code> if groups take turns. Absent for the default, as are the other settings of flow
          * control. Known values: <code>arrival</code>, <code>fair</code>.
          */
-        public @Nullable String order() { return order; }
+        @JsonProperty public @Nullable String order() { return order; }
 
         /**
          * When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck.
          * Absent if there is none among the eight oldest messages in flight.
          */
-        public @Nullable Instant overdueSince() { return overdueSince; }
+        @JsonProperty public @Nullable Instant overdueSince() { return overdueSince; }
 
         /** The rate of deliveries, such as <code>100/1m</code>. Absent if there is no limit. */
-        public @Nullable String rate() { return rate; }
+        @JsonProperty public @Nullable String rate() { return rate; }
 
         /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
-        public @Nullable QueueTotals totals() { return totals; }
+        @JsonProperty public @Nullable QueueTotals totals() { return totals; }
 
         /** How long the queue is kept while it is unused. Absent if it is kept until it is deleted. */
-        public @Nullable Duration ttl() { return ttl; }
+        @JsonProperty public @Nullable Duration ttl() { return ttl; }
 
         /**
          * Why the ready messages cannot be delivered: <code>paused</code>, <code>max_in_flight</code> or
@@ -6272,7 +6273,7 @@ public final class Model {
          * <code>group_concurrency</code>, <code>max_in_flight</code>, <code>rate</code>, <code>paused</code>,
          * <code>delay</code>, <code>retry</code>, <code>release</code>, <code>other</code>.
          */
-        public @Nullable String waitingFor() { return waitingFor; }
+        @JsonProperty public @Nullable String waitingFor() { return waitingFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("blocked", blocked(), "bytes", bytes(), "config", config(),
@@ -6330,13 +6331,13 @@ public final class Model {
         }
 
         /** The multiplier: 1 to 10, default 2. */
-        public long factor() { return factor; }
+        @JsonProperty public long factor() { return factor; }
 
         /** The maximum delay. */
-        public Duration max() { return max; }
+        @JsonProperty public Duration max() { return max; }
 
         /** The delay after the first failed delivery. */
-        public Duration min() { return min; }
+        @JsonProperty public Duration min() { return min; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("factor", factor(), "max", max(), "min", min());
@@ -6394,52 +6395,52 @@ public final class Model {
          * How released items are delivered. The default is <code>work</code>. Known values: <code>work</code>,
          * <code>batch</code>, <code>self</code>, <code>broadcast</code>.
          */
-        public String delivery() { return delivery; }
+        @JsonProperty public String delivery() { return delivery; }
 
         /**
          * What happens to the items of a broken generation. The default is <code>carry_over</code>. Known values:
          * <code>dead_letter</code>, <code>drop</code>, <code>carry_over</code>.
          */
-        public String onBreak() { return onBreak; }
+        @JsonProperty public String onBreak() { return onBreak; }
 
         /** Whether each item is delivered only after the previous one is finished. */
-        public boolean strict() { return strict; }
+        @JsonProperty public boolean strict() { return strict; }
 
         /**
          * Whether all conditions must be met (the default), or any one of them. Known values: <code>all</code>,
          * <code>any</code>.
          */
-        public String when() { return when; }
+        @JsonProperty public String when() { return when; }
 
         /** Condition: the generation has no item with any of these IDs. At most 16 IDs. */
-        public List<String> absent() { return absent; }
+        @JsonProperty public List<String> absent() { return absent; }
 
         /** Condition: the generation has an item for each of these IDs. At most 1000 IDs. */
-        public List<String> contains() { return contains; }
+        @JsonProperty public List<String> contains() { return contains; }
 
         /** The time after the first item at which <code>on_deadline</code> applies, regardless of the conditions. */
-        public @Nullable Duration deadline() { return deadline; }
+        @JsonProperty public @Nullable Duration deadline() { return deadline; }
 
         /** A message to deliver after the last item. With <code>{}</code>, its value is the item counts. */
-        public @Nullable QueueFinalizer finalizer() { return finalizer; }
+        @JsonProperty public @Nullable QueueFinalizer finalizer() { return finalizer; }
 
         /**
          * If set, only the holder of this claim may signal, open or break: <code>locks/NAME</code> or
          * <code>elections/NAME</code>.
          */
-        public @Nullable String guard() { return guard; }
+        @JsonProperty public @Nullable String guard() { return guard; }
 
         /**
          * What happens to the generation at the deadline. The default is <code>release</code>. Known values:
          * <code>release</code>, <code>break</code>.
          */
-        public @Nullable String onDeadline() { return onDeadline; }
+        @JsonProperty public @Nullable String onDeadline() { return onDeadline; }
 
         /** Condition: each of these signals has been sent with <code>open?signal=NAME</code>. At most 16 names. */
-        public List<String> signals() { return signals; }
+        @JsonProperty public List<String> signals() { return signals; }
 
         /** Condition: the generation has this many items, 1 to 100,000. */
-        public @Nullable Long size() { return size; }
+        @JsonProperty public @Nullable Long size() { return size; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("delivery", delivery(), "on_break", onBreak(), "strict", strict(),
@@ -6524,95 +6525,95 @@ public final class Model {
          * The delivery order. The default is <code>fifo</code>. Known values: <code>fifo</code>,
          * <code>priority</code>, <code>barrier</code>.
          */
-        public String kind() { return kind; }
+        @JsonProperty public String kind() { return kind; }
 
         /**
          * What happens to a new message when <code>max_length</code> or <code>max_bytes</code> is reached. The
          * default is <code>reject</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
          */
-        public String overflow() { return overflow; }
+        @JsonProperty public String overflow() { return overflow; }
 
         /** Whether delivery is paused. <code>reset=all</code> does not resume a queue. */
-        public boolean paused() { return paused; }
+        @JsonProperty public boolean paused() { return paused; }
 
         /** Whether only one consumer session may receive at a time. */
-        public boolean singleActive() { return singleActive; }
+        @JsonProperty public boolean singleActive() { return singleActive; }
 
         /** The release condition and delivery mode. Only for a queue of kind <code>barrier</code>. */
-        public @Nullable QueueBarrier barrier() { return barrier; }
+        @JsonProperty public @Nullable QueueBarrier barrier() { return barrier; }
 
         /**
          * How many deliveries an idle queue can make at once. It requires <code>rate</code>, and defaults to its
          * count.
          */
-        public @Nullable Long burst() { return burst; }
+        @JsonProperty public @Nullable Long burst() { return burst; }
 
         /** The name of the dead-letter queue. The default is this queue's name followed by <code>.dead</code>. */
-        public @Nullable String deadLetter() { return deadLetter; }
+        @JsonProperty public @Nullable String deadLetter() { return deadLetter; }
 
         /**
          * How long a <code>dedup_id</code> lasts. The default is <code>window</code>. Known values:
          * <code>window</code>, <code>while_waiting</code>.
          */
-        public @Nullable String dedup() { return dedup; }
+        @JsonProperty public @Nullable String dedup() { return dedup; }
 
         /** How long a <code>dedup_id</code> is remembered. The default is 5 minutes. */
-        public @Nullable Duration dedupWindow() { return dedupWindow; }
+        @JsonProperty public @Nullable Duration dedupWindow() { return dedupWindow; }
 
         /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
-        public @Nullable Long groupConcurrency() { return groupConcurrency; }
+        @JsonProperty public @Nullable Long groupConcurrency() { return groupConcurrency; }
 
         /**
          * The maximum total size of the message values in bytes, including those in flight. If absent, only the
          * storage quota applies.
          */
-        public @Nullable Long maxBytes() { return maxBytes; }
+        @JsonProperty public @Nullable Long maxBytes() { return maxBytes; }
 
         /**
          * The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default
          * 5.
          */
-        public @Nullable Long maxDeliveries() { return maxDeliveries; }
+        @JsonProperty public @Nullable Long maxDeliveries() { return maxDeliveries; }
 
         /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
-        public @Nullable Long maxInFlight() { return maxInFlight; }
+        @JsonProperty public @Nullable Long maxInFlight() { return maxInFlight; }
 
         /** The maximum number of messages, including those in flight. If absent, only the storage quota applies. */
-        public @Nullable Long maxLength() { return maxLength; }
+        @JsonProperty public @Nullable Long maxLength() { return maxLength; }
 
         /**
          * The order among message groups. The default is <code>arrival</code>. Known values: <code>arrival</code>,
          * <code>fair</code>.
          */
-        public @Nullable String order() { return order; }
+        @JsonProperty public @Nullable String order() { return order; }
 
         /**
          * The rate of deliveries across all receivers, such as <code>100/1m</code>, or <code>unlimited</code> (the
          * default).
          */
-        public @Nullable String rate() { return rate; }
+        @JsonProperty public @Nullable String rate() { return rate; }
 
         /**
          * Messages older than this are removed and counted as <code>dropped</code>. By default, they are kept
          * until they are acknowledged. A message's <code>delay</code> must be shorter.
          */
-        public @Nullable Duration retention() { return retention; }
+        @JsonProperty public @Nullable Duration retention() { return retention; }
 
         /** The backoff after a failed delivery. If absent, the message is ready again immediately. */
-        public @Nullable QueueBackoff retry() { return retry; }
+        @JsonProperty public @Nullable QueueBackoff retry() { return retry; }
 
         /**
          * A barrier queue is deleted after this long without a write, unless it is paused or has messages,
          * signals, waiting receivers, dead letters or a listed loss. 1 second to 366 days. Requires feature level
          * 12.
          */
-        public @Nullable Duration ttl() { return ttl; }
+        @JsonProperty public @Nullable Duration ttl() { return ttl; }
 
         /**
          * The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to
          * 366 days, default 30 seconds.
          */
-        public @Nullable Duration visibility() { return visibility; }
+        @JsonProperty public @Nullable Duration visibility() { return visibility; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("kind", kind(), "overflow", overflow(), "paused", paused(),
@@ -6663,16 +6664,16 @@ public final class Model {
         }
 
         /** The maximum number of messages that it requested. */
-        public long max() { return max; }
+        @JsonProperty public long max() { return max; }
 
         /** The receiver's session. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** When the receiver started waiting. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** The <code>owner</code> of the receive, or else the session's name. Absent if it has neither. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("max", max(), "session", session(), "since", since(), "owner", owner());
@@ -6710,13 +6711,13 @@ public final class Model {
         }
 
         /** The session of the new active consumer. */
-        public String consumer() { return consumer; }
+        @JsonProperty public String consumer() { return consumer; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** Time until the session expires unless it is renewed, counted from when the request was sent. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("consumer", consumer(), "revision", revision(), "valid_for", validFor());
@@ -6758,19 +6759,19 @@ public final class Model {
         }
 
         /** Whether delivery is paused. */
-        public boolean paused() { return paused; }
+        @JsonProperty public boolean paused() { return paused; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The number of items in the generation. */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /** For a barrier queue: the generation that was signalled, opened or broken. */
-        public @Nullable Long generation() { return generation; }
+        @JsonProperty public @Nullable Long generation() { return generation; }
 
         /** Whether this request released the generation. */
-        public boolean released() { return released; }
+        @JsonProperty public boolean released() { return released; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("paused", paused(), "revision", revision(), "count", count(),
@@ -6809,13 +6810,13 @@ public final class Model {
         }
 
         /** The number of messages affected. */
-        public long count() { return count; }
+        @JsonProperty public long count() { return count; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The messages that a redrive named with <code>id</code> but did not move. Absent if there are none. */
-        public List<QueueSkipped> skipped() { return skipped; }
+        @JsonProperty public List<QueueSkipped> skipped() { return skipped; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "revision", revision(),
@@ -6864,31 +6865,31 @@ public final class Model {
         }
 
         /** The number of deliveries from the original queue. */
-        public long deliveries() { return deliveries; }
+        @JsonProperty public long deliveries() { return deliveries; }
 
         /** The message's ID in the original queue. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** The name of the original queue. */
-        public String queue() { return queue; }
+        @JsonProperty public String queue() { return queue; }
 
         /**
          * Why it became a dead letter: <code>max_deliveries</code>, <code>fatal</code>, <code>overflow</code>, or
          * the reason that the consumer gave.
          */
-        public String reason() { return reason; }
+        @JsonProperty public String reason() { return reason; }
 
         /** When the message was originally sent. */
-        public Instant sent() { return sent; }
+        @JsonProperty public Instant sent() { return sent; }
 
         /** The original message group, which a redrive restores. */
-        public @Nullable String group() { return group; }
+        @JsonProperty public @Nullable String group() { return group; }
 
         /** The ID that the producer gave to the item, if it came from a barrier queue. */
-        public @Nullable String name() { return name; }
+        @JsonProperty public @Nullable String name() { return name; }
 
         /** The original priority, which a redrive restores. */
-        public @Nullable Long priority() { return priority; }
+        @JsonProperty public @Nullable Long priority() { return priority; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deliveries", deliveries(), "id", id(), "queue", queue(), "reason", reason(),
@@ -6942,34 +6943,34 @@ public final class Model {
         }
 
         /** The number of acknowledged items. */
-        public long acked() { return acked; }
+        @JsonProperty public long acked() { return acked; }
 
         /** What caused the release: <code>condition</code>, <code>open</code> or <code>deadline</code>. */
-        public String cause() { return cause; }
+        @JsonProperty public String cause() { return cause; }
 
         /** The number of items that became dead letters. */
-        public long dead() { return dead; }
+        @JsonProperty public long dead() { return dead; }
 
         /** The number of items that were deleted, expired, or were lost with their producers. */
-        public long dropped() { return dropped; }
+        @JsonProperty public long dropped() { return dropped; }
 
         /** The generation's number, starting at 1. */
-        public long generation() { return generation; }
+        @JsonProperty public long generation() { return generation; }
 
         /** The number of items that are not finished. */
-        public long left() { return left; }
+        @JsonProperty public long left() { return left; }
 
         /** When the generation was released. */
-        public Instant released() { return released; }
+        @JsonProperty public Instant released() { return released; }
 
         /** The revision at which it was released. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The number of items at the release. */
-        public long size() { return size; }
+        @JsonProperty public long size() { return size; }
 
         /** True if all items are finished, but the finalizer is not. */
-        public boolean finalizing() { return finalizing; }
+        @JsonProperty public boolean finalizing() { return finalizing; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("acked", acked(), "cause", cause(), "dead", dead(), "dropped", dropped(),
@@ -7023,34 +7024,34 @@ public final class Model {
         }
 
         /** The generation's number, starting at 1. */
-        public long generation() { return generation; }
+        @JsonProperty public long generation() { return generation; }
 
         /** The number of items so far. */
-        public long items() { return items; }
+        @JsonProperty public long items() { return items; }
 
         /** The time since the first item arrived. */
-        public @Nullable Duration age() { return age; }
+        @JsonProperty public @Nullable Duration age() { return age; }
 
         /** If the items were carried over from a broken generation, the reason why it broke. */
-        public @Nullable String broken() { return broken; }
+        @JsonProperty public @Nullable String broken() { return broken; }
 
         /** When the deadline is reached. Absent if no deadline is running. */
-        public @Nullable Instant deadline() { return deadline; }
+        @JsonProperty public @Nullable Instant deadline() { return deadline; }
 
         /** The first 100 IDs in <code>contains</code> that have not arrived. */
-        public List<String> missing() { return missing; }
+        @JsonProperty public List<String> missing() { return missing; }
 
         /**
          * The progress toward <code>size</code>, such as <code>7/10</code>. Only present if <code>size</code> is a
          * condition.
          */
-        public @Nullable String progress() { return progress; }
+        @JsonProperty public @Nullable String progress() { return progress; }
 
         /** The names in <code>signals</code> that have been signalled. */
-        public List<String> signalled() { return signalled; }
+        @JsonProperty public List<String> signalled() { return signalled; }
 
         /** When the first item arrived. */
-        public @Nullable Instant since() { return since; }
+        @JsonProperty public @Nullable Instant since() { return since; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("generation", generation(), "items", items(), "age", age(), "broken", broken(),
@@ -7087,7 +7088,7 @@ public final class Model {
         }
 
         /** The stored value and its content type. */
-        public @Nullable Value value() { return value; }
+        @JsonProperty public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("value", value());
@@ -7180,120 +7181,120 @@ public final class Model {
         }
 
         /** The number of deliveries that count toward <code>max_deliveries</code>, including this one. */
-        public long deliveries() { return deliveries; }
+        @JsonProperty public long deliveries() { return deliveries; }
 
         /** The message's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** When the message was sent. */
-        public Instant sent() { return sent; }
+        @JsonProperty public Instant sent() { return sent; }
 
         /** The message's origin. Only present for a dead letter. */
-        public @Nullable QueueDeadLetter dead() { return dead; }
+        @JsonProperty public @Nullable QueueDeadLetter dead() { return dead; }
 
         /** The deduplication ID with which the message was sent. Only present when a message is read. */
-        public @Nullable String dedupId() { return dedupId; }
+        @JsonProperty public @Nullable String dedupId() { return dedupId; }
 
         /** When the message expires and is no longer delivered. */
-        public @Nullable Instant expires() { return expires; }
+        @JsonProperty public @Nullable Instant expires() { return expires; }
 
         /** The generation of a released barrier queue item, or of a batch or finalizer message. */
-        public @Nullable Long generation() { return generation; }
+        @JsonProperty public @Nullable Long generation() { return generation; }
 
         /** The message group, if any. By default, one message of a group is in flight at a time. */
-        public @Nullable String group() { return group; }
+        @JsonProperty public @Nullable String group() { return group; }
 
         /** Application-defined message headers. */
-        public Map<String, String> headers() { return headers; }
+        @JsonProperty public Map<String, String> headers() { return headers; }
 
         /**
          * For the role <code>batch</code>: all items of the generation, in order. A server before 0.1.6 sends only
          * the first ones.
          */
-        public List<QueueMessage> items() { return items; }
+        @JsonProperty public List<QueueMessage> items() { return items; }
 
         /** The ID that the producer gave to a barrier queue item. */
-        public @Nullable String name() { return name; }
+        @JsonProperty public @Nullable String name() { return name; }
 
         /** The item's index in its released generation, starting at 0. */
-        public @Nullable Long ordinal() { return ordinal; }
+        @JsonProperty public @Nullable Long ordinal() { return ordinal; }
 
         /**
          * The <code>owner</code> of the receive, or else its session's name. Only present when a message in flight
          * is read.
          */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         /** The priority in a queue of kind <code>priority</code>: 0 to 9, highest first. */
-        public @Nullable Long priority() { return priority; }
+        @JsonProperty public @Nullable Long priority() { return priority; }
 
         /** The reason that the consumer gave for the last failed delivery. */
-        public @Nullable String reason() { return reason; }
+        @JsonProperty public @Nullable String reason() { return reason; }
 
         /**
          * Identifies this delivery for <code>ack</code>, <code>nack</code> and <code>renew</code>. Only the
          * receiver of the message gets it.
          */
-        public @Nullable String receipt() { return receipt; }
+        @JsonProperty public @Nullable String receipt() { return receipt; }
 
         /**
          * The type of a barrier queue message. Absent for an ordinary item. Known values: <code>batch</code>,
          * <code>finalizer</code>.
          */
-        public @Nullable String role() { return role; }
+        @JsonProperty public @Nullable String role() { return role; }
 
         /** The message's sequence number in that topic. */
-        public @Nullable Long seq() { return seq; }
+        @JsonProperty public @Nullable Long seq() { return seq; }
 
         /** The session that the delivery is attached to, if any. */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** When the current delivery began. Only present for a message in flight. */
-        public @Nullable Instant since() { return since; }
+        @JsonProperty public @Nullable Instant since() { return since; }
 
         /** The number of items in the released generation. */
-        public @Nullable Long size() { return size; }
+        @JsonProperty public @Nullable Long size() { return size; }
 
         /**
          * The message's state. Only present when messages are read without being received. Known values:
          * <code>ready</code>, <code>delayed</code>, <code>in_flight</code>, <code>blocked</code>,
          * <code>held</code>.
          */
-        public @Nullable String state() { return state; }
+        @JsonProperty public @Nullable String state() { return state; }
 
         /** The topic to which the message was published, if a subscription has forwarded it. */
-        public @Nullable String topic() { return topic; }
+        @JsonProperty public @Nullable String topic() { return topic; }
 
         /** The origin of that topic's message. Only present if it is a dead letter from a subscription. */
-        public @Nullable TopicDeadLetter topicDead() { return topicDead; }
+        @JsonProperty public @Nullable TopicDeadLetter topicDead() { return topicDead; }
 
         /** The W3C <code>traceparent</code> of the call that sent or published the message, if it was traced. */
-        public @Nullable String traceparent() { return traceparent; }
+        @JsonProperty public @Nullable String traceparent() { return traceparent; }
 
         /**
          * True if <code>preview</code> cut the value. <code>value_base64</code> then has its first bytes, which
          * may end within a character.
          */
-        public boolean truncated() { return truncated; }
+        @JsonProperty public boolean truncated() { return truncated; }
 
         /**
          * When the visibility timeout or delay ends, by the cluster's clock. Absent if the delivery ends only with
          * its session. A receiver should use <code>valid_for</code>, which does not depend on its own clock.
          */
-        public @Nullable Instant until() { return until; }
+        @JsonProperty public @Nullable Instant until() { return until; }
 
         /**
          * Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery
          * has none. A delivery with a session ends with the session or after <code>valid_for</code>, whichever is
          * first.
          */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         /** The stored value and its content type. */
-        public @Nullable Value value() { return value; }
+        @JsonProperty public @Nullable Value value() { return value; }
 
         /** The size of the whole value in bytes. Only present with <code>preview</code>. */
-        public @Nullable Long valueSize() { return valueSize; }
+        @JsonProperty public @Nullable Long valueSize() { return valueSize; }
 
         /**
          * Why the message has not been delivered. Only present when a waiting message is read. Known values:
@@ -7301,7 +7302,7 @@ public final class Model {
          * <code>rate</code>, <code>paused</code>, <code>delay</code>, <code>retry</code>, <code>release</code>,
          * <code>other</code>.
          */
-        public @Nullable String waitingFor() { return waitingFor; }
+        @JsonProperty public @Nullable String waitingFor() { return waitingFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deliveries", deliveries(), "id", id(), "sent", sent(), "dead", dead(),
@@ -7358,28 +7359,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<QueueMessage> items() { return items; }
+        @JsonProperty public List<QueueMessage> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -7422,28 +7423,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Queue> items() { return items; }
+        @JsonProperty public List<Queue> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -7490,31 +7491,31 @@ public final class Model {
         }
 
         /** The delivered messages. Empty if none were available. */
-        public List<QueueMessage> items() { return items; }
+        @JsonProperty public List<QueueMessage> items() { return items; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The results for the request's <code>acks</code>. */
-        public List<Settled> acks() { return acks; }
+        @JsonProperty public List<Settled> acks() { return acks; }
 
         /**
          * The generation that the items belong to. Only present for a barrier queue with
          * <code>delivery=broadcast</code>.
          */
-        public @Nullable Long generation() { return generation; }
+        @JsonProperty public @Nullable Long generation() { return generation; }
 
         /**
          * True if the generation has more items, which happens only on a server before 0.1.6. Read them from
          * <code>GET /v1/queues/{name}/messages?generation=N</code>.
          */
-        public boolean more() { return more; }
+        @JsonProperty public boolean more() { return more; }
 
         /** The session that the deliveries are attached to, if any. */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** Time until <code>session</code> expires unless it is renewed. Absent if there is no session. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "acks", Trees.unlessEmpty(acks()),
@@ -7566,43 +7567,43 @@ public final class Model {
         }
 
         /** The message's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** True if the message had already been sent. <code>id</code> then refers to the original message. */
-        public boolean duplicate() { return duplicate; }
+        @JsonProperty public boolean duplicate() { return duplicate; }
 
         /** The generation that the item belongs to. Only present for a barrier queue. */
-        public @Nullable Long generation() { return generation; }
+        @JsonProperty public @Nullable Long generation() { return generation; }
 
         /**
          * The item's index in its generation, starting at 0. Only present with <code>wait</code>, once the
          * generation is released.
          */
-        public @Nullable Long ordinal() { return ordinal; }
+        @JsonProperty public @Nullable Long ordinal() { return ordinal; }
 
         /**
          * The receipt with which the producer acknowledges the item. Only present with <code>wait</code> and
          * <code>delivery=self</code>.
          */
-        public @Nullable String receipt() { return receipt; }
+        @JsonProperty public @Nullable String receipt() { return receipt; }
 
         /**
          * The session that a barrier queue item is attached to, if any. The item is withdrawn if the session ends
          * before the release.
          */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /**
          * The number of items in the generation. Only present with <code>wait</code>, once the generation is
          * released.
          */
-        public @Nullable Long size() { return size; }
+        @JsonProperty public @Nullable Long size() { return size; }
 
         /** Time until <code>session</code> expires unless it is renewed. Absent if there is no session. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "revision", revision(), "duplicate", duplicate(),
@@ -7643,13 +7644,13 @@ public final class Model {
         }
 
         /** The message's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** True if the message had already been sent. <code>id</code> then refers to the original message. */
-        public boolean duplicate() { return duplicate; }
+        @JsonProperty public boolean duplicate() { return duplicate; }
 
         /** The generation that the item belongs to. Only present for a barrier queue. */
-        public @Nullable Long generation() { return generation; }
+        @JsonProperty public @Nullable Long generation() { return generation; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "duplicate", duplicate(), "generation", generation());
@@ -7685,10 +7686,10 @@ public final class Model {
         }
 
         /** One result per message, in request order. */
-        public List<QueueSentItem> items() { return items; }
+        @JsonProperty public List<QueueSentItem> items() { return items; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision());
@@ -7723,13 +7724,13 @@ public final class Model {
         }
 
         /** The ID that the request named. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /**
          * Why the message was not moved. Known values: <code>not_found</code>, <code>not_ready</code>,
          * <code>no_origin</code>, <code>other</code>.
          */
-        public String reason() { return reason; }
+        @JsonProperty public String reason() { return reason; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "reason", reason());
@@ -7766,13 +7767,13 @@ public final class Model {
         }
 
         /** The subscription's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The topic or pattern that it subscribes to. */
-        public String topic() { return topic; }
+        @JsonProperty public String topic() { return topic; }
 
         /** The pattern that a message's key must match, if any. */
-        public @Nullable String filter() { return filter; }
+        @JsonProperty public @Nullable String filter() { return filter; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("name", name(), "topic", topic(), "filter", filter());
@@ -7807,10 +7808,10 @@ public final class Model {
         }
 
         /** The first 100 subscriptions whose topic the caller may read. */
-        public List<QueueSource> items() { return items; }
+        @JsonProperty public List<QueueSource> items() { return items; }
 
         /** The number of all subscriptions that forward into the queue. */
-        public long total() { return total; }
+        @JsonProperty public long total() { return total; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "total", total());
@@ -7855,22 +7856,22 @@ public final class Model {
         }
 
         /** The number of messages acknowledged. */
-        public long acked() { return acked; }
+        @JsonProperty public long acked() { return acked; }
 
         /** The number of messages moved to the dead-letter queue. */
-        public long dead() { return dead; }
+        @JsonProperty public long dead() { return dead; }
 
         /**
          * The number of failed deliveries: nacks, visibility timeouts and expired sessions. A message can fail
          * many times.
          */
-        public long failed() { return failed; }
+        @JsonProperty public long failed() { return failed; }
 
         /** The number of messages added, including redriven messages and arriving dead letters, but not duplicates. */
-        public long sent() { return sent; }
+        @JsonProperty public long sent() { return sent; }
 
         /** When counting began. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("acked", acked(), "dead", dead(), "failed", failed(), "sent", sent(),
@@ -7913,19 +7914,19 @@ public final class Model {
         }
 
         /** The number of tokens in a full bucket. */
-        public long burst() { return burst; }
+        @JsonProperty public long burst() { return burst; }
 
         /** When the bucket is full again, unless more tokens are taken. */
-        public Instant fullAt() { return fullAt; }
+        @JsonProperty public Instant fullAt() { return fullAt; }
 
         /** The rate limit's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The rate of the last allowed take, such as <code>100/1m</code>. */
-        public String rate() { return rate; }
+        @JsonProperty public String rate() { return rate; }
 
         /** The number of tokens that can be taken now. */
-        public long remaining() { return remaining; }
+        @JsonProperty public long remaining() { return remaining; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("burst", burst(), "full_at", fullAt(), "name", name(), "rate", rate(),
@@ -7968,28 +7969,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<RateLimit> items() { return items; }
+        @JsonProperty public List<RateLimit> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -8030,19 +8031,19 @@ public final class Model {
         }
 
         /** Whether the caller got the tokens and may proceed now. If not, nothing was taken. */
-        public boolean allowed() { return allowed; }
+        @JsonProperty public boolean allowed() { return allowed; }
 
         /** The number of tokens that were left after the take. */
-        public long remaining() { return remaining; }
+        @JsonProperty public long remaining() { return remaining; }
 
         /**
          * The time until the same take would be allowed, if nobody else takes tokens. It is <code>0s</code> if
          * <code>allowed</code> is true.
          */
-        public Duration retryAfter() { return retryAfter; }
+        @JsonProperty public Duration retryAfter() { return retryAfter; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("allowed", allowed(), "remaining", remaining(), "retry_after", retryAfter(),
@@ -8080,7 +8081,7 @@ public final class Model {
         }
 
         /** The receipts of the deliveries. */
-        public List<String> receipts() { return receipts; }
+        @JsonProperty public List<String> receipts() { return receipts; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("receipts", receipts());
@@ -8120,13 +8121,13 @@ public final class Model {
         }
 
         /** The locks in the cycle that the caller may read. */
-        public List<String> locks() { return locks; }
+        @JsonProperty public List<String> locks() { return locks; }
 
         /** Full sentences that describe the cycle. */
-        public String message() { return message; }
+        @JsonProperty public String message() { return message; }
 
         /** When the request was last rejected. */
-        public Instant time() { return time; }
+        @JsonProperty public Instant time() { return time; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("locks", locks(), "message", message(), "time", time());
@@ -8164,13 +8165,13 @@ public final class Model {
         }
 
         /** The sessions that were granted the lock as a result. */
-        public List<String> releasedTo() { return releasedTo; }
+        @JsonProperty public List<String> releasedTo() { return releasedTo; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The number of releases still needed. Only present if the lock remains held. */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("released_to", releasedTo(), "revision", revision(), "count", count());
@@ -8206,10 +8207,10 @@ public final class Model {
         }
 
         /** One result per instance. */
-        public List<CombinedResult> instances() { return instances; }
+        @JsonProperty public List<CombinedResult> instances() { return instances; }
 
         /** One result per session. */
-        public List<CombinedResult> sessions() { return sessions; }
+        @JsonProperty public List<CombinedResult> sessions() { return sessions; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("instances", instances(), "sessions", sessions());
@@ -8244,10 +8245,10 @@ public final class Model {
         }
 
         /** The fencing token of the hold. */
-        public long token() { return token; }
+        @JsonProperty public long token() { return token; }
 
         /** Time until the session expires unless it is renewed, counted from when the request was sent. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("token", token(), "valid_for", validFor());
@@ -8282,10 +8283,10 @@ public final class Model {
         }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The new leader's session, or null if there is no leader. */
-        public @Nullable String leader() { return leader; }
+        @JsonProperty public @Nullable String leader() { return leader; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "leader", leader());
@@ -8322,16 +8323,16 @@ public final class Model {
         }
 
         /** The number of roles deleted. */
-        public long deleted() { return deleted; }
+        @JsonProperty public long deleted() { return deleted; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The principals that had the role, such as <code>token:ci</code>. They remain valid, without the role's
          * rules and limits.
          */
-        public List<String> removedFrom() { return removedFrom; }
+        @JsonProperty public List<String> removedFrom() { return removedFrom; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deleted", deleted(), "revision", revision(),
@@ -8377,19 +8378,19 @@ public final class Model {
         }
 
         /** Maximum bytes stored under the names that this role may write. Each role's usage is counted separately. */
-        public @Nullable Long bytes() { return bytes; }
+        @JsonProperty public @Nullable Long bytes() { return bytes; }
 
         /** Maximum requests per second, per node. */
-        public @Nullable Long rate() { return rate; }
+        @JsonProperty public @Nullable Long rate() { return rate; }
 
         /** Maximum open sessions. */
-        public @Nullable Long sessions() { return sessions; }
+        @JsonProperty public @Nullable Long sessions() { return sessions; }
 
         /** Maximum open streams, per node. */
-        public @Nullable Long streams() { return streams; }
+        @JsonProperty public @Nullable Long streams() { return streams; }
 
         /** Maximum concurrently waiting requests, per node. */
-        public @Nullable Long waits() { return waits; }
+        @JsonProperty public @Nullable Long waits() { return waits; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("bytes", bytes(), "rate", rate(), "sessions", sessions(), "streams", streams(),
@@ -8430,16 +8431,16 @@ public final class Model {
         }
 
         /** The number of keys that were deleted because they did not exist then, or their deadline has passed. */
-        public long deleted() { return deleted; }
+        @JsonProperty public long deleted() { return deleted; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The number of keys that differ, but were left alone because they are or were attached to a session. */
-        public long skipped() { return skipped; }
+        @JsonProperty public long skipped() { return skipped; }
 
         /** The number of keys that got their old value back. */
-        public long written() { return written; }
+        @JsonProperty public long written() { return written; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deleted", deleted(), "revision", revision(), "skipped", skipped(),
@@ -8486,25 +8487,25 @@ public final class Model {
         }
 
         /** The effective configuration, including defaults. */
-        public ScheduleConfig config() { return config; }
+        @JsonProperty public ScheduleConfig config() { return config; }
 
         /** The schedule's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The next five due times, without jitter. Empty while the schedule is paused, and after its last time. */
-        public List<Instant> next() { return next; }
+        @JsonProperty public List<Instant> next() { return next; }
 
         /** Whether the schedule is paused. */
-        public boolean paused() { return paused; }
+        @JsonProperty public boolean paused() { return paused; }
 
         /** The last ten runs, newest first. */
-        public List<ScheduleRun> runs() { return runs; }
+        @JsonProperty public List<ScheduleRun> runs() { return runs; }
 
         /** The counts since the schedule was created. */
-        public ScheduleTotals totals() { return totals; }
+        @JsonProperty public ScheduleTotals totals() { return totals; }
 
         /** Why the first of <code>next</code> could not fire, such as a full queue. The schedule keeps trying. */
-        public @Nullable String blocked() { return blocked; }
+        @JsonProperty public @Nullable String blocked() { return blocked; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("config", config(), "name", name(), "next", next(), "paused", paused(),
@@ -8570,76 +8571,76 @@ public final class Model {
         }
 
         /** A single time. */
-        public @Nullable Instant at() { return at; }
+        @JsonProperty public @Nullable Instant at() { return at; }
 
         /**
          * Which of the times that could not fire within <code>grace</code> still fire. The default is
          * <code>last</code>. Known values: <code>last</code>, <code>all</code>, <code>none</code>.
          */
-        public @Nullable String catchUp() { return catchUp; }
+        @JsonProperty public @Nullable String catchUp() { return catchUp; }
 
         /** The most times that <code>catch_up=all</code> fires: 1 to 100, default 10. */
-        public @Nullable Long catchUpLimit() { return catchUpLimit; }
+        @JsonProperty public @Nullable Long catchUpLimit() { return catchUpLimit; }
 
         /**
          * A cron expression with five fields, or with six that start with the second, or a name such as
          * <code>&#64;daily</code>.
          */
-        public @Nullable String cron() { return cron; }
+        @JsonProperty public @Nullable String cron() { return cron; }
 
         /** An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix epoch. */
-        public @Nullable Duration every() { return every; }
+        @JsonProperty public @Nullable Duration every() { return every; }
 
         /**
          * How late a time can be and still fire regardless of <code>catch_up</code>: 1 second to 24 hours, default
          * 1 minute.
          */
-        public @Nullable Duration grace() { return grace; }
+        @JsonProperty public @Nullable Duration grace() { return grace; }
 
         /**
          * Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two
          * runs, default 0.
          */
-        public @Nullable Duration jitter() { return jitter; }
+        @JsonProperty public @Nullable Duration jitter() { return jitter; }
 
         /**
          * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
          * queue's <code>max_deliveries</code>.
          */
-        public @Nullable Long maxAttempts() { return maxAttempts; }
+        @JsonProperty public @Nullable Long maxAttempts() { return maxAttempts; }
 
         /** The message to send, of at most 64 KiB. It is empty by default. */
-        public @Nullable ScheduleMessage message() { return message; }
+        @JsonProperty public @Nullable ScheduleMessage message() { return message; }
 
         /**
          * What happens while the previous run is still active. The default is <code>skip</code>. A topic supports
          * only <code>allow</code>. Known values: <code>skip</code>, <code>queue</code>, <code>allow</code>.
          */
-        public @Nullable String onOverlap() { return onOverlap; }
+        @JsonProperty public @Nullable String onOverlap() { return onOverlap; }
 
         /** The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue. */
-        public @Nullable Long priority() { return priority; }
+        @JsonProperty public @Nullable Long priority() { return priority; }
 
         /**
          * The queue that gets the messages. Without <code>queue</code> and <code>topic</code>, it is the
          * schedule's name followed by <code>.runs</code>.
          */
-        public @Nullable String queue() { return queue; }
+        @JsonProperty public @Nullable String queue() { return queue; }
 
         /**
          * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It
          * needs a queue. By default, a run waits for as long as the queue retains it.
          */
-        public @Nullable Duration startingDeadline() { return startingDeadline; }
+        @JsonProperty public @Nullable Duration startingDeadline() { return startingDeadline; }
 
         /** The topic that gets the messages, instead of a queue. */
-        public @Nullable String topic() { return topic; }
+        @JsonProperty public @Nullable String topic() { return topic; }
 
         /**
          * The IANA time zone of <code>cron</code>, such as <code>Europe/Berlin</code>. The default is
          * <code>UTC</code>.
          */
-        public @Nullable String zone() { return zone; }
+        @JsonProperty public @Nullable String zone() { return zone; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("at", at(), "catch_up", catchUp(), "catch_up_limit", catchUpLimit(),
@@ -8680,7 +8681,7 @@ public final class Model {
         }
 
         /** The stored value and its content type. */
-        public @Nullable Value value() { return value; }
+        @JsonProperty public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("value", value());
@@ -8721,28 +8722,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Schedule> items() { return items; }
+        @JsonProperty public List<Schedule> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -8795,47 +8796,47 @@ public final class Model {
         }
 
         /** The number of times that were skipped or missed. Otherwise 1. */
-        public long count() { return count; }
+        @JsonProperty public long count() { return count; }
 
         /**
          * The run's stable ID, such as <code>nightly&#64;2026-11-22T02:12:00Z</code>. Its message has it as the
          * header <code>schedule-run</code>.
          */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /**
          * What became of the run. Known values: <code>active</code>, <code>succeeded</code>, <code>failed</code>,
          * <code>cancelled</code>, <code>published</code>, <code>skipped</code>, <code>missed</code>,
          * <code>other</code>.
          */
-        public String state() { return state; }
+        @JsonProperty public String state() { return state; }
 
         /** The due time, or the time of the trigger. Of several times, the last. */
-        public Instant time() { return time; }
+        @JsonProperty public Instant time() { return time; }
 
         /** The number of attempts that count towards <code>max_attempts</code>, including a running one. */
-        public @Nullable Long attempts() { return attempts; }
+        @JsonProperty public @Nullable Long attempts() { return attempts; }
 
         /** When the message left the queue. */
-        public @Nullable Instant ended() { return ended; }
+        @JsonProperty public @Nullable Instant ended() { return ended; }
 
         /** The ID of the message in the queue. */
-        public @Nullable String messageId() { return messageId; }
+        @JsonProperty public @Nullable String messageId() { return messageId; }
 
         /**
          * Why the run or its latest failed attempt did not succeed, such as <code>exit code 1</code>. At most 200
          * bytes are kept.
          */
-        public @Nullable String reason() { return reason; }
+        @JsonProperty public @Nullable String reason() { return reason; }
 
         /** When the latest attempt started. */
-        public @Nullable Instant started() { return started; }
+        @JsonProperty public @Nullable Instant started() { return started; }
 
         /**
          * The <code>owner</code> of the latest attempt's receive, or else the name of its session. At most 200
          * bytes are kept.
          */
-        public @Nullable String worker() { return worker; }
+        @JsonProperty public @Nullable String worker() { return worker; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "id", id(), "state", state(), "time", time(),
@@ -8882,25 +8883,25 @@ public final class Model {
         }
 
         /** The number of messages that were deleted. */
-        public long cancelled() { return cancelled; }
+        @JsonProperty public long cancelled() { return cancelled; }
 
         /** The number of messages that became dead letters or expired. */
-        public long failed() { return failed; }
+        @JsonProperty public long failed() { return failed; }
 
         /** The number of messages that were sent or published, including triggered ones. */
-        public long fired() { return fired; }
+        @JsonProperty public long fired() { return fired; }
 
         /**
          * The number of times that could not fire within <code>grace</code> and were not caught up, or did not
          * start within <code>starting_deadline</code>.
          */
-        public long missed() { return missed; }
+        @JsonProperty public long missed() { return missed; }
 
         /** The number of times at which the previous run was still active. */
-        public long skipped() { return skipped; }
+        @JsonProperty public long skipped() { return skipped; }
 
         /** The number of messages that were acknowledged. */
-        public long succeeded() { return succeeded; }
+        @JsonProperty public long succeeded() { return succeeded; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("cancelled", cancelled(), "failed", failed(), "fired", fired(),
@@ -8937,10 +8938,10 @@ public final class Model {
         }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The new run. */
-        public ScheduleRun run() { return run; }
+        @JsonProperty public ScheduleRun run() { return run; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "run", run());
@@ -8985,25 +8986,25 @@ public final class Model {
         }
 
         /** The number of available permits. It is 0 if the limit was lowered below the number held. */
-        public long free() { return free; }
+        @JsonProperty public long free() { return free; }
 
         /** The current holders, at most 1000. */
-        public List<PermitHolder> holders() { return holders; }
+        @JsonProperty public List<PermitHolder> holders() { return holders; }
 
         /** The total number of permits. */
-        public long limit() { return limit; }
+        @JsonProperty public long limit() { return limit; }
 
         /** The semaphore's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The waiters, in the order in which they will be granted permits. */
-        public List<PermitWaiter> waiters() { return waiters; }
+        @JsonProperty public List<PermitWaiter> waiters() { return waiters; }
 
         /** True if <code>holders</code> is truncated. */
-        public boolean moreHolders() { return moreHolders; }
+        @JsonProperty public boolean moreHolders() { return moreHolders; }
 
         /** The total number of waiters. Only present if <code>waiters</code> is truncated. */
-        public @Nullable Long waiting() { return waiting; }
+        @JsonProperty public @Nullable Long waiting() { return waiting; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("free", free(), "holders", holders(), "limit", limit(), "name", name(),
@@ -9047,28 +9048,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Semaphore> items() { return items; }
+        @JsonProperty public List<Semaphore> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -9109,16 +9110,16 @@ public final class Model {
         }
 
         /** The API version: <code>v1</code>. */
-        public String api() { return api; }
+        @JsonProperty public String api() { return api; }
 
         /** The software version, such as <code>0.1.0</code>. */
-        public String version() { return version; }
+        @JsonProperty public String version() { return version; }
 
         /** The same version, in the field from which etcd clients read the cluster version. */
-        public @Nullable String etcdcluster() { return etcdcluster; }
+        @JsonProperty public @Nullable String etcdcluster() { return etcdcluster; }
 
         /** The etcd version whose protocols the node implements. */
-        public @Nullable String etcdserver() { return etcdserver; }
+        @JsonProperty public @Nullable String etcdserver() { return etcdserver; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("api", api(), "version", version(), "etcdcluster", etcdcluster(),
@@ -9165,28 +9166,28 @@ public final class Model {
         }
 
         /** The number of ejected instances. */
-        public long ejected() { return ejected; }
+        @JsonProperty public long ejected() { return ejected; }
 
         /** The number of instances that are passing or warning, and not ejected. */
-        public long healthy() { return healthy; }
+        @JsonProperty public long healthy() { return healthy; }
 
         /** The number of registered instances. */
-        public long instances() { return instances; }
+        @JsonProperty public long instances() { return instances; }
 
         /** The service's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The service's configuration, if one was set. */
-        public @Nullable ServiceConfig config() { return config; }
+        @JsonProperty public @Nullable ServiceConfig config() { return config; }
 
         /** The number of permanent instances, which keep their status even if their process has died. Absent if 0. */
-        public @Nullable Long permanent() { return permanent; }
+        @JsonProperty public @Nullable Long permanent() { return permanent; }
 
         /**
          * The strategy of picks that name none, if one was set. Known values: <code>round_robin</code>,
          * <code>random</code>, <code>weighted</code>.
          */
-        public @Nullable String strategy() { return strategy; }
+        @JsonProperty public @Nullable String strategy() { return strategy; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("ejected", ejected(), "healthy", healthy(), "instances", instances(),
@@ -9238,31 +9239,31 @@ public final class Model {
          * How long an instance whose session or TTL expired is listed as critical before it is removed. The
          * default is 60 seconds.
          */
-        public @Nullable Duration deregisterAfter() { return deregisterAfter; }
+        @JsonProperty public @Nullable Duration deregisterAfter() { return deregisterAfter; }
 
         /**
          * The number of consecutive reported errors that eject an instance. The default is 2, and 0 disables
          * ejection.
          */
-        public @Nullable Long ejectErrors() { return ejectErrors; }
+        @JsonProperty public @Nullable Long ejectErrors() { return ejectErrors; }
 
         /** How long an ejection lasts. The default is 30 seconds. */
-        public @Nullable Duration ejectFor() { return ejectFor; }
+        @JsonProperty public @Nullable Duration ejectFor() { return ejectFor; }
 
         /**
          * If the healthy fraction of the instances is below this threshold, all instances are returned. The
          * default of 0 disables this.
          */
-        public @Nullable Double protect() { return protect; }
+        @JsonProperty public @Nullable Double protect() { return protect; }
 
         /** The time until a new instance gets its full share of traffic. The default is 0 (immediately). */
-        public @Nullable Duration slowStart() { return slowStart; }
+        @JsonProperty public @Nullable Duration slowStart() { return slowStart; }
 
         /**
          * The strategy of picks that name none. Known values: <code>round_robin</code>, <code>random</code>,
          * <code>weighted</code>.
          */
-        public @Nullable String strategy() { return strategy; }
+        @JsonProperty public @Nullable String strategy() { return strategy; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deregister_after", deregisterAfter(), "eject_errors", ejectErrors(),
@@ -9320,43 +9321,43 @@ public final class Model {
          * True if so few instances are healthy (none, or see <code>protect</code>) that others are returned too,
          * even if only healthy ones were requested.
          */
-        public boolean degraded() { return degraded; }
+        @JsonProperty public boolean degraded() { return degraded; }
 
         /** The number of healthy instances among those that match the other filters. */
-        public long healthy() { return healthy; }
+        @JsonProperty public long healthy() { return healthy; }
 
         /** The instances that match the filters. */
-        public List<Instance> items() { return items; }
+        @JsonProperty public List<Instance> items() { return items; }
 
         /** The service's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The service's configuration, if one was set. */
-        public @Nullable ServiceConfig config() { return config; }
+        @JsonProperty public @Nullable ServiceConfig config() { return config; }
 
         /**
          * The service's name in DNS, such as <code>web.service.coracle</code>. Absent if the responding node does
          * not serve DNS, or if DNS cannot serve the name.
          */
-        public @Nullable String dnsName() { return dnsName; }
+        @JsonProperty public @Nullable String dnsName() { return dnsName; }
 
         /**
          * The removed instances whose maintenance or weight applies again when their IDs register. Absent if there
          * are none, or if the request has a filter.
          */
-        public List<Instance> keptOverrides() { return keptOverrides; }
+        @JsonProperty public List<Instance> keptOverrides() { return keptOverrides; }
 
         /**
          * The strategy of picks that name none, if one was set. Known values: <code>round_robin</code>,
          * <code>random</code>, <code>weighted</code>.
          */
-        public @Nullable String strategy() { return strategy; }
+        @JsonProperty public @Nullable String strategy() { return strategy; }
 
         /** A human-readable warning, present if some instances are permanent, or if the filters match none. */
-        public @Nullable String warning() { return warning; }
+        @JsonProperty public @Nullable String warning() { return warning; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("degraded", degraded(), "healthy", healthy(), "items", items(), "name", name(),
@@ -9403,28 +9404,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Service> items() { return items; }
+        @JsonProperty public List<Service> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -9493,70 +9494,70 @@ public final class Model {
         }
 
         /** The revision at which the session was created. */
-        public long createRevision() { return createRevision; }
+        @JsonProperty public long createRevision() { return createRevision; }
 
         /** The claims that the session holds. */
-        public List<SessionHold> holds() { return holds; }
+        @JsonProperty public List<SessionHold> holds() { return holds; }
 
         /** The session's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** The keys attached to the session. Keys that are not valid UTF-8 are percent-encoded. */
-        public List<String> keys() { return keys; }
+        @JsonProperty public List<String> keys() { return keys; }
 
         /**
          * What happens to the session's keys when it ends. The default is <code>delete</code>. Known values:
          * <code>release</code>, <code>delete</code>.
          */
-        public String onExpire() { return onExpire; }
+        @JsonProperty public String onExpire() { return onExpire; }
 
         /**
          * The session's liveness state. Known values: <code>active</code>, <code>expired</code>,
          * <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
          */
-        public String state() { return state; }
+        @JsonProperty public String state() { return state; }
 
         /** The session's time to live. */
-        public Duration ttl() { return ttl; }
+        @JsonProperty public Duration ttl() { return ttl; }
 
         /** The claims with which the session is waiting. */
-        public List<SessionWait> waits() { return waits; }
+        @JsonProperty public List<SessionWait> waits() { return waits; }
 
         /** When the session was created. */
-        public @Nullable Instant created() { return created; }
+        @JsonProperty public @Nullable Instant created() { return created; }
 
         /** Service instances, group memberships and other items attached to the session. */
-        public List<Attached> items() { return items; }
+        @JsonProperty public List<Attached> items() { return items; }
 
         /** How long a lock is unavailable after this session expires while holding it: 0 to 60 seconds. */
-        public @Nullable Duration lockDelay() { return lockDelay; }
+        @JsonProperty public @Nullable Duration lockDelay() { return lockDelay; }
 
         /** Application-defined metadata. */
-        public Map<String, String> meta() { return meta; }
+        @JsonProperty public Map<String, String> meta() { return meta; }
 
         /** A descriptive name for the session. */
-        public @Nullable String name() { return name; }
+        @JsonProperty public @Nullable String name() { return name; }
 
         /**
          * The principal that opened the session, such as the name in a client certificate, or
          * <code>anonymous</code>.
          */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         /** The progress that the session last reported, if any. */
-        public @Nullable Progress progress() { return progress; }
+        @JsonProperty public @Nullable Progress progress() { return progress; }
 
         /**
          * The session is stalled if its progress does not change for this long: 1 second to 24 hours. If absent,
          * it never stalls.
          */
-        public @Nullable Duration stallAfter() { return stallAfter; }
+        @JsonProperty public @Nullable Duration stallAfter() { return stallAfter; }
 
         /** Since when the progress has not changed. Only present for a stalled session. */
-        public @Nullable Instant stalledSince() { return stalledSince; }
+        @JsonProperty public @Nullable Instant stalledSince() { return stalledSince; }
 
         /** Time until the session expires, according to the Raft leader. Absent if unknown. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("create_revision", createRevision(), "holds", holds(), "id", id(),
@@ -9628,61 +9629,61 @@ public final class Model {
         }
 
         /** How much is attached to the session. */
-        public SessionCounts counts() { return counts; }
+        @JsonProperty public SessionCounts counts() { return counts; }
 
         /** The revision at which the session was created. */
-        public long createRevision() { return createRevision; }
+        @JsonProperty public long createRevision() { return createRevision; }
 
         /** The session's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /**
          * What happens to the session's keys when it ends. The default is <code>delete</code>. Known values:
          * <code>release</code>, <code>delete</code>.
          */
-        public String onExpire() { return onExpire; }
+        @JsonProperty public String onExpire() { return onExpire; }
 
         /**
          * The session's liveness state. Known values: <code>active</code>, <code>expired</code>,
          * <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
          */
-        public String state() { return state; }
+        @JsonProperty public String state() { return state; }
 
         /** The session's time to live. */
-        public Duration ttl() { return ttl; }
+        @JsonProperty public Duration ttl() { return ttl; }
 
         /** When the session was created. */
-        public @Nullable Instant created() { return created; }
+        @JsonProperty public @Nullable Instant created() { return created; }
 
         /** How long a lock is unavailable after this session expires while holding it: 0 to 60 seconds. */
-        public @Nullable Duration lockDelay() { return lockDelay; }
+        @JsonProperty public @Nullable Duration lockDelay() { return lockDelay; }
 
         /** Application-defined metadata. */
-        public Map<String, String> meta() { return meta; }
+        @JsonProperty public Map<String, String> meta() { return meta; }
 
         /** A descriptive name for the session. */
-        public @Nullable String name() { return name; }
+        @JsonProperty public @Nullable String name() { return name; }
 
         /**
          * The principal that opened the session, such as the name in a client certificate, or
          * <code>anonymous</code>.
          */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         /** The progress that the session last reported, if any. */
-        public @Nullable Progress progress() { return progress; }
+        @JsonProperty public @Nullable Progress progress() { return progress; }
 
         /**
          * The session is stalled if its progress does not change for this long: 1 second to 24 hours. If absent,
          * it never stalls.
          */
-        public @Nullable Duration stallAfter() { return stallAfter; }
+        @JsonProperty public @Nullable Duration stallAfter() { return stallAfter; }
 
         /** Since when the progress has not changed. Only present for a stalled session. */
-        public @Nullable Instant stalledSince() { return stalledSince; }
+        @JsonProperty public @Nullable Instant stalledSince() { return stalledSince; }
 
         /** Time until the session expires, according to the Raft leader. Absent if unknown. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("counts", counts(), "create_revision", createRevision(), "id", id(),
@@ -9731,28 +9732,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<SessionBrief> items() { return items; }
+        @JsonProperty public List<SessionBrief> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -9793,16 +9794,16 @@ public final class Model {
         }
 
         /** The resource type, such as <code>locks</code> or <code>kv</code>. */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /** The object's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The part of the object, if any: the ID of a service instance, group member or message. */
-        public @Nullable String item() { return item; }
+        @JsonProperty public @Nullable String item() { return item; }
 
         /** The fencing token of the grant, if there was one. */
-        public @Nullable Long token() { return token; }
+        @JsonProperty public @Nullable Long token() { return token; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "item", item(), "token", token());
@@ -9838,10 +9839,10 @@ public final class Model {
         }
 
         /** What was released by closing the session. */
-        public List<SessionClaim> released() { return released; }
+        @JsonProperty public List<SessionClaim> released() { return released; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("released", released(), "revision", revision());
@@ -9880,16 +9881,16 @@ public final class Model {
         }
 
         /** The number of claims that the session holds. */
-        public long holds() { return holds; }
+        @JsonProperty public long holds() { return holds; }
 
         /** The number of service instances, group memberships and other items. */
-        public long items() { return items; }
+        @JsonProperty public long items() { return items; }
 
         /** The number of keys. */
-        public long keys() { return keys; }
+        @JsonProperty public long keys() { return keys; }
 
         /** The number of claims with which the session is waiting. */
-        public long waits() { return waits; }
+        @JsonProperty public long waits() { return waits; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("holds", holds(), "items", items(), "keys", keys(), "waits", waits());
@@ -9929,16 +9930,16 @@ public final class Model {
         }
 
         /** The session's ID. */
-        public String id() { return id; }
+        @JsonProperty public String id() { return id; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The session's time to live. */
-        public Duration ttl() { return ttl; }
+        @JsonProperty public Duration ttl() { return ttl; }
 
         /** Time until the session expires unless it is renewed, counted from when the request was sent. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("id", id(), "revision", revision(), "ttl", ttl(), "valid_for", validFor());
@@ -9978,19 +9979,19 @@ public final class Model {
         }
 
         /** The resource type, such as <code>locks</code> or <code>kv</code>. */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /** The object's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The fencing token. It is greater than those of all earlier grants. */
-        public long token() { return token; }
+        @JsonProperty public long token() { return token; }
 
         /**
          * The lock mode. Absent for resource types that have none. Known values: <code>exclusive</code>,
          * <code>shared</code>.
          */
-        public @Nullable String mode() { return mode; }
+        @JsonProperty public @Nullable String mode() { return mode; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "token", token(), "mode", mode());
@@ -10032,28 +10033,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Session> items() { return items; }
+        @JsonProperty public List<Session> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -10098,22 +10099,22 @@ public final class Model {
         }
 
         /** The claims that the session holds. */
-        public List<SessionHold> holds() { return holds; }
+        @JsonProperty public List<SessionHold> holds() { return holds; }
 
         /** What the session has lost since the revision <code>lost_after</code>, oldest first. */
-        public List<Lost> lost() { return lost; }
+        @JsonProperty public List<Lost> lost() { return lost; }
 
         /** The request's <code>after</code> or the oldest revision still in history, whichever is later. */
-        public long lostAfter() { return lostAfter; }
+        @JsonProperty public long lostAfter() { return lostAfter; }
 
         /** <code>lost</code> is complete up to this revision. Pass it as <code>after</code> in the next renewal. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** Time until the session expires unless it is renewed, counted from when the request was sent. */
-        public Duration validFor() { return validFor; }
+        @JsonProperty public Duration validFor() { return validFor; }
 
         /** True if the session's progress has not changed for its <code>stall_after</code>. */
-        public boolean stalled() { return stalled; }
+        @JsonProperty public boolean stalled() { return stalled; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("holds", holds(), "lost", lost(), "lost_after", lostAfter(),
@@ -10153,13 +10154,13 @@ public final class Model {
         }
 
         /** The resource type, such as <code>locks</code> or <code>kv</code>. */
-        public String family() { return family; }
+        @JsonProperty public String family() { return family; }
 
         /** The object's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The position in the wait queue. Position 1 is next. */
-        public long position() { return position; }
+        @JsonProperty public long position() { return position; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "name", name(), "position", position());
@@ -10200,17 +10201,17 @@ public final class Model {
          * False if nothing was done because the receipt is stale: the delivery was already acknowledged or
          * rejected, or the message was redelivered.
          */
-        public boolean ok() { return ok; }
+        @JsonProperty public boolean ok() { return ok; }
 
         /** The receipt from the request. */
-        public String receipt() { return receipt; }
+        @JsonProperty public String receipt() { return receipt; }
 
         /**
          * Only for <code>renew</code>: time until the visibility timeout ends, counted from when the response was
          * built. Absent if the delivery has none. A delivery with a session ends with the session or after
          * <code>valid_for</code>, whichever is first.
          */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("ok", ok(), "receipt", receipt(), "valid_for", validFor());
@@ -10247,16 +10248,16 @@ public final class Model {
         }
 
         /** One result per receipt, in request order. */
-        public List<Settled> items() { return items; }
+        @JsonProperty public List<Settled> items() { return items; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * Only for <code>renew</code>: the requested or default visibility timeout. It does not apply to an item
          * without <code>valid_for</code>, which ends only with its session.
          */
-        public @Nullable Duration visibility() { return visibility; }
+        @JsonProperty public @Nullable Duration visibility() { return visibility; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "visibility", visibility());
@@ -10296,16 +10297,16 @@ public final class Model {
         }
 
         /** Whether another replica has a different hash at the same revision. */
-        public boolean diverged() { return diverged; }
+        @JsonProperty public boolean diverged() { return diverged; }
 
         /** The hash, in hex. */
-        public String hash() { return hash; }
+        @JsonProperty public String hash() { return hash; }
 
         /** The member ID of the responding node. */
-        public String memberId() { return memberId; }
+        @JsonProperty public String memberId() { return memberId; }
 
         /** The revision at which the hash was computed. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("diverged", diverged(), "hash", hash(), "member_id", memberId(),
@@ -10342,10 +10343,10 @@ public final class Model {
         }
 
         /** The quota. Above it, writes that add data are rejected. */
-        public long quotaBytes() { return quotaBytes; }
+        @JsonProperty public long quotaBytes() { return quotaBytes; }
 
         /** The bytes of live data. */
-        public long usedBytes() { return usedBytes; }
+        @JsonProperty public long usedBytes() { return usedBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("quota_bytes", quotaBytes(), "used_bytes", usedBytes());
@@ -10424,92 +10425,92 @@ public final class Model {
         }
 
         /** The total number of acknowledged deliveries. */
-        public long acked() { return acked; }
+        @JsonProperty public long acked() { return acked; }
 
         /**
          * All messages up to this sequence number (for a pattern, this revision) have been delivered once or
          * skipped.
          */
-        public long after() { return after; }
+        @JsonProperty public long after() { return after; }
 
         /** When the subscription was created. */
-        public Instant created() { return created; }
+        @JsonProperty public Instant created() { return created; }
 
         /** The total number of messages that became dead letters. */
-        public long dead() { return dead; }
+        @JsonProperty public long dead() { return dead; }
 
         /** The name of the dead-letter topic. */
-        public String deadLetter() { return deadLetter; }
+        @JsonProperty public String deadLetter() { return deadLetter; }
 
         /** The total number of deliveries so far. */
-        public long delivered() { return delivered; }
+        @JsonProperty public long delivered() { return delivered; }
 
         /** How many times a gap was reported because retention removed undelivered or unacknowledged messages. */
-        public long gaps() { return gaps; }
+        @JsonProperty public long gaps() { return gaps; }
 
         /** The number of unacknowledged messages that are delivered or delayed. */
-        public long inFlight() { return inFlight; }
+        @JsonProperty public long inFlight() { return inFlight; }
 
         /** The number of messages not yet delivered, or a lower bound of it. */
-        public long lag() { return lag; }
+        @JsonProperty public long lag() { return lag; }
 
         /** The number of deliveries after which a message becomes a dead letter, or 0 for never. */
-        public long maxDeliveries() { return maxDeliveries; }
+        @JsonProperty public long maxDeliveries() { return maxDeliveries; }
 
         /**
          * How messages are distributed among receivers. The default is <code>shared</code>. Known values:
          * <code>shared</code>, <code>exclusive</code>.
          */
-        public String mode() { return mode; }
+        @JsonProperty public String mode() { return mode; }
 
         /** The subscription's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The number of messages waiting to be redelivered. */
-        public long returned() { return returned; }
+        @JsonProperty public long returned() { return returned; }
 
         /** The topic or pattern that it subscribes to. */
-        public String topic() { return topic; }
+        @JsonProperty public String topic() { return topic; }
 
         /** How long a delivery may stay unacknowledged before it is redelivered. */
-        public Duration visibility() { return visibility; }
+        @JsonProperty public Duration visibility() { return visibility; }
 
         /** The session names of the consumers that have the 50 oldest messages in flight, the oldest first. */
-        public List<String> busyConsumers() { return busyConsumers; }
+        @JsonProperty public List<String> busyConsumers() { return busyConsumers; }
 
         /** The session that currently receives from an exclusive subscription, if any. */
-        public @Nullable String consumer() { return consumer; }
+        @JsonProperty public @Nullable String consumer() { return consumer; }
 
         /**
          * If set, only messages whose key matches this pattern are delivered. The syntax is that of topic
          * patterns.
          */
-        public @Nullable String filter() { return filter; }
+        @JsonProperty public @Nullable String filter() { return filter; }
 
         /**
          * The queue into which the subscription forwards its messages, if any. They count as delivered and
          * acknowledged.
          */
-        public @Nullable String forwardTo() { return forwardTo; }
+        @JsonProperty public @Nullable String forwardTo() { return forwardTo; }
 
         /**
          * Why that queue does not take the next message. Absent while forwarding works. Known values:
          * <code>queue_full</code>, <code>queue_kind_mismatch</code>, <code>limit_reached</code>,
          * <code>quota_exceeded</code>, <code>permission_denied</code>.
          */
-        public @Nullable String heldBack() { return heldBack; }
+        @JsonProperty public @Nullable String heldBack() { return heldBack; }
 
         /** True if the actual lag may be greater than <code>lag</code>. */
-        public boolean lagIsMore() { return lagIsMore; }
+        @JsonProperty public boolean lagIsMore() { return lagIsMore; }
 
         /** When a client last received from the subscription, to the minute. Absent if none has. */
-        public @Nullable Instant lastRead() { return lastRead; }
+        @JsonProperty public @Nullable Instant lastRead() { return lastRead; }
 
         /** The number of messages that expired unconsumed since that problem was last dismissed. Absent if 0. */
-        public @Nullable Long lost() { return lost; }
+        @JsonProperty public @Nullable Long lost() { return lost; }
 
         /** When the oldest undelivered message was published. Absent if there is none. */
-        public @Nullable Instant oldest() { return oldest; }
+        @JsonProperty public @Nullable Instant oldest() { return oldest; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("acked", acked(), "after", after(), "created", created(), "dead", dead(),
@@ -10559,16 +10560,16 @@ public final class Model {
         }
 
         /** The items of this page. */
-        public List<Subscription> items() { return items; }
+        @JsonProperty public List<Subscription> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
@@ -10634,67 +10635,67 @@ public final class Model {
         }
 
         /** What needs attention, ranked by harm and then by age. Only objects that the caller may read are named. */
-        public List<AttentionItem> attention() { return attention; }
+        @JsonProperty public List<AttentionItem> attention() { return attention; }
 
         /** The cluster's ID. */
-        public String clusterId() { return clusterId; }
+        @JsonProperty public String clusterId() { return clusterId; }
 
         /**
          * The number of objects of each resource type. A resource type is missing until its first count has
          * finished.
          */
-        public List<FamilyCount> counts() { return counts; }
+        @JsonProperty public List<FamilyCount> counts() { return counts; }
 
         /** The last deadlocks that the responding node has rejected, the newest first. */
-        public List<RejectedDeadlock> deadlocks() { return deadlocks; }
+        @JsonProperty public List<RejectedDeadlock> deadlocks() { return deadlocks; }
 
         /** How many healthy voters may fail or be restarted right now without losing the quorum. */
-        public long faultTolerance() { return faultTolerance; }
+        @JsonProperty public long faultTolerance() { return faultTolerance; }
 
         /**
          * The number of voters that have no <code>problem</code>: they are up, caught up and connected, and have
          * disk space.
          */
-        public long healthyVoters() { return healthyVoters; }
+        @JsonProperty public long healthyVoters() { return healthyVoters; }
 
         /** All voters and learners. */
-        public List<MemberSummary> members() { return members; }
+        @JsonProperty public List<MemberSummary> members() { return members; }
 
         /** The name of the responding node. */
-        public String node() { return node; }
+        @JsonProperty public String node() { return node; }
 
         /** The revision that the responding node has applied. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The use of the storage quota. */
-        public StorageUsage storage() { return storage; }
+        @JsonProperty public StorageUsage storage() { return storage; }
 
         /** When the members were queried, by the clock of the responding node. */
-        public Instant time() { return time; }
+        @JsonProperty public Instant time() { return time; }
 
         /** The number of voters. */
-        public long voters() { return voters; }
+        @JsonProperty public long voters() { return voters; }
 
         /**
          * When the oldest of the counts was taken. Absent while a resource type is missing from
          * <code>counts</code>.
          */
-        public @Nullable Instant countedAt() { return countedAt; }
+        @JsonProperty public @Nullable Instant countedAt() { return countedAt; }
 
         /** The retained history on the responding node. */
-        public @Nullable HistoryStatus history() { return history; }
+        @JsonProperty public @Nullable HistoryStatus history() { return history; }
 
         /** The name of the Raft leader. If it is absent, there is none, and the figures may be out of date. */
-        public @Nullable String leader() { return leader; }
+        @JsonProperty public @Nullable String leader() { return leader; }
 
         /**
          * The responding node's last hour, the oldest first, with one sample every 10 seconds. A frame of a stream
          * omits them if they have not changed since the previous frame.
          */
-        public List<ActivitySample> samples() { return samples; }
+        @JsonProperty public List<ActivitySample> samples() { return samples; }
 
         /** The next access token to expire. Absent if there is none, or if the caller may not list tokens. */
-        public @Nullable TokenExpiry tokenExpiry() { return tokenExpiry; }
+        @JsonProperty public @Nullable TokenExpiry tokenExpiry() { return tokenExpiry; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("attention", attention(), "cluster_id", clusterId(), "counts", counts(),
@@ -10755,34 +10756,34 @@ public final class Model {
         }
 
         /** When the token's lifetime started. */
-        public Instant made() { return made; }
+        @JsonProperty public Instant made() { return made; }
 
         /** The token's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The revision at which the token was last changed. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The names of the token's own roles. */
-        public List<String> roles() { return roles; }
+        @JsonProperty public List<String> roles() { return roles; }
 
         /** When the token expires. Absent for a permanent token. */
-        public @Nullable Instant expires() { return expires; }
+        @JsonProperty public @Nullable Instant expires() { return expires; }
 
         /** The time of the last request with this token that the responding node has seen since it started. */
-        public @Nullable Instant lastUsed() { return lastUsed; }
+        @JsonProperty public @Nullable Instant lastUsed() { return lastUsed; }
 
         /** During the overlap after a rotation: when the previous secret stops being accepted. */
-        public @Nullable Instant previousExpires() { return previousExpires; }
+        @JsonProperty public @Nullable Instant previousExpires() { return previousExpires; }
 
         /** Whether its user created it for itself. Changing the user's password revokes such a token. */
-        public boolean selfIssued() { return selfIssued; }
+        @JsonProperty public boolean selfIssued() { return selfIssued; }
 
         /** The secret. Only the response that creates or rotates the token has it: the cluster stores a hash. */
-        public @Nullable String token() { return token; }
+        @JsonProperty public @Nullable String token() { return token; }
 
         /** The user that the token acts as. Absent if the token has its own roles. */
-        public @Nullable String user() { return user; }
+        @JsonProperty public @Nullable String user() { return user; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("made", made(), "name", name(), "revision", revision(), "roles", roles(),
@@ -10822,10 +10823,10 @@ public final class Model {
         }
 
         /** When the token expires. */
-        public Instant expires() { return expires; }
+        @JsonProperty public Instant expires() { return expires; }
 
         /** The token's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("expires", expires(), "name", name());
@@ -10862,16 +10863,16 @@ public final class Model {
         }
 
         /** The items of this page. */
-        public List<Token> items() { return items; }
+        @JsonProperty public List<Token> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
@@ -10921,34 +10922,34 @@ public final class Model {
         }
 
         /** The size of the retained messages, in bytes. */
-        public long bytes() { return bytes; }
+        @JsonProperty public long bytes() { return bytes; }
 
         /** Whether the limits were set explicitly rather than being the defaults. */
-        public boolean configured() { return configured; }
+        @JsonProperty public boolean configured() { return configured; }
 
         /**
          * The sequence number of the last message published, even if it is no longer retained, or 0 if there was
          * none.
          */
-        public long lastSeq() { return lastSeq; }
+        @JsonProperty public long lastSeq() { return lastSeq; }
 
         /** The number of retained messages. */
-        public long messages() { return messages; }
+        @JsonProperty public long messages() { return messages; }
 
         /** The topic's name, or the pattern. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The number of subscriptions. */
-        public long subscriptions() { return subscriptions; }
+        @JsonProperty public long subscriptions() { return subscriptions; }
 
         /** The retention limits. One that has its default is omitted. Absent for a pattern. */
-        public @Nullable TopicConfig config() { return config; }
+        @JsonProperty public @Nullable TopicConfig config() { return config; }
 
         /** The sequence number of the oldest retained message. Absent if there is none. */
-        public @Nullable Long firstSeq() { return firstSeq; }
+        @JsonProperty public @Nullable Long firstSeq() { return firstSeq; }
 
         /** When the oldest retained message was published. Absent if there is none. */
-        public @Nullable Instant firstTime() { return firstTime; }
+        @JsonProperty public @Nullable Instant firstTime() { return firstTime; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("bytes", bytes(), "configured", configured(), "last_seq", lastSeq(),
@@ -11003,31 +11004,31 @@ public final class Model {
          * Whether a full topic rejects publishes even if all its subscriptions have finished with some messages.
          * By default, it removes those messages to make room. It requires <code>overflow=reject</code>.
          */
-        public boolean keepHandled() { return keepHandled; }
+        @JsonProperty public boolean keepHandled() { return keepHandled; }
 
         /** The maximum age of a message. The default is 24 hours, or no limit if <code>max_per_key</code> is set. */
-        public @Nullable Duration maxAge() { return maxAge; }
+        @JsonProperty public @Nullable Duration maxAge() { return maxAge; }
 
         /**
          * The maximum total size in bytes, default 64 MiB. A message counts as its body, key and headers plus 256
          * bytes.
          */
-        public @Nullable Long maxBytes() { return maxBytes; }
+        @JsonProperty public @Nullable Long maxBytes() { return maxBytes; }
 
         /** The maximum number of retained messages. */
-        public @Nullable Long maxMessages() { return maxMessages; }
+        @JsonProperty public @Nullable Long maxMessages() { return maxMessages; }
 
         /**
          * How many of each key's newest messages are retained, at most 100. With 1, the topic is a table of
          * current values.
          */
-        public @Nullable Long maxPerKey() { return maxPerKey; }
+        @JsonProperty public @Nullable Long maxPerKey() { return maxPerKey; }
 
         /**
          * What happens when <code>max_bytes</code> or <code>max_messages</code> is reached. The default is
          * <code>drop_oldest</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
          */
-        public @Nullable String overflow() { return overflow; }
+        @JsonProperty public @Nullable String overflow() { return overflow; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("keep_handled", keepHandled(), "max_age", maxAge(), "max_bytes", maxBytes(),
@@ -11073,22 +11074,22 @@ public final class Model {
         }
 
         /** The number of times that the message was delivered. */
-        public long deliveries() { return deliveries; }
+        @JsonProperty public long deliveries() { return deliveries; }
 
         /** The message's sequence number in the original topic. */
-        public long seq() { return seq; }
+        @JsonProperty public long seq() { return seq; }
 
         /** The topic or pattern of the subscription. */
-        public String subject() { return subject; }
+        @JsonProperty public String subject() { return subject; }
 
         /** The subscription's name. */
-        public String subscription() { return subscription; }
+        @JsonProperty public String subscription() { return subscription; }
 
         /** The topic that the message was originally published to. */
-        public String topic() { return topic; }
+        @JsonProperty public String topic() { return topic; }
 
         /** Why the message became a dead letter. */
-        public @Nullable String reason() { return reason; }
+        @JsonProperty public @Nullable String reason() { return reason; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("deliveries", deliveries(), "seq", seq(), "subject", subject(),
@@ -11128,13 +11129,13 @@ public final class Model {
         }
 
         /** The number of messages deleted. */
-        public long messages() { return messages; }
+        @JsonProperty public long messages() { return messages; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The number of subscriptions deleted. */
-        public long subscriptions() { return subscriptions; }
+        @JsonProperty public long subscriptions() { return subscriptions; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("messages", messages(), "revision", revision(), "subscriptions", subscriptions());
@@ -11194,56 +11195,56 @@ public final class Model {
         }
 
         /** The revision at which the message was published. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The message's sequence number in its topic. */
-        public long seq() { return seq; }
+        @JsonProperty public long seq() { return seq; }
 
         /** When the message was published. */
-        public Instant time() { return time; }
+        @JsonProperty public Instant time() { return time; }
 
         /** The name of the topic that the message was published to. */
-        public String topic() { return topic; }
+        @JsonProperty public String topic() { return topic; }
 
         /** The message's origin. Only present for a dead letter from a subscription. */
-        public @Nullable TopicDeadLetter dead() { return dead; }
+        @JsonProperty public @Nullable TopicDeadLetter dead() { return dead; }
 
         /** The number of times that the subscription has delivered the message, starting at 1. */
-        public @Nullable Long deliveries() { return deliveries; }
+        @JsonProperty public @Nullable Long deliveries() { return deliveries; }
 
         /** When the message expires. Absent if it has no TTL. */
-        public @Nullable Instant expires() { return expires; }
+        @JsonProperty public @Nullable Instant expires() { return expires; }
 
         /** Application-defined message headers. */
-        public Map<String, String> headers() { return headers; }
+        @JsonProperty public Map<String, String> headers() { return headers; }
 
         /** The message key, if any. It is used by <code>max_per_key</code> and by subscription filters. */
-        public @Nullable String key() { return key; }
+        @JsonProperty public @Nullable String key() { return key; }
 
         /** Identifies a subscription's delivery for <code>ack</code>, <code>nack</code> and <code>renew</code>. */
-        public @Nullable String receipt() { return receipt; }
+        @JsonProperty public @Nullable String receipt() { return receipt; }
 
         /**
          * For a subscription's delivery, the W3C <code>traceparent</code> of the call that published the message,
          * if it was traced.
          */
-        public @Nullable String traceparent() { return traceparent; }
+        @JsonProperty public @Nullable String traceparent() { return traceparent; }
 
         /**
          * When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery ends only
          * with its session. A receiver should use <code>valid_for</code>, which does not depend on its own clock.
          */
-        public @Nullable Instant until() { return until; }
+        @JsonProperty public @Nullable Instant until() { return until; }
 
         /**
          * Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery
          * has none. A delivery with a session ends with the session or after <code>valid_for</code>, whichever is
          * first.
          */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         /** The stored value and its content type. */
-        public @Nullable Value value() { return value; }
+        @JsonProperty public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "seq", seq(), "time", time(), "topic", topic(),
@@ -11309,56 +11310,56 @@ public final class Model {
         }
 
         /** The revision at which the message was published. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The message's sequence number in its topic. */
-        public long seq() { return seq; }
+        @JsonProperty public long seq() { return seq; }
 
         /** When the message was published. */
-        public Instant time() { return time; }
+        @JsonProperty public Instant time() { return time; }
 
         /** The name of the topic that the message was published to. */
-        public String topic() { return topic; }
+        @JsonProperty public String topic() { return topic; }
 
         /** The message's origin. Only present for a dead letter from a subscription. */
-        public @Nullable TopicDeadLetter dead() { return dead; }
+        @JsonProperty public @Nullable TopicDeadLetter dead() { return dead; }
 
         /** The number of times that the subscription has delivered the message, starting at 1. */
-        public @Nullable Long deliveries() { return deliveries; }
+        @JsonProperty public @Nullable Long deliveries() { return deliveries; }
 
         /** When the message expires. Absent if it has no TTL. */
-        public @Nullable Instant expires() { return expires; }
+        @JsonProperty public @Nullable Instant expires() { return expires; }
 
         /** Application-defined message headers. */
-        public Map<String, String> headers() { return headers; }
+        @JsonProperty public Map<String, String> headers() { return headers; }
 
         /** The message key, if any. It is used by <code>max_per_key</code> and by subscription filters. */
-        public @Nullable String key() { return key; }
+        @JsonProperty public @Nullable String key() { return key; }
 
         /** Identifies a subscription's delivery for <code>ack</code>, <code>nack</code> and <code>renew</code>. */
-        public @Nullable String receipt() { return receipt; }
+        @JsonProperty public @Nullable String receipt() { return receipt; }
 
         /**
          * For a subscription's delivery, the W3C <code>traceparent</code> of the call that published the message,
          * if it was traced.
          */
-        public @Nullable String traceparent() { return traceparent; }
+        @JsonProperty public @Nullable String traceparent() { return traceparent; }
 
         /**
          * When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery ends only
          * with its session. A receiver should use <code>valid_for</code>, which does not depend on its own clock.
          */
-        public @Nullable Instant until() { return until; }
+        @JsonProperty public @Nullable Instant until() { return until; }
 
         /**
          * Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery
          * has none. A delivery with a session ends with the session or after <code>valid_for</code>, whichever is
          * first.
          */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         /** The stored value and its content type. */
-        public @Nullable Value value() { return value; }
+        @JsonProperty public @Nullable Value value() { return value; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "seq", seq(), "time", time(), "topic", topic(),
@@ -11409,19 +11410,19 @@ public final class Model {
          * Pass this as <code>after</code> to read the next page. It is a sequence number for a topic, or a
          * revision for a pattern.
          */
-        public long after() { return after; }
+        @JsonProperty public long after() { return after; }
 
         /** The messages of this page. */
-        public List<TopicMessage> items() { return items; }
+        @JsonProperty public List<TopicMessage> items() { return items; }
 
         /** Whether more messages are already available. */
-        public boolean more() { return more; }
+        @JsonProperty public boolean more() { return more; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The range of messages that retention removed before they could be read, if any. */
-        public @Nullable Gap gap() { return gap; }
+        @JsonProperty public @Nullable Gap gap() { return gap; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("after", after(), "items", items(), "more", more(), "revision", revision(),
@@ -11464,28 +11465,28 @@ public final class Model {
         }
 
         /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
-        public List<Topic> items() { return items; }
+        @JsonProperty public List<Topic> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * The number of matching objects among those scanned. Only present with <code>count_only</code>. If there
          * is a <code>next_cursor</code>, add the counts of the following pages.
          */
-        public @Nullable Long count() { return count; }
+        @JsonProperty public @Nullable Long count() { return count; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         /**
          * The number of objects that were examined for this page. Only present with a filter or
          * <code>count_only</code>.
          */
-        public @Nullable Long scanned() { return scanned; }
+        @JsonProperty public @Nullable Long scanned() { return scanned; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "count", count(),
@@ -11530,22 +11531,22 @@ public final class Model {
         }
 
         /** The delivered messages. Empty if none arrived before the wait ended. */
-        public List<TopicDelivery> items() { return items; }
+        @JsonProperty public List<TopicDelivery> items() { return items; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The results for the request's <code>acks</code>. */
-        public List<Settled> acks() { return acks; }
+        @JsonProperty public List<Settled> acks() { return acks; }
 
         /** The range of messages that retention removed before they could be read, if any. */
-        public @Nullable Gap gap() { return gap; }
+        @JsonProperty public @Nullable Gap gap() { return gap; }
 
         /** The session that the deliveries are attached to, if any. */
-        public @Nullable String session() { return session; }
+        @JsonProperty public @Nullable String session() { return session; }
 
         /** Time until <code>session</code> expires unless it is renewed. Absent if there is no session. */
-        public @Nullable Duration validFor() { return validFor; }
+        @JsonProperty public @Nullable Duration validFor() { return validFor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "acks", Trees.unlessEmpty(acks()),
@@ -11587,13 +11588,13 @@ public final class Model {
         }
 
         /** One result per executed operation, in order. */
-        public List<OperationResult> results() { return results; }
+        @JsonProperty public List<OperationResult> results() { return results; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** Whether all comparisons were true. */
-        public boolean succeeded() { return succeeded; }
+        @JsonProperty public boolean succeeded() { return succeeded; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("results", results(), "revision", revision(), "succeeded", succeeded());
@@ -11633,16 +11634,16 @@ public final class Model {
         }
 
         /** Whether the user has a password. */
-        public boolean hasPassword() { return hasPassword; }
+        @JsonProperty public boolean hasPassword() { return hasPassword; }
 
         /** The user's name. */
-        public String name() { return name; }
+        @JsonProperty public String name() { return name; }
 
         /** The revision at which the user was last changed. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /** The names of the user's roles. */
-        public List<String> roles() { return roles; }
+        @JsonProperty public List<String> roles() { return roles; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("has_password", hasPassword(), "name", name(), "revision", revision(),
@@ -11681,16 +11682,16 @@ public final class Model {
         }
 
         /** The items of this page. */
-        public List<User> items() { return items; }
+        @JsonProperty public List<User> items() { return items; }
 
         /** The revision at which all pages of this list are read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         /**
          * An opaque cursor for the next page, or null on the last page. All pages are read at the first page's
          * revision.
          */
-        public @Nullable String nextCursor() { return nextCursor; }
+        @JsonProperty public @Nullable String nextCursor() { return nextCursor; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
@@ -11726,10 +11727,10 @@ public final class Model {
         }
 
         /** The policies, in the order of their prefixes. */
-        public List<VersionPolicy> items() { return items; }
+        @JsonProperty public List<VersionPolicy> items() { return items; }
 
         /** The revision at which the request was applied or read. */
-        public long revision() { return revision; }
+        @JsonProperty public long revision() { return revision; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("items", items(), "revision", revision());
@@ -11770,19 +11771,19 @@ public final class Model {
         }
 
         /** A prefix cannot be compared with, or rolled back to, a revision before this one. A single key can. */
-        public long completeSince() { return completeSince; }
+        @JsonProperty public long completeSince() { return completeSince; }
 
         /** The number of versions per key, including the current one. */
-        public long keep() { return keep; }
+        @JsonProperty public long keep() { return keep; }
 
         /** How long a deleted key keeps its versions. */
-        public Duration keepDeleted() { return keepDeleted; }
+        @JsonProperty public Duration keepDeleted() { return keepDeleted; }
 
         /** The versioned prefix, if it is valid UTF-8. */
-        public @Nullable String prefix() { return prefix; }
+        @JsonProperty public @Nullable String prefix() { return prefix; }
 
         /** The versioned prefix in base64, instead of <code>prefix</code>, if it is not valid UTF-8. */
-        public byte @Nullable [] prefixBytes() { return prefixBytes; }
+        @JsonProperty public byte @Nullable [] prefixBytes() { return prefixBytes; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("complete_since", completeSince(), "keep", keep(), "keep_deleted", keepDeleted(),
@@ -11827,22 +11828,22 @@ public final class Model {
         }
 
         /** The lock mode: exclusive or shared. Known values: <code>exclusive</code>, <code>shared</code>. */
-        public String mode() { return mode; }
+        @JsonProperty public String mode() { return mode; }
 
         /** The position in the wait queue. Position 1 is next. */
-        public long position() { return position; }
+        @JsonProperty public long position() { return position; }
 
         /** The waiting session. */
-        public String session() { return session; }
+        @JsonProperty public String session() { return session; }
 
         /** When the claim started waiting. */
-        public Instant since() { return since; }
+        @JsonProperty public Instant since() { return since; }
 
         /** The claim's free-form description, if any. */
-        public @Nullable String note() { return note; }
+        @JsonProperty public @Nullable String note() { return note; }
 
         /** Free-form text with which the client identified itself, if any. */
-        public @Nullable String owner() { return owner; }
+        @JsonProperty public @Nullable String owner() { return owner; }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("mode", mode(), "position", position(), "session", session(), "since", since(),

@@ -3,13 +3,16 @@ package coracle.client.internal;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
+import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.CallFuture;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.concurrent.PlatformThreads;
 import coracle.client.internal.concurrent.Scheduler;
 import coracle.client.internal.json.Fields;
+import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Response;
@@ -28,12 +31,27 @@ import java.util.function.Function;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/** One view of a client: the shared engine, and the settings that apply to its calls. */
-public record Context(Engine engine, Duration timeout, Supplier<@Nullable String> traceparent) {
+/**
+ * One view of a client: the shared engine, and the settings that apply to its calls.
+ *
+ * @param stopping is cancelled when the client starts to close or the view's worker to stop, which shortens attempts
+ */
+public record Context(Engine engine, Duration timeout, Supplier<@Nullable String> traceparent, Cancellation stopping) {
     /** The longest wait of one request. Longer waits take several. */
     public static final Duration WAIT_STEP = Duration.ofSeconds(10);
 
     private static final int PAGE_SIZE = 1000;
+
+    /** The trace context of the virtual thread for which the current thread acts. */
+    private static final ScopedValue<Optional<String>> CALLER_TRACE = ScopedValue.newInstance();
+
+    public Context(Engine engine, Duration timeout, Supplier<@Nullable String> traceparent) {
+        this(engine, timeout, traceparent, engine.calls());
+    }
+
+    public Context withTimeout(Duration limit) {
+        return new Context(engine, limit, traceparent, stopping);
+    }
 
     public Scheduler scheduler() {
         return engine.scheduler();
@@ -62,20 +80,35 @@ public record Context(Engine engine, Duration timeout, Supplier<@Nullable String
         }
     }
 
-    /** Adds the trace context to a call. A failure of the application's tracing does not fail the call. */
+    /** Runs the part of a public method that takes locks, on {@link PlatformThreads} and in the caller's trace. */
+    public <T> T enter(Supplier<T> action) {
+        if (!Thread.currentThread().isVirtual()) {
+            return action.get();
+        }
+        var caller = ScopedValue.where(CALLER_TRACE, currentTrace());
+        return PlatformThreads.call(() -> caller.call(action::get));
+    }
+
+    /** Adds the trace context to a call. */
     public Call traced(Call call) {
+        (CALLER_TRACE.isBound() ? CALLER_TRACE.get() : currentTrace())
+                .ifPresent(trace -> call.header("traceparent", trace));
+        return call;
+    }
+
+    /** A failure of the application's tracing does not fail the call. */
+    private Optional<String> currentTrace() {
         try {
-            String current = traceparent.get();
-            return current == null ? call : call.header("traceparent", current);
+            return Optional.ofNullable(traceparent.get()).map(trace -> Text.header("traceparent", trace));
         } catch (RuntimeException error) {
             Engine.LOG.log(Level.DEBUG, "the traceparent function failed", error);
-            return call;
+            return Optional.empty();
         }
     }
 
     /** Sends a call as one step of an operation. */
     public CompletableFuture<Response> send(Call call, Cancellation cancellation) {
-        return transport().send(traced(call), timeout, cancellation);
+        return transport().send(traced(call).hurriedBy(stopping), timeout, cancellation);
     }
 
     /** Sends a call that gives something back. The application cannot cancel it, and closing waits for it. */
@@ -102,12 +135,21 @@ public record Context(Engine engine, Duration timeout, Supplier<@Nullable String
 
     /** Like {@link #start(Function)}, where {@code undo} receives a result that the application no longer awaits. */
     public <T> CompletableFuture<T> start(Function<Cancellation, CompletableFuture<T>> operation, Consumer<T> undo) {
-        return CallFuture.start(scheduler(), engine.calls(), operation, undo);
+        return enter(() -> CallFuture.start(scheduler(), engine.calls(), operation, undo));
     }
 
     /** Gives the application a view of an internal future, which it cannot complete or cancel. */
-    public <T> CompletableFuture<T> observe(CompletableFuture<T> future) {
-        return CallFuture.start(scheduler(), new Cancellation(), cancellation -> cancellation.waitFor(future), _ -> {});
+    public <T> CompletableFuture<T> observe(Supplier<CompletableFuture<T>> source) {
+        return enter(() -> {
+            CompletableFuture<T> future = source.get();
+            return CallFuture.start(scheduler(), new Cancellation(), stop -> stop.waitFor(future), _ -> {});
+        });
+    }
+
+    /** Starts a cleanup for the application, and waits for it despite any interrupt. */
+    public void join(Supplier<CompletableFuture<Void>> cleanup) {
+        // A thread that waits for a future may run its callbacks, and a copy has none.
+        Blocking.join(enter(() -> cleanup.get().copy()));
     }
 
     /** Starts an operation that consists of one call. */
@@ -117,13 +159,13 @@ public record Context(Engine engine, Duration timeout, Supplier<@Nullable String
 
     /** Like {@link #call}, for one message to the queue or topic at {@code path}. It may share a request. */
     public <T> CompletableFuture<T> sendMessage(String path, Call call, Function<Map<?, ?>, T> decoder) {
-        return CallFuture.start(
+        return enter(() -> CallFuture.start(
                 scheduler().bursts(),
                 engine.calls(),
                 cancellation -> engine.combiner()
                         .send(path, traced(call), timeout, cancellation)
                         .thenApply(response -> response.decode(decoder)),
-                _ -> {});
+                _ -> {}));
     }
 
     /** Like {@link #call}, for a response that may have no body. */

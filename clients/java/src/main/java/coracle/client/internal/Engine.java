@@ -9,6 +9,7 @@ import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Scheduler;
 import coracle.client.internal.stream.LossChannels;
 import coracle.client.internal.transport.Credentials;
+import coracle.client.internal.transport.Renewer;
 import coracle.client.internal.transport.SendCombiner;
 import coracle.client.internal.transport.SharedRequests;
 import coracle.client.internal.transport.Tls;
@@ -27,11 +28,13 @@ import java.util.concurrent.atomic.AtomicBoolean;
 
 /** The state that all views of a client share, and the order in which it is closed. */
 public final class Engine {
-    public static final System.Logger LOG = System.getLogger("coracle.client");
+    public static final BackgroundLog LOG = new BackgroundLog();
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(5);
+    private static final Duration LOG_TIMEOUT = Duration.ofMillis(500);
 
     private final Scheduler scheduler;
     private final Transport transport;
+    private final Renewer renewer;
     private final LossChannels losses;
     private final SendCombiner combiner;
     private final Cancellation calls = new Cancellation();
@@ -50,9 +53,14 @@ public final class Engine {
             boolean combinesSends) {
         scheduler = new Scheduler(wallClock);
         transport = new Transport(endpoints, credentials, tls, timeout, scheduler, background);
+        renewer = new Renewer(transport, scheduler, background);
         var shared = new SharedRequests(transport, timeout, background);
         combiner = new SendCombiner(transport, scheduler, shared, calls, combinesSends);
         losses = new LossChannels(new Context(this, timeout, () -> null));
+    }
+
+    public Renewer renewer() {
+        return renewer;
     }
 
     public LossChannels losses() {
@@ -126,14 +134,15 @@ public final class Engine {
 
             scheduler
                     .endedWithin(CLOSE_TIMEOUT, drained)
+                    .thenCompose(_ -> {
+                        if (!drained.isDone()) {
+                            LOG.log(Level.WARNING, "closing timed out; what was not released expires with its TTL");
+                        }
+                        background.cancel(reason);
+                        return scheduler.endedWithin(LOG_TIMEOUT, LOG.flushed());
+                    })
                     .thenRunAsync(
                             () -> {
-                                if (!drained.isDone()) {
-                                    LOG.log(
-                                            Level.WARNING,
-                                            "closing timed out; what was not released expires with its TTL");
-                                }
-                                background.cancel(reason);
                                 transport.close();
                                 scheduler.shutdown();
                                 closed.complete(null);

@@ -121,6 +121,14 @@ class RegistrationTest {
     }
 
     @Test
+    void staysDisabledAfterAStartThatNeverBecameReady(TestServer server, Coracle coracle) {
+        var application = withoutWebServer(server).withPropertyValues("coracle.registration.id=a");
+        application.run(context -> coracle.api().servicesInstancesDisable("shop", "a"));
+
+        application.run(context -> assertThat(statuses(coracle)).containsExactly("maintenance"));
+    }
+
+    @Test
     void followsTheReadinessGroupExceptDuringMaintenance(TestServer server, Coracle coracle) {
         var health = new AtomicReference<>(Health.down().build());
         var checks = new AtomicInteger();

@@ -16,11 +16,6 @@ public final class Backoff {
         return Duration.ofMillis(millis);
     }
 
-    /** Returns whether there has been a pause since the last reset. */
-    public synchronized boolean hasFailed() {
-        return bound > FIRST_MILLIS;
-    }
-
     public synchronized void reset() {
         bound = FIRST_MILLIS;
     }

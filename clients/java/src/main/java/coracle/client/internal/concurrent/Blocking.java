@@ -38,7 +38,7 @@ public final class Blocking {
         }
     }
 
-    /** Waits for a cleanup, which takes a bounded time and must not be interrupted. */
+    /** Waits despite any interrupt. */
     public static <T> T join(CompletableFuture<T> future) {
         try {
             return future.join();

@@ -38,7 +38,7 @@ public final class CallFuture<T> extends CompletableFuture<T> {
         });
         future.whenComplete((value, error) -> {
             if (!running.isDone()) {
-                cancellation.cancel(new CancellationException("the call was cancelled"));
+                PlatformThreads.run(() -> cancellation.cancel(new CancellationException("the call was cancelled")));
             }
         });
         // A result that is already there is passed on at once, so that isDone() shows it. There are no callbacks yet.

@@ -24,7 +24,12 @@ public final class Interruption {
         return new Interruption(true);
     }
 
-    public synchronized void interrupt() {
+    /** Interrupts from a pool thread, because an interrupt can block, for example while it closes a file channel. */
+    public void start(Scheduler scheduler) {
+        scheduler.bursts().execute(this::interrupt);
+    }
+
+    private synchronized void interrupt() {
         if (!hasLeft && !hasInterrupted) {
             hasInterrupted = true;
             if (isObserved && thread instanceof PoolThread own) {

@@ -7,19 +7,19 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/** Runs a step repeatedly, one at a time, until it is cancelled. Each step returns when the next one is due. */
+/** Runs a step repeatedly, one at a time, until it is cancelled. Each step returns when the next one is due, if any is. */
 public final class Recurring {
     private static final Duration AFTER_FAILURE = Duration.ofSeconds(1);
 
     private final Scheduler scheduler;
     private final Cancellation stop;
-    private final Supplier<CompletableFuture<Moment>> step;
+    private final Supplier<CompletableFuture<@Nullable Moment>> step;
     private Runnable cancelTimer = () -> {};
     private @Nullable Moment due;
     private boolean isRunning;
 
     /** Creates the loop, which is idle until {@link #runBy} is called. */
-    public Recurring(Scheduler scheduler, Cancellation stop, Supplier<CompletableFuture<Moment>> step) {
+    public Recurring(Scheduler scheduler, Cancellation stop, Supplier<CompletableFuture<@Nullable Moment>> step) {
         this.scheduler = scheduler;
         this.stop = stop;
         this.step = step;
@@ -55,7 +55,10 @@ public final class Recurring {
             }
             synchronized (this) {
                 isRunning = false;
-                runBy(error == null ? next : scheduler.now().plus(AFTER_FAILURE));
+                Moment wanted = error == null ? next : scheduler.now().plus(AFTER_FAILURE);
+                if (wanted != null || due != null) {
+                    runBy(wanted != null ? wanted : due);
+                }
             }
         });
     }

@@ -19,7 +19,8 @@ import java.util.concurrent.atomic.AtomicInteger;
  * A client's clock and threads. All are daemon threads that start on demand and end when they are idle.
  *
  * <p>Timers run on one thread that never blocks and never runs application code. Everything else runs on an unbounded
- * pool, so the application cannot delay a renewal by occupying threads.
+ * pool, so the application cannot delay a renewal by occupying threads. Its virtual threads stay outside, through
+ * {@link PlatformThreads}.
  */
 public final class Scheduler implements Executor {
     private static final long TICK_MILLIS = 200;

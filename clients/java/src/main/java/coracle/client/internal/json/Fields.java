@@ -34,7 +34,8 @@ public final class Fields {
     public static final Reader<Boolean> BOOLEAN = json -> json instanceof Boolean flag ? flag : null;
     public static final Reader<Duration> DURATION = parsed(new RecentTexts<>(Durations::parse));
     public static final Reader<Instant> INSTANT = parsed(new RecentTexts<>(Instant::parse));
-    public static final Reader<byte[]> BYTES = parsed(Base64.getDecoder()::decode);
+    private static final Reader<byte[]> BASE64 = parsed(Base64.getDecoder()::decode);
+    public static final Reader<byte[]> BYTES = json -> json instanceof byte[] raw ? raw : BASE64.read(json);
 
     private final Map<?, ?> object;
 
@@ -127,10 +128,6 @@ public final class Fields {
                     Effect.NONE);
         }
         return Value.of(required("value", STRING).getBytes(UTF_8), contentType);
-    }
-
-    public Value requiredValue() {
-        return convert("value", value(), json -> (Value) json);
     }
 
     private static <T> T convert(String name, @Nullable Object json, Reader<T> reader) {

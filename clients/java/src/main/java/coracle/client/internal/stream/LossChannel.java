@@ -21,9 +21,6 @@ final class LossChannel {
     /** How long a session is listened to before it causes any request, so that a short hold causes none. */
     private static final Duration DELAY = Duration.ofMillis(500);
 
-    /** Limits, per interval, the renewals of sessions that only may have changed. */
-    private static final int MAX_DOUBTFUL_RENEWALS = 5;
-
     /** The most sessions that the server accepts for one stream. */
     private static final int MAX_SESSIONS = 200;
 
@@ -32,10 +29,8 @@ final class LossChannel {
         private final Runnable renewNow;
         private final long sinceNanos = System.nanoTime();
         private int listeners;
-        /** The revision up to which the session has changed, or 0. */
+        /** The revision up to which the session may have changed, or 0. */
         private long changed;
-        /** The revision up to which it may have changed, or 0. */
-        private long doubtful;
         /** Whether the current stream was opened for it. */
         private boolean isCovered;
 
@@ -107,19 +102,14 @@ final class LossChannel {
 
     private void collect(List<String> watched, List<Runnable> renewals) {
         long now = System.nanoTime();
-        int allowance = MAX_DOUBTFUL_RENEWALS;
         for (var entry : sessions.entrySet()) {
             Listened session = entry.getValue();
             if (now - session.sinceNanos < DELAY.toNanos()) {
                 continue;
             }
             watched.add(entry.getKey());
-            long known = session.renewedRevision.getAsLong();
-            boolean hasChanged = session.changed > known;
-            if (hasChanged || (session.doubtful > known && allowance > 0)) {
-                allowance -= hasChanged ? 0 : 1;
+            if (session.changed > session.renewedRevision.getAsLong()) {
                 session.changed = 0;
-                session.doubtful = 0;
                 renewals.add(session.renewNow);
             }
         }
@@ -136,7 +126,7 @@ final class LossChannel {
 
         for (Listened session : added) {
             session.isCovered = true;
-            session.doubtful = position;
+            session.changed = Math.max(session.changed, position);
         }
         position = ids.isEmpty() ? 0 : position;
         awaitsFirstReport = !ids.isEmpty();
@@ -164,7 +154,7 @@ final class LossChannel {
 
         position = changes.revision();
         if (changes.isIncomplete()) {
-            sessions.values().forEach(session -> session.doubtful = changes.revision());
+            sessions.values().forEach(session -> session.changed = changes.revision());
         }
         for (String id : changes.ids()) {
             Listened session = sessions.get(id);

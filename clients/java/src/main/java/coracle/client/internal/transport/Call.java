@@ -3,6 +3,7 @@ package coracle.client.internal.transport;
 import coracle.client.Value;
 import coracle.client.errors.Effect;
 import coracle.client.internal.Arguments;
+import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.json.Json;
@@ -27,6 +28,7 @@ public final class Call {
     private byte @Nullable [] body;
     private Duration wait = Duration.ZERO;
     private Duration headDelay = Duration.ZERO;
+    private @Nullable Cancellation stopping;
     private boolean isKeyed;
     private boolean isAnonymous;
     private boolean failsFast;
@@ -163,6 +165,16 @@ public final class Call {
         return this;
     }
 
+    /** Shortens the attempts from the moment that {@code signal} is cancelled, unless the call has a wait. */
+    public Call hurriedBy(Cancellation signal) {
+        stopping = signal;
+        return this;
+    }
+
+    Cancellation stopping() {
+        return stopping != null && wait.isZero() ? stopping : new Cancellation();
+    }
+
     boolean failsFast() {
         return failsFast;
     }
@@ -226,7 +238,8 @@ public final class Call {
         idempotencyKey = null;
     }
 
-    void setIdempotencyKey(String key) {
+    /** Sets the key for all attempts. One that is set before the call is sent is never replaced. */
+    public void setIdempotencyKey(String key) {
         idempotencyKey = key;
     }
 

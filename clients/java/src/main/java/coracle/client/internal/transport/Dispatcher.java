@@ -8,16 +8,12 @@ import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
 
 /** Chooses the address and the connections for each exchange, and sends the probes that this takes. */
 final class Dispatcher {
     /** The time between the first probes on new connections to a single URL. */
     static final Duration SEARCH_INTERVAL = Duration.ofMillis(200);
-
-    /** Proves enough connections for 1,000 distant sessions at once, although some probes reach the silent node. */
-    private static final int MAX_PROBES = 512;
 
     /** Where an exchange goes. If it {@code isOwn}, the exchange has a connection to itself, and must {@link #finish}. */
     record Target(ConnectionPool pool, String url, long address, boolean isOwn) {}
@@ -28,7 +24,6 @@ final class Dispatcher {
     private final Addresses addresses;
     private final Affinity affinity;
     private final Cancellation background;
-    private final Semaphore probes = new Semaphore(MAX_PROBES);
 
     Dispatcher(
             Scheduler scheduler,
@@ -70,16 +65,12 @@ final class Dispatcher {
         scheduler.after(delay, () -> scheduler.execute(() -> probeUntil(proven, lease, isWait, sent + 1)));
     }
 
-    /** Probes a new connection, unless too many probes are in flight. The probe outlasts the attempt that needed it. */
+    /** Probes a new connection. The probe outlasts the attempt that needed it. */
     void startProbe(Routes.Lease attempt, int skipped) {
-        if (probes.tryAcquire()) {
-            var target = Futures.attempt(() -> locate(routes.leaseOwn(attempt, skipped), true));
-            long proofs = routes.proven().proofs();
-            prove(attempt, target, Transport.ATTEMPT_TIMEOUT, background).thenRun(() -> {
-                probes.release();
-                routes.proven().noteProbeEnded(proofs);
-            });
-        }
+        var target = Futures.attempt(() -> locate(routes.leaseOwn(attempt, skipped), true));
+        long proofs = routes.proven().proofs();
+        prove(attempt, target, Transport.ATTEMPT_TIMEOUT, background)
+                .thenRun(() -> routes.proven().noteProbeEnded(proofs));
     }
 
     /** Probes a connection, and returns whether that has proved it. */

@@ -5,11 +5,11 @@ import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Scheduler;
-import java.io.ByteArrayOutputStream;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CancellationException;
@@ -18,6 +18,7 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Flow;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /** One HTTP request and its response. Its timeout covers the body too, which the JDK's own timeout does not. */
@@ -33,7 +34,8 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     private final boolean wantsStream;
     private final CompletableFuture<Response> response = new CompletableFuture<>();
     private final CompletableFuture<Void> bodyEnd = new CompletableFuture<>();
-    private final ByteArrayOutputStream body = new ByteArrayOutputStream();
+    private final List<ByteBuffer> body = new ArrayList<>();
+    private final AtomicLong received = new AtomicLong();
     private final SendGate gate = new SendGate();
     private final AtomicBoolean hasEnded = new AtomicBoolean();
     private final Cancellation ended = new Cancellation();
@@ -63,6 +65,9 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
             lease.liveness().detectBuffering(response);
         }
         startTimer(scheduler, limit, limit.timeout());
+        Runnable detach = limit.stopping()
+                .onCancel(
+                        _ -> scheduler.sleep(AttemptLimit.HURRIED, ended).thenRun(() -> timeOut(AttemptLimit.HURRIED)));
 
         var started = target.thenCompose(chosen -> {
             ended.check();
@@ -76,6 +81,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
         return cancellation.bind(response).whenComplete((_, error) -> {
             cancelTimer.run();
+            detach.run();
             if (error != null) {
                 abort();
             }
@@ -101,17 +107,20 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     }
 
     private void startTimer(Scheduler scheduler, AttemptLimit limit, Duration delay) {
-        int received = body.size();
+        long before = received.get();
         cancelTimer = scheduler.after(delay, () -> {
             Duration extension = limit.extension().get();
-            if (body.size() - received >= PROGRESS_BYTES && extension.toMillis() > 0 && !response.isDone()) {
+            if (received.get() - before >= PROGRESS_BYTES && extension.toMillis() > 0 && !response.isDone()) {
                 startTimer(scheduler, limit, extension);
                 return;
             }
-            String why =
-                    "no response from " + lease.route().endpoint() + " within " + Durations.format(limit.timeout());
-            response.completeExceptionally(AttemptFailure.unreachable(call + ": " + why, stopSending(), null));
+            timeOut(limit.timeout());
         });
+    }
+
+    private void timeOut(Duration limit) {
+        String why = "no response from " + lease.route().endpoint() + " within " + Durations.format(limit);
+        response.completeExceptionally(AttemptFailure.unreachable(call + ": " + why, stopSending(), null));
     }
 
     /** Stops waiting for a cluster that the client has left. The endpoint may be the one that leads to the new one. */
@@ -178,17 +187,20 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     @Override
     public void onNext(List<ByteBuffer> buffers) {
         lease.liveness().noteData();
-        for (ByteBuffer buffer : buffers) {
-            byte[] bytes = new byte[buffer.remaining()];
-            buffer.get(bytes);
-            body.writeBytes(bytes);
-        }
         var stream = lines;
-        if (stream != null) {
-            byte[] chunk = body.toByteArray();
-            body.reset();
-            stream.accept(chunk);
+        if (stream == null) {
+            body.addAll(buffers);
+            buffers.forEach(buffer -> received.addAndGet(buffer.remaining()));
+        } else {
+            stream.accept(joined(buffers));
         }
+    }
+
+    private static byte[] joined(List<ByteBuffer> buffers) {
+        var whole = ByteBuffer.allocate(
+                buffers.stream().mapToInt(ByteBuffer::remaining).sum());
+        buffers.forEach(whole::put);
+        return whole.array();
     }
 
     @Override
@@ -230,7 +242,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     private void finish() {
         var info = Objects.requireNonNull(head);
         response.complete(
-                new Response(call, lease.route(), sent, info.statusCode(), info.headers(), body.toByteArray(), lines));
+                new Response(call, lease.route(), sent, info.statusCode(), info.headers(), joined(body), lines));
     }
 
     @Override

@@ -39,7 +39,7 @@ public final class LineStream {
     public CompletableFuture<byte[]> next(
             Scheduler scheduler, Duration limit, boolean isDue, Cancellation cancellation) {
         // A short heartbeat must not end every connection before the cause is found.
-        Duration silence = isDue ? Durations.max(limit, Liveness.BUFFERED_PAUSE.plus(Liveness.PROBE_INTERVAL)) : limit;
+        Duration silence = isDue ? Durations.max(limit, Liveness.BUFFERED_PAUSE.plus(ProbeInterval.SHORTEST)) : limit;
 
         return Futures.repeat(() -> {
             var awaited = new CompletableFuture<Void>();

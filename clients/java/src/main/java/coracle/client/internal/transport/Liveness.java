@@ -1,5 +1,6 @@
 package coracle.client.internal.transport;
 
+import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
 import java.util.LinkedHashSet;
@@ -10,13 +11,11 @@ import java.util.function.Function;
 
 /** Tracks whether the node of one route still responds, for all its calls, waits and streams together. */
 final class Liveness {
-    /** How long a node with open exchanges may be quiet before it is probed. */
-    static final Duration PROBE_INTERVAL = Duration.ofSeconds(1);
-
     /** How long a responsive node may send nothing on a stream that has not caught up yet. */
     static final Duration BUFFERED_PAUSE = Duration.ofMillis(2500);
 
     private final Scheduler scheduler;
+    private final ProbeInterval interval;
     private final Function<Routes.Lease, CompletableFuture<Boolean>> judge;
     private final boolean isSingleUrl;
     private final Set<Exchange> open = new LinkedHashSet<>();
@@ -27,8 +26,13 @@ final class Liveness {
     private volatile boolean isBroken;
 
     /** {@code judge} returns whether the client has left the node. */
-    Liveness(Scheduler scheduler, boolean isSingleUrl, Function<Routes.Lease, CompletableFuture<Boolean>> judge) {
+    Liveness(
+            Scheduler scheduler,
+            ProbeInterval interval,
+            boolean isSingleUrl,
+            Function<Routes.Lease, CompletableFuture<Boolean>> judge) {
         this.scheduler = scheduler;
+        this.interval = interval;
         this.judge = judge;
         this.isSingleUrl = isSingleUrl;
     }
@@ -65,7 +69,7 @@ final class Liveness {
         open.add(exchange);
         if (!isMonitored) {
             isMonitored = true;
-            scheduler.after(PROBE_INTERVAL, this::monitor);
+            scheduler.after(ProbeInterval.SHORTEST, this::monitor);
         }
     }
 
@@ -94,9 +98,10 @@ final class Liveness {
 
             long now = System.nanoTime();
             long quiet = Math.min(now - heardNanos, now - busySinceNanos);
-            long left = PROBE_INTERVAL.toNanos() - quiet;
+            long left = interval.get().toNanos() - quiet;
             if (left > 0) {
-                scheduler.after(Duration.ofNanos(left), this::monitor);
+                // The interval can shrink meanwhile.
+                scheduler.after(Durations.min(Duration.ofNanos(left), ProbeInterval.SHORTEST), this::monitor);
                 return;
             }
 
@@ -109,7 +114,7 @@ final class Liveness {
             if (error == null && hasLeft) {
                 openExchanges().forEach(Exchange::abandon);
             }
-            scheduler.after(error == null ? Duration.ZERO : PROBE_INTERVAL, this::monitor);
+            scheduler.after(error == null ? Duration.ZERO : ProbeInterval.SHORTEST, this::monitor);
         });
     }
 

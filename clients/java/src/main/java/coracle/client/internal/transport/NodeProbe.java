@@ -18,6 +18,9 @@ import java.util.concurrent.ThreadLocalRandom;
  * every node is slow, or this process is, repeating the requests elsewhere would only add load.
  */
 final class NodeProbe {
+    /** How long the other nodes have to respond to their probes. */
+    private static final Duration SEARCH_TIMEOUT = Duration.ofSeconds(5);
+
     /** Lets responses that arrive together count together, as after a pause of this process. */
     private static final Duration VERDICT_DELAY = Duration.ofMillis(200);
 
@@ -30,6 +33,7 @@ final class NodeProbe {
     private final Routes routes;
     private final Balancer balancer;
     private final Dispatcher dispatcher;
+    private final ProbeInterval interval;
     private final Routes.Lease suspect;
     private final long startedNanos = System.nanoTime();
     private final Cancellation ended = new Cancellation();
@@ -37,11 +41,18 @@ final class NodeProbe {
     private final CompletableFuture<Optional<String>> verdict = new CompletableFuture<>();
 
     /** The probe releases one exchange on the pool of {@code suspect}. */
-    NodeProbe(Scheduler scheduler, Routes routes, Balancer balancer, Dispatcher dispatcher, Routes.Lease suspect) {
+    NodeProbe(
+            Scheduler scheduler,
+            Routes routes,
+            Balancer balancer,
+            Dispatcher dispatcher,
+            ProbeInterval interval,
+            Routes.Lease suspect) {
         this.scheduler = scheduler;
         this.routes = routes;
         this.balancer = balancer;
         this.dispatcher = dispatcher;
+        this.interval = interval;
         this.suspect = suspect;
     }
 
@@ -50,9 +61,14 @@ final class NodeProbe {
         if (balancer.needsProof()) {
             return probeProven(cancellation);
         }
-        send(suspect).thenRun(this::stay);
-        scheduler.sleep(Liveness.PROBE_INTERVAL, ended).thenRunAsync(this::probeOthers, scheduler);
-        scheduler.sleep(Transport.ATTEMPT_TIMEOUT, ended).thenRun(this::stay);
+
+        Duration patience = interval.get();
+        dispatcher.probe(suspect, patience.plus(SEARCH_TIMEOUT), ended).thenRun(() -> {
+            interval.noteResponse(Duration.ofNanos(System.nanoTime() - startedNanos));
+            stay();
+        });
+        scheduler.sleep(patience, ended).thenRunAsync(this::probeOthers, scheduler);
+        scheduler.sleep(patience.plus(SEARCH_TIMEOUT), ended).thenRun(this::stay);
         return cancellation
                 .bind(verdict)
                 .whenComplete((next, error) -> ended.cancel(new CancellationException("the probe has ended")))
@@ -64,11 +80,11 @@ final class NodeProbe {
 
     /** This needs no verdict, because a response reports a further silent member. */
     private CompletableFuture<Boolean> probeProven(Cancellation cancellation) {
-        var pause = scheduler.sleep(Liveness.PROBE_INTERVAL, cancellation);
+        var pause = scheduler.sleep(interval.get(), cancellation);
         int skipped = ThreadLocalRandom.current().nextInt(8);
         return routes.proven()
                 .take()
-                .map(idle -> dispatcher.prove(suspect, completedFuture(idle), Liveness.PROBE_INTERVAL, cancellation))
+                .map(idle -> dispatcher.prove(suspect, completedFuture(idle), interval.get(), cancellation))
                 .orElse(completedFuture(false))
                 .thenAccept(isProven -> {
                     if (!isProven) {
@@ -86,17 +102,17 @@ final class NodeProbe {
         }
 
         int width = routes.size() == 1 ? balancer.startSearch() : routes.size() - 1;
-        Duration interval = routes.size() == 1 ? Dispatcher.SEARCH_INTERVAL : Duration.ZERO;
+        Duration spacing = routes.size() == 1 ? Dispatcher.SEARCH_INTERVAL : Duration.ZERO;
         for (int skipped = 0; skipped < width; skipped++) {
             int steps = skipped + 1;
-            scheduler.sleep(interval.multipliedBy(skipped), ended).thenRunAsync(() -> probeOther(steps), scheduler);
+            scheduler.sleep(spacing.multipliedBy(skipped), ended).thenRunAsync(() -> probeOther(steps), scheduler);
         }
     }
 
     private void probeOther(int steps) {
         Routes.Lease other = routes.leaseAlternative(suspect, steps);
         long sentNanos = System.nanoTime();
-        send(other).thenAccept(response -> {
+        dispatcher.probe(other, SEARCH_TIMEOUT, ended).thenAccept(response -> {
             if (dispatcher.isFromCluster(response)) {
                 scheduler.sleep(verdictDelay(sentNanos), ended).thenRun(() -> decide(other.route()));
             }
@@ -109,10 +125,6 @@ final class NodeProbe {
         }
         Duration scaled = Duration.ofNanos(VERDICT_FACTOR * (System.nanoTime() - sentNanos));
         return Durations.min(Durations.max(scaled, VERDICT_DELAY), MAX_VERDICT_DELAY);
-    }
-
-    private CompletableFuture<Response> send(Routes.Lease lease) {
-        return dispatcher.probe(lease, Transport.ATTEMPT_TIMEOUT, ended);
     }
 
     private boolean wasHeard() {

@@ -1,15 +1,21 @@
 package coracle.client.internal.transport;
 
+import coracle.client.Value;
 import coracle.client.errors.ProtocolException;
+import coracle.client.generated.Model;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.Json;
 import java.net.http.HttpHeaders;
 import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.Function;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -26,6 +32,9 @@ public record Response(
         HttpHeaders headers,
         byte[] body,
         @Nullable LineStream lines) {
+    /** An {@code ETag} has quotes, and a proxy may mark it as weak. */
+    private static final Pattern NUMBER = Pattern.compile("(?:W/)?\"?(\\d{1,18})\"?");
+
     /** Whether a wait ended without a result (202, 204 or 304). */
     public boolean isPending() {
         return status == 202 || status == 204 || status == 304;
@@ -44,6 +53,35 @@ public record Response(
     /** Decodes the body, unless there is none. */
     public <T> Optional<T> decodeIfPresent(Function<Map<?, ?>, T> decoder) {
         return status == 204 || status == 304 ? Optional.empty() : Optional.of(decode(decoder));
+    }
+
+    /** Returns the response that a part of a shared request would have got alone. */
+    Response part(Call own, Fields result) {
+        Long retryAfter = result.optional("retry_after", Fields.LONG);
+        HttpHeaders ownHeaders = retryAfter == null
+                ? headers
+                : HttpHeaders.of(Map.of("Retry-After", List.of(retryAfter.toString())), (name, value) -> true);
+        int ownStatus = result.required("status", Fields.LONG).intValue();
+        return new Response(
+                own, route, sent, ownStatus, ownHeaders, Json.write(result.required("body", Fields.ANY)), null);
+    }
+
+    /** Reads a key's entry from a response whose body is the raw value. */
+    public Model.Entry entry(String key) {
+        var fields = new HashMap<String, Object>();
+        fields.put("key", key);
+        fields.put("value_base64", body);
+        fields.put("content_type", header("Content-Type").orElse(Value.BYTES));
+        fields.put("mod_revision", requiredNumber("ETag"));
+        fields.put("create_revision", requiredNumber("Coracle-Create-Revision"));
+        fields.put("version", requiredNumber("Coracle-Version"));
+        header("Coracle-Session").ifPresent(session -> fields.put("session", session));
+        header("Coracle-Expires-At").ifPresent(deadline -> fields.put("expires_at", deadline));
+        return Model.Entry.fromJson(fields);
+    }
+
+    private long requiredNumber(String name) {
+        return number(name).orElseThrow(() -> new ProtocolException(describeUnexpected(), call.effectIfSent()));
     }
 
     /** Describes a response that is not the API's. The body is left out, because it may quote our credentials. */
@@ -84,10 +122,6 @@ public record Response(
     }
 
     private Optional<Long> number(String name) {
-        try {
-            return header(name).map(Long::valueOf).filter(number -> number >= 0);
-        } catch (NumberFormatException malformed) {
-            return Optional.empty();
-        }
+        return header(name).map(NUMBER::matcher).filter(Matcher::matches).map(found -> Long.valueOf(found.group(1)));
     }
 }

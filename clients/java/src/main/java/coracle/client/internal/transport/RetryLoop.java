@@ -75,8 +75,8 @@ final class RetryLoop {
     private CompletableFuture<Response> attempt(Duration timeout) {
         Duration limit = Durations.min(Durations.min(Transport.ATTEMPT_TIMEOUT, timeout), left());
         Call next = call.withWait(waits.next());
-        var extensible =
-                new AttemptLimit(limit.plus(next.idleTime()), () -> Durations.min(Transport.ATTEMPT_TIMEOUT, left()));
+        var extensible = new AttemptLimit(
+                limit.plus(next.idleTime()), () -> Durations.min(Transport.ATTEMPT_TIMEOUT, left()), call.stopping());
         return transport.attempt(next, kind, extensible, cancellation, mayReauthenticate);
     }
 

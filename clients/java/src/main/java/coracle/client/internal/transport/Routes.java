@@ -158,6 +158,13 @@ public final class Routes {
         }
     }
 
+    /** Moves back to the endpoint of an earlier route, which has turned out to respond first. */
+    synchronized void returnTo(Route earlier) {
+        if (!routeAt(generation).endpoint().equals(earlier.endpoint())) {
+            advanceTo(earlier.endpoint()::equals);
+        }
+    }
+
     private void advance() {
         // While the others elect a leader, their errors must not lead back to the frozen one.
         advanceTo(endpoint -> sinceSilent(endpoint).compareTo(AVOID_SILENT) >= 0);

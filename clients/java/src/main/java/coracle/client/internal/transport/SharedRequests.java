@@ -7,8 +7,6 @@ import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
-import coracle.client.internal.json.Json;
-import java.net.http.HttpHeaders;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -78,7 +76,7 @@ public final class SharedRequests {
 
         for (int index = 0; index < sends.size(); index++) {
             Send send = sends.get(index);
-            Response own = ownResponse(shared, send.call(), results.get(index));
+            Response own = shared.part(send.call(), results.get(index));
             if (own.status() / 100 == 2) {
                 send.outcome().complete(Optional.of(own));
                 continue;
@@ -91,16 +89,6 @@ public final class SharedRequests {
             // After a 401, the attempt alone refreshes the credentials.
             fail(send, own.status() == 401 ? null : failure);
         }
-    }
-
-    private static Response ownResponse(Response shared, Call call, Fields result) {
-        Long retryAfter = result.optional("retry_after", Fields.LONG);
-        HttpHeaders headers = retryAfter == null
-                ? shared.headers()
-                : HttpHeaders.of(Map.of("Retry-After", List.of(retryAfter.toString())), (name, value) -> true);
-        int status = result.required("status", Fields.LONG).intValue();
-        byte[] body = Json.write(result.required("body", Fields.ANY));
-        return new Response(call, shared.route(), shared.sent(), status, headers, body, null);
     }
 
     /** Returns null if each call starts over alone. No failure of a shared request is final for a message. */

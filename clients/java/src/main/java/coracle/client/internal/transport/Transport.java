@@ -9,13 +9,9 @@ import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicLong;
-import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
 /** Sends calls to the cluster, with authentication, retries and failover. */
@@ -26,15 +22,6 @@ public final class Transport {
     /** A waiting request that has lasted this long was accepted, whatever ends it. */
     private static final Duration ACCEPTED_AFTER = Duration.ofSeconds(1);
 
-    /** How many connections the renewals share while the cluster keeps up. */
-    private static final int USUAL_RENEWALS = 8;
-
-    /** More renewals in flight would spend their time on handshakes, or keep a starved node starved. */
-    private static final int PEAK_RENEWALS = 256;
-
-    /** Keeps a client with many sessions from multiplying the load on a slow cluster. */
-    private static final int MAX_HEDGED_RENEWALS = 64;
-
     /** How an attempt is carried. */
     enum Kind {
         CALL,
@@ -42,11 +29,7 @@ public final class Transport {
         STREAM
     }
 
-    final AtomicLong successfulRenewals = new AtomicLong();
-    final RenewalSlots usualSlots;
-    final RenewalSlots hedgeSlots;
-
-    private final Map<Long, RenewalSlots> peakSlots = new ConcurrentHashMap<>();
+    private final ProbeInterval probeInterval = new ProbeInterval();
     private final Scheduler scheduler;
     private final Routes routes;
     private final Addresses addresses;
@@ -85,13 +68,10 @@ public final class Transport {
                 scheduler,
                 endpoints,
                 endpoint -> new ConnectionPool(scheduler, this.tls.context(), endpoint),
-                () -> new Liveness(scheduler, endpoints.size() == 1, this::probe));
+                () -> new Liveness(scheduler, probeInterval, endpoints.size() == 1, this::probe));
 
         balancer = new Balancer(routes);
         dispatcher = new Dispatcher(scheduler, routes, balancer, addresses, affinity, background);
-
-        usualSlots = new RenewalSlots(scheduler, USUAL_RENEWALS);
-        hedgeSlots = new RenewalSlots(scheduler, MAX_HEDGED_RENEWALS);
 
         tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, background));
     }
@@ -109,8 +89,16 @@ public final class Transport {
         return routes;
     }
 
+    ProbeInterval probeInterval() {
+        return probeInterval;
+    }
+
+    boolean needsProof() {
+        return balancer.needsProof();
+    }
+
     private CompletableFuture<Boolean> probe(Routes.Lease suspect) {
-        return new NodeProbe(scheduler, routes, balancer, dispatcher, suspect).run(background);
+        return new NodeProbe(scheduler, routes, balancer, dispatcher, probeInterval, suspect).run(background);
     }
 
     /**
@@ -121,7 +109,7 @@ public final class Transport {
         return Math.min(attempts, routes.misconfigured()) >= routes.size() * addresses.most();
     }
 
-    /** Whether a 401 or 403 has ended renewals for good. Credentials in a file may still be replaced. */
+    /** Whether a 401 or 403 is final. Credentials in a file may still be replaced. */
     public boolean isDeniedForGood(RuntimeException error) {
         return Failures.isDenied(error) && !rotation.isFromFile();
     }
@@ -153,21 +141,6 @@ public final class Transport {
     public CompletableFuture<Response> open(Call call, Duration timeout, Cancellation cancellation) {
         return new RetryLoop(this, scheduler, keys, call, Kind.STREAM, cancellation)
                 .run(timeout, (alone, left) -> alone.get());
-    }
-
-    /**
-     * Makes one round of hedged attempts to renew something that lasts for {@code ttl}. It usually fails with an {@link
-     * AttemptFailure}, and leaves the pause before the next round to the caller.
-     */
-    public <T> CompletableFuture<T> renew(
-            Call call, Duration ttl, Urgency urgency, Cancellation cancellation, Function<Response, T> reader) {
-        return new HedgedRenewal<>(this, scheduler, call.unkeyed(), ttl, urgency, reader).run(cancellation);
-    }
-
-    /** Each power of two has its own slots, so that a short TTL never waits for renewals that can hang for longer. */
-    RenewalSlots peakSlots(Duration ttl) {
-        long similarTtl = Long.highestOneBit(ttl.toSeconds());
-        return peakSlots.computeIfAbsent(similarTtl, key -> new RenewalSlots(scheduler, PEAK_RENEWALS));
     }
 
     /** Makes one attempt. After a 401, it makes a second with a new token if {@code mayReauthenticate} allows it. */
@@ -264,7 +237,8 @@ public final class Transport {
             return AttemptFailure.of(response, routes.size() > 1);
         }
         // Decoding will fail this call. The next one should not get the same web page.
-        if (response.header("Content-Type").orElse("").startsWith("text/html")) {
+        if (response.header("Content-Type").orElse("").startsWith("text/html")
+                && response.revision().isEmpty()) {
             routes.failOver(response.route());
         }
         return null;

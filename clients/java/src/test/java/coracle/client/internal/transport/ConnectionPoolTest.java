@@ -89,7 +89,7 @@ class ConnectionPoolTest {
                 scheduler,
                 List.of(endpoints),
                 endpoint -> new ConnectionPool(scheduler, tls, endpoint),
-                () -> new Liveness(scheduler, false, null));
+                () -> new Liveness(scheduler, new ProbeInterval(), false, null));
     }
 
     private String clientHello(Routes.Lease lease) throws Exception {

@@ -34,6 +34,7 @@ public final class CoracleAutoServiceRegistration
     private final List<RegistrationLifecycle<CoracleRegistration>> hooks;
     private final boolean usesServerPort;
     private Status status = Status.STARTING;
+    private boolean wasReady;
     private @Nullable ReadinessState state;
     private @Nullable ReadinessGroup group;
     private @Nullable Thread polling;
@@ -93,6 +94,7 @@ public final class CoracleAutoServiceRegistration
 
     @Override
     public synchronized void onApplicationEvent(AvailabilityChangeEvent<ReadinessState> event) {
+        wasReady |= event.getState() == ReadinessState.ACCEPTING_TRAFFIC;
         // Repeating a state must not end a maintenance.
         if (event.getState() != state) {
             state = event.getState();
@@ -141,7 +143,8 @@ public final class CoracleAutoServiceRegistration
             polling = null;
         }
         hooks.forEach(hook -> hook.postProcessBeforeStopRegister(instance));
-        registry.deregisterBriefly(instance);
+        // An application that fails while it starts must not end an operator's override.
+        registry.deregisterBriefly(instance, !wasReady);
         hooks.forEach(hook -> hook.postProcessAfterStopRegister(instance));
     }
 
