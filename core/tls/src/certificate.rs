@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use x509_parser::asn1_rs::{Any, FromDer, Tag};
+use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509CertificateParser;
 use x509_parser::extensions::{AuthorityKeyIdentifier, ExtendedKeyUsage, GeneralName, KeyIdentifier};
 use x509_parser::nom::Parser;
@@ -19,7 +19,7 @@ use crate::der::{self, elements, has_type, sequence};
 
 /// The side of a connection that presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     Server,
     Client,
 }
@@ -178,24 +178,4 @@ impl<'a> Facts<'a> {
             .extended_key_usage
             .is_none_or(|purposes| der::first(purposes).is_some_and(|purposes| role.is_listed_in(&purposes)))
     }
-}
-
-/// Strips the trust settings that `openssl x509 -trustout` appends to a certificate. Returns `None` if they exclude
-/// `role`.
-pub(crate) fn trusted_for(role: Role, section: &[u8]) -> Option<&[u8]> {
-    /// The encoded OIDs `anyExtendedKeyUsage`, `serverAuth` and `clientAuth`.
-    const ANY: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
-    const SERVER: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
-    const CLIENT: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
-
-    let purpose = if role == Role::Server { SERVER } else { CLIENT };
-    let lists_role = |list| elements(list).any(|oid| oid.data == purpose || oid.data == ANY);
-    let (trailer, _certificate) = Any::from_der(section).ok()?;
-    let settings = if trailer.is_empty() { trailer } else { sequence(trailer)? };
-    // A `SEQUENCE` lists the trusted purposes, and `[0]` lists the rejected ones.
-    let is_excluded = elements(settings).any(|list| {
-        has_type(&list, Tag::Sequence) && !lists_role(list.data)
-            || der::is_tagged_zero(&list) && lists_role(list.data)
-    });
-    (!is_excluded).then(|| &section[..section.len() - trailer.len()])
 }

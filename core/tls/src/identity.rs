@@ -7,7 +7,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crate::ecdsa::P521Key;
-use crate::{Facts, Role, TlsError, pem, provider, unusable};
+use crate::{Facts, TlsError, pem, provider, unusable};
 
 const KINDS: &str =
     "unsupported key type; use RSA with 2048 to 4096 bits, ECDSA on P-256, P-384 or P-521, or Ed25519";
@@ -22,8 +22,8 @@ impl Identity {
     ///
     /// # Errors
     /// If a file cannot be used, or no certificate matches the key.
-    pub fn read(certificate: &Path, key: &Path, role: Role) -> Result<Self, TlsError> {
-        let mut chain = pem::certificates(certificate, role)?;
+    pub fn read(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
+        let mut chain = pem::certificates(certificate)?;
         let secret = pem::key(key)?;
         let signer = provider().key_provider.load_private_key(secret.clone_key()).ok();
         let signer = signer.or_else(|| P521Key::load(&secret)).ok_or_else(|| {

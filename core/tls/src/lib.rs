@@ -24,7 +24,8 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-pub use certificate::{Facts, Role};
+pub use certificate::Facts;
+use certificate::Role;
 pub use identity::Identity;
 pub use pem::certificates;
 pub use refusal::Refusal;

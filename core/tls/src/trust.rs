@@ -11,7 +11,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, DistinguishedName, RootCertStore, SupportedProtocolVersion};
 
 use crate::verifier::{ClientVerifier, ServerVerifier};
-use crate::{Facts, Identity, Refusal, Revoked, Role, TlsError, pem, provider, unusable};
+use crate::{Facts, Identity, Refusal, Revoked, TlsError, pem, provider, unusable};
 
 /// A trust store: the certificates in some files, all that their CAs have signed, and optionally the system's CAs.
 pub struct Trust {
@@ -22,15 +22,15 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Reads the certificates to trust for remote sides with this role. With no files, nothing is trusted.
+    /// Reads the certificates to trust. With no files, nothing is trusted.
     ///
     /// # Errors
     /// If a file cannot be used.
-    pub fn read(files: impl IntoIterator<Item = impl AsRef<Path>>, role: Role) -> Result<Self, TlsError> {
+    pub fn read(files: impl IntoIterator<Item = impl AsRef<Path>>) -> Result<Self, TlsError> {
         let mut listed = Vec::new();
         let mut roots = RootCertStore::empty();
         for file in files {
-            for certificate in pem::certificates(file.as_ref(), role)? {
+            for certificate in pem::certificates(file.as_ref())? {
                 // Add only CAs as roots, because webpki lets any root sign, even if its certificate forbids that.
                 if Facts::of(&certificate).is_some_and(|facts| facts.is_authority()) {
                     roots

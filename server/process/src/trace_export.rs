@@ -9,7 +9,7 @@ use coracle_app::App;
 use coracle_host::Config;
 use coracle_host::config::ConfigError;
 use coracle_host::otlp::{self, SpanBatch, SpanQueue};
-use coracle_tls::{Role, Trust};
+use coracle_tls::Trust;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -54,7 +54,7 @@ impl OtlpCollector {
         };
         let url = reqwest::Url::parse(url).map_err(|error| wrong(&error))?;
 
-        let mut trust = Trust::read(&config.otlp_ca, Role::Server)?;
+        let mut trust = Trust::read(&config.otlp_ca)?;
         if url.scheme() == "https" && config.otlp_ca.is_none() {
             trust = trust.and_the_system();
         }

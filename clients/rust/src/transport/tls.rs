@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
 
-use coracle_tls::{Identity, Role, TlsError, Trust};
+use coracle_tls::{Identity, TlsError, Trust};
 use rustls::ClientConfig;
 
 /// PEM files for TLS. Without a CA file, the system's CAs are trusted. The files are reloaded when a connection fails
@@ -65,12 +65,12 @@ fn fingerprint(options: &TlsOptions) -> Option<u64> {
 
 /// Builds the configuration for `options`. The system's CAs are loaded only if `https` is true.
 fn config(options: &TlsOptions, https: bool) -> Result<ClientConfig, TlsError> {
-    let mut trust = Trust::read(&options.ca_file, Role::Server)?;
+    let mut trust = Trust::read(&options.ca_file)?;
     if https && options.ca_file.is_none() {
         trust = trust.and_the_system();
     }
     let client_identity = match (&options.cert_file, &options.key_file) {
-        (Some(file), key) => Some(Identity::read(file, key.as_ref().unwrap_or(file), Role::Client)?),
+        (Some(file), key) => Some(Identity::read(file, key.as_ref().unwrap_or(file))?),
         (None, Some(_)) if https => {
             return Err(TlsError(
                 "a private key was given without a certificate; add --cert (`cert_file` in Rust)".to_owned(),

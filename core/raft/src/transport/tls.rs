@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use coracle_tls::TlsError;
-use coracle_tls::{Identity, Refusal, Role, Secret, Trust, provider};
+use coracle_tls::{Identity, Refusal, Secret, Trust, provider};
 use rustls::ServerConfig;
 use rustls::crypto::SupportedKxGroup;
 use rustls::server::NoServerSessionStorage;
@@ -101,13 +101,13 @@ impl ClientPortTls {
     pub fn read(&self) -> Result<TlsCredentials, TlsError> {
         let trust = match (self.client_auth, &self.client_ca) {
             (ClientAuth::None, _) => None,
-            (_, Some(ca)) => Some(Trust::read([ca], Role::Client)?.except(self.client_crl.as_deref())?),
+            (_, Some(ca)) => Some(Trust::read([ca])?.except(self.client_crl.as_deref())?),
             (_, None) => {
                 return Err(TlsError("client certificates cannot be verified without a client CA".into()));
             }
         };
 
-        let own = Identity::read(&self.certificate, &self.key, Role::Server)?;
+        let own = Identity::read(&self.certificate, &self.key)?;
         let clients = trust.as_ref().map(|trust| (trust, self.client_auth == ClientAuth::Required));
         let allows_tls12 = |suite: &str| {
             self.tls12_ciphers.as_ref().is_none_or(|allowed| allowed.iter().any(|it| it == suite))
@@ -132,18 +132,18 @@ impl ClientPortTls {
 }
 
 impl PeerTls {
-    fn own(&self, role: Role) -> Result<Identity, TlsError> {
-        Identity::read(&self.certificate, &self.key, role)
+    fn own(&self) -> Result<Identity, TlsError> {
+        Identity::read(&self.certificate, &self.key)
     }
 
-    fn trust(&self, role: Role) -> Result<Trust, TlsError> {
-        Trust::read([&self.ca], role)?.except(self.crl.as_deref())
+    fn trust(&self) -> Result<Trust, TlsError> {
+        Trust::read([&self.ca])?.except(self.crl.as_deref())
     }
 
     /// Returns why a peer with the same CAs and revocation lists would reject this node's certificate, if it would.
     #[must_use]
     pub fn own_certificate_error(&self) -> Option<Refusal> {
-        self.trust(Role::Client).ok()?.objection(&self.own(Role::Client).ok()?)
+        self.trust().ok()?.objection(&self.own().ok()?)
     }
 }
 
@@ -160,8 +160,8 @@ impl TlsCredentials {
     ) -> Result<Self, TlsError> {
         let mut all = Self::default();
         if let Some(tls) = tls {
-            let own = tls.own(Role::Server)?;
-            let trust = tls.trust(Role::Client)?;
+            let own = tls.own()?;
+            let trust = tls.trust()?;
             let mut config = server(&own, Some((&trust, true)), |_| false, &provider().kx_groups)?;
             // Peers request no ALPN protocol. Setting one tells an HTTP client that its port is wrong, not its
             // certificate.
@@ -169,7 +169,7 @@ impl TlsCredentials {
             all.servers.push(Arc::new(config));
             all.revoked = trust.revoked();
 
-            let client = tls.trust(Role::Server)?.client(Some(&tls.own(Role::Client)?), &[&TLS13])?;
+            let client = trust.client(Some(&own), &[&TLS13])?;
             all.connectors.push(Connector::tls(Arc::new(client)));
         }
 

@@ -11,7 +11,7 @@ use coracle_host::Config;
 use coracle_host::config::JwksSource;
 use coracle_raft::storage::member_key::JWT_KEYS;
 use coracle_raft::storage::write_atomically;
-use coracle_tls::{Role, Trust};
+use coracle_tls::Trust;
 use http::header;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
@@ -107,7 +107,7 @@ impl KeySource {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
 
-        let trust = Trust::read(&self.ca, Role::Server)?;
+        let trust = Trust::read(&self.ca)?;
         let trust = match url.scheme() {
             "https" if self.ca.is_none() => trust.and_the_system(),
             "https" => trust,

@@ -9,7 +9,7 @@ use coracle_app::cluster::health;
 use coracle_host::config::{self, Config};
 use coracle_http::HttpState;
 use coracle_raft::transport::tls::{ClientAuth, ClientPortTls, PeerTls, TlsCredentials};
-use coracle_tls::{Facts, Refusal, Role, TlsError};
+use coracle_tls::{Facts, Refusal, TlsError};
 
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
@@ -74,8 +74,8 @@ impl PortKind {
         let [own, authorities, (list, _)] = self.settings(config);
         let status = CertificateStatus {
             unusable_cas: unusable_cas(authorities.1),
-            own: ValidityPeriod::of(own, Role::Server),
-            cas: ValidityPeriod::of(authorities, Role::Client),
+            own: ValidityPeriod::of(own),
+            cas: ValidityPeriod::of(authorities),
             crl: credentials.revoked().next_update().map(|next| (list, next)),
             peer_rejection: objection,
             last_warned: None,
@@ -88,7 +88,7 @@ impl PortKind {
 fn unusable_cas(file: Option<&PathBuf>) -> Vec<String> {
     // A pipe can be read only once.
     let Some(file) = file.filter(|file| file.is_file()) else { return Vec::new() };
-    let certificates = coracle_tls::certificates(file, Role::Client).unwrap_or_default();
+    let certificates = coracle_tls::certificates(file).unwrap_or_default();
     let warning = |facts: Facts<'_>| {
         Some(format!(
             "a CA cannot verify any certificate: its key is {}, which is not supported. Use RSA with 2048 to 8192 bits, \
@@ -209,10 +209,10 @@ struct ValidityPeriod {
 }
 
 impl ValidityPeriod {
-    fn of((setting, file): FileSetting<'_>, role: Role) -> Option<Self> {
+    fn of((setting, file): FileSetting<'_>) -> Option<Self> {
         // A pipe can be read only once.
         let file = file.filter(|file| file.is_file())?.clone();
-        let certificates = coracle_tls::certificates(&file, role).ok()?;
+        let certificates = coracle_tls::certificates(&file).ok()?;
         let times = certificates.iter().filter_map(|one| Some(Facts::of(one)?.valid));
         // A chain needs all of its certificates to be valid, but a CA file may keep an old CA next to its successor.
         let valid = if setting.ends_with("_ca") {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coracle_client::api::Instant;
-use coracle_tls::{Facts, Revoked, Role, certificates};
+use coracle_tls::{Facts, Revoked, certificates};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber,
@@ -79,14 +79,14 @@ pub fn create(dir: &Path, days: u32) -> Result<Vec<PathBuf>, Failure> {
 
 /// Returns the CA that has signed the certificate in this file, and the certificate's serial number.
 pub fn identify(dir: &Path, certificate: &Path) -> Result<(CaKind, Vec<u8>), Failure> {
-    let chain = certificates(certificate, Role::Client)?;
+    let chain = certificates(certificate)?;
     let facts = Facts::of(&chain[0]).filter(|facts| !facts.is_authority());
     let facts = facts.ok_or_else(|| {
         path_error(certificate, "a CA cannot be revoked: remove it from the nodes' CA files instead")
     })?;
     for side in CaKind::BOTH {
         let [_, own, _] = side.files(dir);
-        let own = certificates(&own, Role::Client)?;
+        let own = certificates(&own)?;
         if own.iter().filter_map(|one| Facts::of(one)).any(|one| facts.names_as_issuer(&one)) {
             return Ok((side, facts.serial.to_vec()));
         }
@@ -121,7 +121,7 @@ impl CertificateAuthority {
             .map_err(|error| path_error(&key_file, format_args!("invalid CA key: {error}")))?;
         let name = side.common_name(&key);
 
-        let all = certificates(&own, Role::Client)?;
+        let all = certificates(&own)?;
         let facts = Facts::of(&all[0]).filter(|facts| all.len() == 1 && facts.common_name() == Some(&name));
         let foreign = || {
             path_error(
@@ -180,7 +180,7 @@ impl CertificateAuthority {
     /// Adds serial numbers to the revocation list. Returns how many were not on it yet.
     pub fn revoke(&self, serials: &[Vec<u8>]) -> Result<usize, Failure> {
         let [_, own, list] = self.side.files(&self.dir);
-        let before = Revoked::read(&list, &certificates(&own, Role::Client)?)?;
+        let before = Revoked::read(&list, &certificates(&own)?)?;
         let mut entries: Vec<_> = before.entries().collect();
         let known = entries.len();
         for serial in serials {

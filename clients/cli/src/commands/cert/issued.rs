@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use coracle_client::api::Instant;
-use coracle_tls::{Facts, Revoked, Role, certificates};
+use coracle_tls::{Facts, Revoked, certificates};
 use serde::Serialize;
 
 use super::ca_kind::{CaKind, now};
@@ -64,7 +64,7 @@ pub fn record(dir: &Path, name: &str, serial: &[u8], pem: &str) -> Result<(), Fa
 pub fn adopt(dir: &Path, side: CaKind) -> Result<(), Failure> {
     for issued in signed_by(dir, side)?.iter().filter(|it| !it.path.starts_with(dir.join(FOLDER))) {
         // Only the certificate: the file may hold the private key too.
-        let der = &certificates(&issued.path, Role::Client)?[0];
+        let der = &certificates(&issued.path)?[0];
         record(dir, &issued.name, &issued.serial_bytes, &pem(der))?;
     }
     Ok(())
@@ -85,7 +85,7 @@ pub fn list(dir: &Path) -> Result<Vec<IssuedCertificate>, Failure> {
         let [_, ca, crl] = side.files(dir);
         let mut signed = signed_by(dir, side)?;
         if crl.exists() {
-            let revoked = Revoked::read(&crl, &certificates(&ca, Role::Client)?)?;
+            let revoked = Revoked::read(&crl, &certificates(&ca)?)?;
             for issued in &mut signed {
                 if revoked.entries().any(|(serial, _)| serial == issued.serial_bytes) {
                     issued.status = "revoked";
@@ -101,12 +101,12 @@ pub fn list(dir: &Path) -> Result<Vec<IssuedCertificate>, Failure> {
 
 /// The certificates of one CA, each once, without regard to revocation.
 fn signed_by(dir: &Path, side: CaKind) -> Result<Vec<IssuedCertificate>, Failure> {
-    let ca = certificates(&side.files(dir)[1], Role::Client)?;
+    let ca = certificates(&side.files(dir)[1])?;
     let mut all = Vec::<IssuedCertificate>::new();
     let record = dir.join(FOLDER);
 
     for path in [pem_files(&record)?, pem_files(dir)?].concat() {
-        let chain = match certificates(&path, Role::Client) {
+        let chain = match certificates(&path) {
             Ok(chain) => chain,
             // Skipping it would leave a certificate valid that the operator believes to be revoked.
             Err(error) if path.starts_with(&record) => return Err(error.into()),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use coracle_raft::transport::tls::{ClientAuth, ClientPortTls, PeerTls, TlsCredentials};
-use coracle_tls::{Facts, Identity, Refusal, Role, Trust, certificates};
+use coracle_tls::{Facts, Identity, Refusal, Trust, certificates};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rcgen::{
@@ -118,11 +118,11 @@ async fn trusted_non_ca_certificate_cannot_sign_others() {
 async fn trusted_certificate_is_rejected_without_its_private_key() {
     let ca = Authority::new();
     let tls = self_signed(&ca, "good", |_| {});
-    let own = Identity::read(&tls.certificate, &tls.key, Role::Client).unwrap();
-    let trust = Trust::read([&tls.ca], Role::Server).unwrap();
+    let own = Identity::read(&tls.certificate, &tls.key).unwrap();
+    let trust = Trust::read([&tls.ca]).unwrap();
     let mut client = trust.client(Some(&own), &[&rustls::version::TLS13]).unwrap();
     client.alpn_protocols = vec![b"h2".to_vec()];
-    let chain = certificates(&tls.certificate, Role::Client).unwrap();
+    let chain = certificates(&tls.certificate).unwrap();
     let server = ClientPortTls {
         tls12_ciphers: None,
         certificate: tls.certificate,
@@ -139,23 +139,9 @@ async fn trusted_certificate_is_rejected_without_its_private_key() {
 }
 
 #[tokio::test]
-async fn pem_files_are_read_in_any_encoding() {
-    let ways: [fn(&str) -> Vec<u8>; 9] = [
-        |text| text.replace("-----BEGIN", "\u{feff}-----BEGIN").into(),
-        |text| {
-            format!("\u{feff}{}", text.replace('\n', "\r\n"))
-                .encode_utf16()
-                .flat_map(u16::to_le_bytes)
-                .collect()
-        },
-        |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        |text| [b"subject=caf\xe9\n", text.as_bytes()].concat(),
-        |text| text.replace('\n', " \n    ").into(),
-        |text| text.replace('\n', " ").into(),
-        |text| format!("{text:?}").into(),
-        |text| text.replace(" CERT", " TRUSTED CERT").replace(" PRIVATE", " EC PRIVATE").into(),
-        |text| text.replace(" CERT", " X509 CERT").into(),
-    ];
+async fn pem_files_may_have_comments_and_windows_line_endings() {
+    let ways: [fn(&str) -> Vec<u8>; 2] =
+        [|text| text.replace('\n', "\r\n").into(), |text| [b"subject=caf\xe9\n", text.as_bytes()].concat()];
     for save in ways {
         let ca = Authority::new();
         let tls = ca.certify("one", "127.0.0.1");
@@ -169,21 +155,26 @@ async fn pem_files_are_read_in_any_encoding() {
 }
 
 #[test]
-fn wrong_pem_content_is_named_in_the_error() {
+fn an_unusable_file_is_named_with_a_hint_and_never_quoted() {
     let ca = Authority::new();
     let tls = ca.certify("one", "x");
     let certificate = text(&tls.certificate);
     let key = text(&tls.key);
-    for (file, content, why) in [
-        (&tls.key, key.replace(" PRIVATE", " ENCRYPTED PRIVATE"), "encrypted"),
-        (&tls.key, key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1), "encrypted"),
-        (&tls.certificate, certificate.replace("ATE-", "ATE REQUEST-"), "request"),
-        (&tls.certificate, certificate[..200].to_owned() + "\n" + &certificate, "truncated"),
-        (&tls.certificate, format!("# {certificate}"), "neither PEM nor DER"),
+    let secret = key.lines().nth(1).unwrap();
+    for (file, content) in [
+        (&tls.key, key.replace(" PRIVATE", " ENCRYPTED PRIVATE")),
+        (&tls.key, key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1)),
+        (&tls.key, key.replace('\n', " ")),
+        (&tls.certificate, certificate.replace("ATE-", "ATE REQUEST-")),
+        (&tls.certificate, certificate.replace(" CERT", " TRUSTED CERT")),
+        (&tls.certificate, certificate[..200].to_owned()),
+        (&tls.certificate, format!("# {certificate}")),
     ] {
         fs::write(file, content).unwrap();
         let error_text = TlsCredentials::for_peers(Some(&tls), None, false).err().unwrap().to_string();
-        assert!(error_text.contains(why), "{error_text}");
+        assert!(error_text.contains("convert it with"), "{error_text}");
+        assert!(error_text.contains(file.to_str().unwrap()), "{error_text}");
+        assert!(!error_text.contains(secret));
     }
 }
 
@@ -198,7 +189,7 @@ fn damaged_files_cause_no_panic() {
     let folder = Authority::new();
     let tls =
         self_signed(&folder, "good", |it| it.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth));
-    let der = certificates(&tls.ca, Role::Client).unwrap()[0].to_vec();
+    let der = certificates(&tls.ca).unwrap()[0].to_vec();
     assert!((0..der.len()).all(|end| Facts::of(&der[..end]).is_none()));
     let file = folder.path("junk");
     let mut random = StdRng::seed_from_u64(1);
@@ -215,9 +206,9 @@ fn damaged_files_cause_no_panic() {
             }
             let _ = Facts::of(&junk).and_then(|facts| facts.common_name());
             fs::write(&file, junk).unwrap();
-            let _ = Identity::read(&tls.certificate, &file, Role::Client);
-            if let Ok(trust) = Trust::read([&file], Role::Client)
-                && let Ok(presented) = Identity::read(&file, &tls.key, Role::Client)
+            let _ = Identity::read(&tls.certificate, &file);
+            if let Ok(trust) = Trust::read([&file])
+                && let Ok(presented) = Identity::read(&file, &tls.key)
             {
                 let _ = trust.objection(&presented);
             }

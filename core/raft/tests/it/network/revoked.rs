@@ -97,9 +97,10 @@ fn only_complete_crls_of_trusted_cas_are_accepted() {
     let pem = list(&[7], &ours).pem().unwrap();
     for (text, why) in [
         (list(&[], &alike).pem().unwrap(), "not signed by a trusted CA"),
-        (pem.clone() + &pem[..100], "truncated"),
-        (ours.pem(), "holds CERTIFICATE"),
-        (String::new(), "is empty"),
+        (pem.clone() + &pem[..100], "PEM or DER"),
+        (format!("\u{feff}{pem}{pem}"), "PEM or DER"),
+        (ours.pem(), "PEM or DER"),
+        (String::new(), "PEM or DER"),
     ] {
         let error_text = read(text, &[&ours]).unwrap_err();
         assert!(error_text.contains(why), "{error_text}");

@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use coracle_host::config::{ClientAuth, Config};
 use coracle_raft::transport::tls::Connector;
-use coracle_tls::{Identity, Refusal, Role, TlsError, Trust};
+use coracle_tls::{Identity, Refusal, TlsError, Trust};
 
 use super::request::JoinFailure;
 
 /// One connector for each client certificate that could be presented, ordered by how likely it is to be accepted.
 pub fn connectors(config: &Config) -> Result<Vec<Connector>, TlsError> {
     let trust = if config.join_ca.is_some() {
-        Trust::read(&config.join_ca, Role::Server)?
+        Trust::read(&config.join_ca)?
     } else {
         let files = [&config.tls_cert, &config.peer_tls_ca, &config.tls_client_ca];
-        Trust::read(files.into_iter().flatten(), Role::Server)?.and_the_system()
+        Trust::read(files.into_iter().flatten())?.and_the_system()
     };
     let connector = |presented: &Option<Identity>| {
         let mut client = trust.client(presented.as_ref(), rustls::DEFAULT_VERSIONS)?;
@@ -27,7 +27,7 @@ pub fn connectors(config: &Config) -> Result<Vec<Connector>, TlsError> {
 
 fn identities(config: &Config) -> Result<Vec<Option<Identity>>, TlsError> {
     let read = |certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
-        certificate.as_ref().map(|file| Identity::read(file, key.as_ref().unwrap_or(file), Role::Client))
+        certificate.as_ref().map(|file| Identity::read(file, key.as_ref().unwrap_or(file)))
     };
     if let Some(named) = read(&config.join_cert, &config.join_key) {
         return Ok(vec![Some(named?)]);
@@ -35,7 +35,7 @@ fn identities(config: &Config) -> Result<Vec<Option<Identity>>, TlsError> {
     let own = [read(&config.tls_cert, &config.tls_key), read(&config.peer_tls_cert, &config.peer_tls_key)];
     let mut all: Vec<_> = own.into_iter().flatten().flatten().map(Some).chain([None]).collect();
     // The other members most likely verify client certificates in the same way as this node.
-    let client_trust = Trust::read(&config.tls_client_ca, Role::Client)?;
+    let client_trust = Trust::read(&config.tls_client_ca)?;
     all.sort_by_cached_key(|presented| match presented {
         Some(identity) => client_trust.objection(identity).is_some(),
         None => config.tls_client_auth == ClientAuth::Required,
